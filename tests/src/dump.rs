@@ -33,6 +33,7 @@ const UTF8MB4: u8 = 45;
 /// A response ends there when encryption is to begin.
 const SSL_REQUEST_BYTES: usize = 32;
 const COM_QUERY: u8 = 3;
+const COM_BINLOG_DUMP: u8 = 0x12;
 const COM_BINLOG_DUMP_GTID: u8 = 0x1e;
 
 /// A connection with a running dump.
@@ -82,6 +83,18 @@ impl Dump {
     pub fn idle(port: u16) -> Dump {
         let mut dump = Dump::of(connect(port));
         dump.log_in(Way::Plain);
+        dump
+    }
+
+    /// Logs in, and asks for everything from the beginning of a file; without a name, of the first one.
+    pub fn start_by_position(port: u16, server_id: u32, file: &str) -> Dump {
+        let mut dump = Dump::idle(port);
+        dump.introduce(server_id);
+        let head = [COM_BINLOG_DUMP, 4, 0, 0, 0, 0, 0];
+        dump.send(
+            0,
+            &[&head[..], &server_id.to_le_bytes(), file.as_bytes()].concat(),
+        );
         dump
     }
 
@@ -145,7 +158,7 @@ impl Dump {
         }
     }
 
-    fn ask(&mut self, server_id: u32, executed: &str) {
+    fn introduce(&mut self, server_id: u32) {
         for statement in [
             "SET @source_binlog_checksum = 'CRC32', @master_binlog_checksum = 'CRC32'".to_owned(),
             format!("SET @replica_uuid = '00000000-0000-0000-0000-0000{server_id:08x}'"),
@@ -153,6 +166,10 @@ impl Dump {
             self.send(0, &[&[COM_QUERY], statement.as_bytes()].concat());
             self.answer();
         }
+    }
+
+    fn ask(&mut self, server_id: u32, executed: &str) {
+        self.introduce(server_id);
         let executed: GtidSet = executed.parse().expect("a GTID set");
         let executed = executed.encode();
         let mut dump = vec![COM_BINLOG_DUMP_GTID, 0, 0];

@@ -27,6 +27,7 @@ pub mod s3;
 pub mod scratch;
 pub mod side_by_side;
 pub mod stage;
+pub mod standby;
 pub mod told;
 pub mod tree;
 pub mod wait;

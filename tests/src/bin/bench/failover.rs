@@ -1,4 +1,4 @@
-//! How long replicas are without news when the leader dies, and when it hands over.
+//! How long replicas and commits wait when the leader dies or hands over, and when the source dies.
 
 use std::time::Duration;
 
@@ -7,12 +7,27 @@ use kingbus_tests::failover::{hand_over, kill_leader};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::stage::Stage;
+use kingbus_tests::standby;
 
 use super::Arguments;
 use super::figures::Figures;
 
 /// Leaders killed, and leaders that hand over, in one lap.
 const ROUNDS: u64 = 30;
+
+/// Sources killed in one lap.
+const SOURCES: u64 = 10;
+
+/// Kills sources, each with servers and nodes of its own.
+pub fn succession(arguments: &Arguments, figures: &mut Figures) {
+    println!("kill -9 of the source, with semi-sync on and under load");
+    for _ in 0..if arguments.quick { 1 } else { SOURCES } {
+        let (mut stage, standby) = standby::stage("bench-succession");
+        standby::add(&stage, &standby);
+        let took = standby::fail_over(&mut stage, &standby);
+        figures.add("source_kill_to_commit_s", "s", took.as_secs_f64());
+    }
+}
 
 /// Kills the leader again and again, then has it hand over as often.
 pub fn failover(arguments: &Arguments, figures: &mut Figures) {

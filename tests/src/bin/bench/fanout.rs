@@ -52,6 +52,27 @@ pub const TLS: Way = Way {
     start: Dump::start_encrypted,
 };
 
+/// By file and position.
+const POSITION: Way = Way {
+    name: "_position",
+    start: Dump::start_by_position,
+};
+
+/// 16 readers that ask by GTID, and in turn 16 that ask by file and position.
+pub fn by_position(arguments: &Arguments, figures: &mut Figures) {
+    println!("readers by GTID and by position");
+    let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
+    let scratch = Scratch::new("position");
+    let mut cluster = Cluster::start(&scratch, 1);
+    cluster.follow(backlog.source.port(), "earliest");
+    cluster.wait_executed(&backlog.source.executed(), seconds(600));
+    let node = &mut cluster.nodes[0];
+    for way in [PLAIN, POSITION, POSITION, PLAIN].repeat(arguments.runs()) {
+        let name = format!("dump{}_16", way.name);
+        read_node(&backlog, node.port(), node.process(), 16, way).add(figures, &name);
+    }
+}
+
 /// All counts of readers, for transactions of one size.
 pub fn fanout(arguments: &Arguments, figures: &mut Figures, size: Size) {
     println!("readers of {} transactions", size.name());

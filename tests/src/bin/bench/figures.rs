@@ -84,6 +84,20 @@ impl Figures {
         }
     }
 
+    /// Prints by how much the figures of one program differ from those of another in the same rounds.
+    pub fn print_pairs(&self, ours: &str, theirs: &str) {
+        println!("\nagainst {theirs}mean difference of pairs, and its standard error");
+        for figure in &self.all {
+            let Some(name) = figure.name.strip_prefix(ours) else {
+                continue;
+            };
+            if let Some(other) = self.find(&format!("{theirs}{name}")) {
+                let (percent, error) = difference(&figure.values, &other.values);
+                println!("{name:56} {percent:+6.1} % ± {error:.1}");
+            }
+        }
+    }
+
     /// One line of JSON a figure.
     pub fn json(&self) -> String {
         let line = |figure: &Figure| {
@@ -125,6 +139,16 @@ impl Figures {
         }
         out
     }
+}
+
+/// The mean difference of pairs and its standard error, in percent of the mean of `theirs`.
+fn difference(ours: &[f64], theirs: &[f64]) -> (f64, f64) {
+    let count = ours.len() as f64;
+    let base = theirs.iter().sum::<f64>() / count;
+    let each = ours.iter().zip(theirs).map(|(a, b)| 100.0 * (a - b) / base);
+    let mean = each.clone().sum::<f64>() / count;
+    let squares: f64 = each.map(|one| (one - mean).powi(2)).sum();
+    (mean, (squares / (count - 1.0) / count).sqrt())
 }
 
 fn bound(target: &Target) -> String {

@@ -29,6 +29,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use kingbus_tests::backlog::Size;
+use kingbus_tests::programs;
 
 use self::fanout::{PLAIN, TLS};
 use self::figures::Figures;
@@ -48,10 +49,11 @@ struct Arguments {
     /// The heading of that chapter.
     #[arg(long, value_name = "TEXT", default_value = "A lap")]
     title: String,
-    /// Only this part: limits, small, large, fanout (or of it fanout-small, fanout-large), fanout-tls (or
+    /// Only this part: limits, small, large, fanout (or of it fanout-small, fanout-large, fanout-position),
+    /// fanout-tls (or
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
-    /// turn-latency-tls, watched, commits, huge, tib, failover, simulator or hour, which runs only when it
-    /// is named;
+    /// turn-latency-tls, watched, commits, huge, tib, changes, failover, succession, simulator or hour, which
+    /// runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-fanout (turn-fanout-small, turn-fanout-large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
     #[arg(long, value_name = "PART")]
@@ -59,6 +61,12 @@ struct Arguments {
     /// How long `hour` takes; with --quick one minute.
     #[arg(long, value_name = "N")]
     minutes: Option<u64>,
+    /// How often each program has its turn with --against; with --quick once.
+    #[arg(long, value_name = "N", default_value_t = 12)]
+    rounds: usize,
+    /// The size of backlogs; with --quick 32.
+    #[arg(long, value_name = "MIB", default_value_t = 1024)]
+    backlog: u64,
     /// No lap: this program and the one that was built, in turn. Can be given several times.
     #[arg(long, value_name = "PROGRAM")]
     against: Vec<PathBuf>,
@@ -71,12 +79,13 @@ struct Arguments {
 }
 
 /// The parts, in their order.
-const PARTS: [&str; 24] = [
+const PARTS: [&str; 26] = [
     "limits",
     "small",
     "large",
     "fanout-small",
     "fanout-large",
+    "fanout-position",
     "fanout-tls-small",
     "fanout-tls-large",
     "compressed-small",
@@ -89,6 +98,7 @@ const PARTS: [&str; 24] = [
     "tib",
     "changes",
     "failover",
+    "succession",
     "simulator",
     "hour",
     "turn-latency",
@@ -145,7 +155,7 @@ impl Arguments {
     }
 
     fn backlog_bytes(&self) -> u64 {
-        if self.quick { 32 << 20 } else { 1 << 30 }
+        (if self.quick { 32 } else { self.backlog }) << 20
     }
 }
 
@@ -169,6 +179,7 @@ fn main() {
             "large" => drain::drains(&arguments, &mut figures, Size::Large),
             "fanout-small" => fanout::fanout(&arguments, &mut figures, Size::Small),
             "fanout-large" => fanout::fanout(&arguments, &mut figures, Size::Large),
+            "fanout-position" => fanout::by_position(&arguments, &mut figures),
             "fanout-tls-small" => fanout::encrypted(&arguments, &mut figures, Size::Small),
             "fanout-tls-large" => fanout::encrypted(&arguments, &mut figures, Size::Large),
             "compressed-small" => compressed::compressed(&arguments, &mut figures, Size::Small),
@@ -181,6 +192,7 @@ fn main() {
             "tib" => tib::tib(&arguments, &mut figures),
             "changes" => changes::changes(&arguments, &mut figures),
             "failover" => failover::failover(&arguments, &mut figures),
+            "succession" => failover::succession(&arguments, &mut figures),
             "simulator" => simulator::simulator(&arguments, &mut figures),
             "hour" => hour::hour(&arguments, &mut figures),
             "turn-latency" => turn::latencies(&arguments, &mut figures),
@@ -192,6 +204,9 @@ fn main() {
         }
     }
     figures.print();
+    for other in &arguments.against {
+        figures.print_pairs(&turn::label(&programs::kingbus()), &turn::label(other));
+    }
     if let Some(file) = &arguments.json {
         fs::write(file, figures.json()).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
     }

@@ -3,19 +3,19 @@
 //! is always the first of a round.
 
 use std::iter;
+use std::path::Path;
 
 use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::process::Process;
 use kingbus_tests::programs;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 
-use super::fanout::{self, Way};
+use super::fanout::{self, Reading, Way};
 use super::figures::Figures;
 use super::{Arguments, latency};
 
-/// How often each program has its turn.
-const ROUNDS: usize = 6;
 /// Served beside a load: more than the nodes have in memory.
 const BACKLOG_BYTES: u64 = 256 << 20;
 /// How long a load takes.
@@ -32,6 +32,11 @@ pub struct Of {
     _scratch: Scratch,
 }
 
+/// What the figures of a program begin with.
+pub fn label(program: &Path) -> String {
+    format!("{}: ", program.display())
+}
+
 /// So many nodes of the program that was built, and of each of `--against`.
 pub fn clusters(arguments: &Arguments, count: usize) -> Vec<Of> {
     let programs = iter::once(programs::kingbus()).chain(arguments.against.iter().cloned());
@@ -45,7 +50,7 @@ pub fn clusters(arguments: &Arguments, count: usize) -> Vec<Of> {
         cluster.leader();
         let program = match arguments.against.is_empty() {
             true => String::new(),
-            false => format!("{}: ", program.display()),
+            false => label(&program),
         };
         Of {
             program,
@@ -57,7 +62,7 @@ pub fn clusters(arguments: &Arguments, count: usize) -> Vec<Of> {
 }
 
 fn rounds(arguments: &Arguments) -> usize {
-    if arguments.quick { 1 } else { ROUNDS }
+    if arguments.quick { 1 } else { arguments.rounds }
 }
 
 /// What three nodes of each program add to the median of a commit, and the plainest program in their place.
@@ -97,36 +102,51 @@ pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// How fast one node of each program sends events to readers.
+/// How fast one node of each program sends events to readers. Each round has new nodes: the size of chunks
+/// and the places of pages differ from log to log, and would otherwise count for the program in all rounds.
 pub fn fanouts(arguments: &Arguments, figures: &mut Figures, size: Size, way: Way) {
     let what = format!("{}{}", size.name(), way.name);
     println!("programs in turn: readers, fanout_{what}");
     let backlog = backlog::source(size, arguments.backlog_bytes());
-    let mut all = clusters(arguments, 1);
     let executed = backlog.source.executed();
-    for Of { cluster, .. } in &all {
-        cluster.follow(backlog.source.port(), "earliest");
-        cluster.wait_executed(&executed, seconds(600));
-        cluster.admin("DELETE", "/source", "").expect("an answer");
-    }
-    for _ in 0..rounds(arguments) {
+    for round in 0..rounds(arguments) {
+        let mut all = clusters(arguments, 1);
+        let first = round % all.len();
+        all.rotate_left(first);
         for Of {
             program, cluster, ..
-        } in &mut all
+        } in &all
         {
-            let port = cluster.nodes[0].port();
-            let node = cluster.nodes[0].process();
-            for readers in READERS {
-                let reading = fanout::read_node(&backlog, port, node, readers, way);
-                let name = format!("{program}fanout_{what}_{readers}");
-                reading.add(figures, &name);
-            }
-            let name = |which: &str| format!("{program}fanout_{what}_{which}_16");
-            let reading = fanout::spread(&backlog, port, node, &executed, way);
-            reading.add(figures, &name("spread"));
-            let reading = fanout::beside_stalled(&backlog, port, node, way);
-            reading.add(figures, &name("beside_stalled"));
+            cluster.follow(backlog.source.port(), "earliest");
+            cluster.wait_executed(&executed, seconds(600));
+            cluster.admin("DELETE", "/source", "").expect("an answer");
+            let status = cluster.nodes[0].status().expect("a status");
+            let entries = status["last"].as_f64().expect("a number");
+            figures.add(&format!("{program}fanout_{what}_entries"), "", entries);
+            // A node writes past the page cache: the first pass would measure the disk.
+            let (count, port) = (backlog.transactions(), cluster.nodes[0].port());
+            (way.start)(port, 1, "").take(count, backlog.bytes_of(count));
         }
-        all.rotate_left(1);
+        let mut in_turn = |line: &str, read: &dyn Fn(u16, &Process) -> Reading| {
+            for Of {
+                program, cluster, ..
+            } in &mut all
+            {
+                let node = &mut cluster.nodes[0];
+                let name = format!("{program}fanout_{what}_{line}");
+                read(node.port(), node.process()).add(figures, &name);
+            }
+        };
+        for readers in READERS {
+            in_turn(&readers.to_string(), &|port, node| {
+                fanout::read_node(&backlog, port, node, readers, way)
+            });
+        }
+        in_turn("spread_16", &|port, node| {
+            fanout::spread(&backlog, port, node, &executed, way)
+        });
+        in_turn("beside_stalled_16", &|port, node| {
+            fanout::beside_stalled(&backlog, port, node, way)
+        });
     }
 }
