@@ -360,6 +360,7 @@ fn source_that_was_made_read_only_for_nothing_takes_writes_again_however_often_t
     let mut alone = Alone::following();
     alone.established(GtidSet::new());
     let candidate = Candidate {
+        named_by: None,
         definition: definition("db2", Start::Earliest),
         priority: 1,
     };

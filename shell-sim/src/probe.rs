@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 157] = [
+pub const EXPECTED: [&str; 158] = [
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
     "acknowledgement_lost_with_the_connection",
@@ -116,6 +116,7 @@ pub const EXPECTED: [&str; 157] = [
     "segment_made",
     "semi_sync_again",
     "semi_sync_given_up",
+    "service_resolved",
     "silent_node_found",
     "snapshot_interrupted",
     "snapshot_restored",

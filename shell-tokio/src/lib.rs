@@ -43,6 +43,7 @@ pub mod serve;
 pub mod service_manager;
 mod serving;
 mod source;
+mod srv;
 mod times;
 mod tls;
 

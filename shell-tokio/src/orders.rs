@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::node::catalog::{SourceDefinition, SourceFacts};
-use kingbus_core::node::port::Order;
+use kingbus_core::node::port::{Order, Outcome};
 use kingbus_core::node::succession::Server;
 use serde_json::json;
 use tokio::process::Command;
@@ -17,9 +17,9 @@ use tracing::{info, warn};
 use ureq::Agent;
 
 use crate::config::{Config, Hooks};
-use crate::os;
 use crate::secret::Secret;
 use crate::source::{self, Identity};
+use crate::{os, srv};
 
 /// An operators' command is done in this time.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ pub async fn obey(
     identity: &Identity,
     definition: &SourceDefinition,
     order: &Order,
-) -> Result<Option<SourceFacts>, String> {
+) -> Result<Outcome, String> {
     let config = identity
         .means
         .as_ref()
@@ -44,7 +44,7 @@ pub async fn obey(
     let config = config.ok_or("this process takes no orders")?;
     let to = definition.server();
     let statements = |facts: &SourceFacts, own: IpAddr| match order {
-        Order::Look | Order::Begins { .. } | Order::Ends { .. } => Vec::new(),
+        Order::Look | Order::Resolve | Order::Begins { .. } | Order::Ends { .. } => Vec::new(),
         Order::Retire => retire(),
         Order::Stay => stay().into(),
         Order::Promote { semi_sync } => promote(has_new_words(&facts.version), *semi_sync),
@@ -63,17 +63,22 @@ pub async fn obey(
             info!("the source is {to} now");
             hook(&config.hooks, "after", from.as_ref(), &to).await?;
         }
-        Order::Look => return source::told(identity, definition, None).await.map(Some),
+        Order::Look => {
+            let facts = source::told(identity, definition, None).await?;
+            return Ok(Outcome::Facts(Box::new(facts)));
+        }
+        Order::Resolve => {
+            return srv::resolve(&to.host, &config.name_servers)
+                .await
+                .map(Outcome::Targets);
+        }
         Order::Retire | Order::Stay | Order::Promote { .. } | Order::CatchUp => {
             info!("{to}: {}", what(order));
             let told = source::told(identity, definition, Some(&statements)).await;
-            if let Err(text) = &told {
-                warn!("{to}: {text}");
-            }
-            return told.map(Some);
+            told.inspect_err(|text| warn!("{to}: {text}"))?;
         }
     }
-    Ok(None)
+    Ok(Outcome::Done)
 }
 
 fn what(order: &Order) -> &'static str {
@@ -82,7 +87,9 @@ fn what(order: &Order) -> &'static str {
         Order::Stay => "is made writable again",
         Order::Promote { .. } => "is made writable, and replicates from nobody",
         Order::CatchUp => "gets from this node what it lacks",
-        Order::Look | Order::Begins { .. } | Order::Ends { .. } => "is asked how it is",
+        Order::Look | Order::Resolve | Order::Begins { .. } | Order::Ends { .. } => {
+            "is asked how it is"
+        }
     }
 }
 

@@ -164,7 +164,6 @@ impl Connector {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
                 tokio::spawn(async move {
                     let result = orders::obey(&identity, &definition, &order).await;
-                    let result = result.map(|facts| facts.map(Box::new));
                     let _ = inbox.source(SourceInput::Obeyed { number, result }).await;
                 });
             }

@@ -11,6 +11,7 @@ pub mod browser;
 pub mod check;
 mod compressed;
 pub mod disk;
+pub mod dns;
 pub mod dump;
 pub mod eavesdrop;
 mod encrypted;

@@ -1,13 +1,15 @@
 //! Another server takes the source's place: by itself, by an operator, or because somebody else made it the
 //! source. Replicas of kingbus are never touched.
 
+use std::fs;
 use std::time::Instant;
 
 use kingbus_tests::check::{assert_same_data, follow, wait_row, wait_same_executed};
 use kingbus_tests::load::{self, Load};
-use kingbus_tests::mysqld::Server;
+use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::standby::{PAUSE, add, candidates_say, fail_over, source, stage, wait_commit};
 use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::{dns, ports};
 
 #[test]
 fn standby_takes_over_from_a_dead_source_and_nothing_is_lost() {
@@ -83,4 +85,69 @@ fn operators_and_others_choose_the_next_source_without_a_loss() {
     stage.cluster.wait_source("streaming", seconds(10));
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
     assert_same_data(&stage.source, &stage.replica);
+}
+
+#[test]
+fn candidate_of_srv_records_catches_up_and_takes_over_behind_a_slow_hook() {
+    const SERVICE: &str = "_mysql._tcp.shop.test";
+    let (mut stage, standby) = stage("srv");
+    let (port, calls) = (ports::free(), stage.scratch.path().join("hook.txt"));
+    let hook = format!(
+        "echo $KINGBUS_EVENT >>{}; [ $KINGBUS_EVENT = after ] || sleep 6",
+        calls.display()
+    );
+    for node in &mut stage.cluster.nodes {
+        let text = fs::read_to_string(node.config()).expect("a configuration");
+        let text =
+            format!("name_servers = ['127.0.0.1:{port}']\n{text}\n[hooks]\ncommand = '{hook}'\n");
+        fs::write(node.config(), text).expect("written");
+        node.process().hang_up();
+        wait::until("the node knows the name server", seconds(10), || {
+            node.log().contains("was read again").then_some(())
+        });
+    }
+    // Too many for a datagram, and for the list.
+    let many: Vec<(u16, u16)> = (0..30).map(|at| (ports::free(), at)).collect();
+    let names = dns::serve(&stage.scratch, port, SERVICE, &many);
+    source(&stage, &["add", "--host", SERVICE, "--user", REPL]);
+    candidates_say(&stage, "which name 15 of these servers");
+    candidates_say(&stage, &format!("localhost:{}", many[0].0));
+    drop(names);
+    let names = dns::serve(&stage.scratch, port, SERVICE, &[(standby.port(), 7)]);
+    candidates_say(&stage, "which name 1 of these servers");
+
+    // The list stays when the records are gone.
+    drop(names);
+    let _names = dns::serve(&stage.scratch, port, SERVICE, &[]);
+    standby.run(&["STOP REPLICA"]);
+    wait_commit(&stage.source, 1, Instant::now());
+    candidates_say(&stage, "no SRV record has this name");
+    candidates_say(&stage, "it lacks");
+    let text = source(&stage, &["switch"]);
+    assert!(
+        text.contains(&format!("localhost:{}", standby.port())),
+        "{text}"
+    );
+    wait_commit(&standby, 2, Instant::now());
+    wait_same_executed(&standby, &stage.replica, seconds(30));
+    assert_same_data(&standby, &stage.replica);
+    // A new leader runs the hook again, and gives its own order.
+    let leader = &stage.cluster.nodes[stage.cluster.leader()];
+    assert!(
+        leader
+            .log()
+            .matches("gets from this node what it lacks")
+            .count()
+            <= 1
+    );
+    assert!(
+        fs::read_to_string(calls)
+            .expect("the hook ran")
+            .ends_with("before\nafter\n")
+    );
+
+    source(&stage, &["remove", SERVICE]);
+    wait::until("its servers go with it", seconds(20), || {
+        (!source(&stage, &["candidates"]).contains("localhost")).then_some(())
+    });
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::config::Conduct;
-pub use super::failover::order::Order;
+pub use super::failover::order::{Order, Outcome};
 use super::limits::Limits;
 use super::members::{MemberChange, Members};
 use super::raft::peer::Envelope;
@@ -118,8 +118,8 @@ pub enum SourceInput {
     Obeyed {
         /// The order.
         number: u64,
-        /// What the server said of itself before, if it was asked. Error: why it was not done.
-        result: Result<Option<Box<SourceFacts>>, String>,
+        /// Error: why it was not done.
+        result: Result<Outcome, String>,
     },
 }
 

@@ -43,7 +43,7 @@ settings! {
     spares = 0,
     /// Nodes, from the first, that begin with the program before.
     older = 0,
-    /// 1: a server follows the store and can take the source's place.
+    /// 1: a server follows the store and can take the source's place. 2: SRV records name it.
     standby = 0,
     /// Time without a source after which it does, in milliseconds.
     failover_ms = 1_000,

@@ -2,8 +2,8 @@
 //! tell it and the source to do.
 
 use kingbus_core::node::catalog::{Sealed, SourceDefinition, Start};
-use kingbus_core::node::port::{AdminInput, Input, Order, SourceInput};
-use kingbus_core::node::succession::{Candidate, Policy, SuccessionChange};
+use kingbus_core::node::port::{AdminInput, Input, Order, Outcome, SourceInput};
+use kingbus_core::node::succession::{Candidate, Policy, Server, SuccessionChange};
 
 use super::upstream::source_number;
 use super::{Event, World};
@@ -29,7 +29,10 @@ impl World {
         let change = match done {
             0 => SuccessionChange::Add(Box::new(Candidate {
                 definition: SourceDefinition {
-                    host: STANDBY.to_string(),
+                    host: match settings.standby {
+                        1 => STANDBY.to_string(),
+                        _ => "_mysql._tcp.test".to_owned(),
+                    },
                     port: 3306,
                     user: "repl".to_owned(),
                     password: Sealed(Vec::new()),
@@ -39,6 +42,7 @@ impl World {
                     encryption: Default::default(),
                 },
                 priority: 1,
+                named_by: None,
             })),
             _ => SuccessionChange::Policy(Policy {
                 after_ms: Some(settings.failover_ms),
@@ -81,7 +85,10 @@ impl World {
         (definition, order): (&SourceDefinition, Order),
     ) {
         let us = 4 * self.source_way_us(node);
-        let server = source_number(definition);
+        let server = match order {
+            Order::Resolve => STANDBY,
+            _ => source_number(definition),
+        };
         self.after(
             us,
             Event::Order {
@@ -105,16 +112,39 @@ impl World {
         let history = history.filter(|_| !self.hosts[node].walled);
         let is_there = history.filter(|history| self.sources.history(*history).up);
         let result = match (is_there, order) {
-            (_, Order::Begins { .. } | Order::Ends { .. }) => Ok(None),
+            (_, Order::Begins { .. } | Order::Ends { .. }) => Ok(Outcome::Done),
+            (_, Order::Resolve) => self.name_server_answers(),
             (None, _) => Err("connection refused".to_owned()),
             (Some(_), order) => {
                 self.carry_out_order(server, &order)?;
                 let present = self.sources.of_number(server).expect("it is there");
-                Ok(Some(Box::new(self.sources.history(present).facts())))
+                Ok(Outcome::Facts(Box::new(
+                    self.sources.history(present).facts(),
+                )))
             }
         };
         let obeyed = SourceInput::Obeyed { number, result };
         self.input(node, life, Input::Source(obeyed))
+    }
+
+    /// It names the standby, mostly with the first source; now and then it fails.
+    fn name_server_answers(&mut self) -> Result<Outcome, String> {
+        let numbers: &[u64] = match self.commits.below(8) {
+            0 => return Err("no answer in time".to_owned()),
+            1 => &[STANDBY],
+            _ => &[STANDBY, 1],
+        };
+        self.probes.hit("service_resolved");
+        let target = |number: &u64| {
+            (
+                Server {
+                    host: number.to_string(),
+                    port: 3306,
+                },
+                0,
+            )
+        };
+        Ok(Outcome::Targets(numbers.iter().map(target).collect()))
     }
 
     fn carry_out_order(&mut self, server: u64, order: &Order) -> Result<(), Violation> {
@@ -142,7 +172,7 @@ impl World {
                 self.sources.set_read_only(server, false);
                 self.sources.return_to(server);
             }
-            Order::Begins { .. } | Order::Ends { .. } => {}
+            Order::Resolve | Order::Begins { .. } | Order::Ends { .. } => {}
         }
         Ok(())
     }

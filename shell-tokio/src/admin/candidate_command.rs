@@ -2,6 +2,7 @@
 
 use clap::Args;
 use kingbus_core::node::status::SuccessionStatus;
+use kingbus_core::node::succession::Server;
 use serde_json::json;
 
 use super::cli::{SourceArgs, pretty, say};
@@ -83,7 +84,11 @@ impl ListArgs {
         let status = parse(value)?;
         let rows = status.candidates.iter().map(|one| {
             [
-                format!("{}:{}", one.host, one.port),
+                Server {
+                    host: one.host.clone(),
+                    port: one.port,
+                }
+                .to_string(),
                 one.priority.to_string(),
                 match one.read_only {
                     Some(true) => "read-only".to_owned(),

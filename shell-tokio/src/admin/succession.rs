@@ -87,6 +87,7 @@ pub(super) async fn add(State(port): State<Port>, body: Bytes) -> Response {
         Ok(Candidate {
             definition: source_body::definition(new.server, &port.keys)?,
             priority: new.priority,
+            named_by: None,
         })
     });
     let candidate = match candidate {

@@ -91,6 +91,8 @@ pub(super) fn parse(
         source: file.source.map(|section| at.source(section)).transpose()?,
         cluster,
         log: log::read(file.log).map_err(|(key, text)| at.error(key, text))?,
+        name_servers: typed::name_servers(&file.name_servers)
+            .map_err(|text| at.error("name_servers", &text))?,
         hooks: hooks::read(file.hooks).map_err(|(key, text)| at.error(key, text))?,
         archive: (file.archive.map(archive::read).transpose())
             .map_err(|(key, text)| at.error(key, text))?,

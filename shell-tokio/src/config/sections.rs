@@ -31,6 +31,10 @@ pub(super) struct File {
     /// sends it.
     /// Default: `"100MiB"`
     pub(super) join_bytes_per_second: Option<toml::Value>,
+    /// Where the SRV records of candidates are asked for, such as `["127.0.0.1:8600"]`; three at most.
+    /// Default: those of `/etc/resolv.conf`
+    #[serde(default)]
+    pub(super) name_servers: Vec<String>,
     pub(super) replicas: ReplicasSection,
     #[serde(default)]
     pub(super) admin: AdminSection,

@@ -140,6 +140,15 @@ pub fn host(text: &str) -> Result<(String, Option<u16>), String> {
     Ok((host.to_owned(), port.transpose()?))
 }
 
+/// Addresses of name servers.
+pub fn name_servers(texts: &[String]) -> Result<Vec<std::net::SocketAddr>, String> {
+    let read = |text: &String| {
+        let wrong = || format!("`{text}` is no address such as 10.0.0.2 or 127.0.0.1:8600");
+        crate::srv::name_server(text.trim()).ok_or_else(wrong)
+    };
+    texts.iter().map(read).collect()
+}
+
 /// A number of bytes with or without a unit: `500000`, `100GB`, `100 GiB`.
 pub fn size(text: &str) -> Option<u64> {
     let text = text.trim();

@@ -61,7 +61,7 @@ impl Node {
         if source.map(SourceDefinition::server).as_ref() == Some(&to) {
             return Err(format!("{to} is the source already"));
         }
-        if succession.candidate(&to).is_none() {
+        if succession.candidate(&to).is_none() || to.is_service() {
             return Err(format!(
                 "{to} is no candidate: kingbus source candidates lists them"
             ));
@@ -94,11 +94,15 @@ impl Node {
                 (is_new && is_full)
                     .then(|| format!("there are {CANDIDATES_MAX} candidates, and no more can be"))
             }
-            SuccessionChange::Remove(server) => succession
-                .candidate(server)
-                .is_none()
-                .then(|| format!("{server} is no candidate")),
-            SuccessionChange::Policy(_) | SuccessionChange::Switch(_) => None,
+            SuccessionChange::Remove(server) => match succession.candidate(server) {
+                None => Some(format!("{server} is no candidate")),
+                Some(one) => one.named_by.as_ref().map(|service| {
+                    format!("{service} names {server}: delete its SRV record, or remove {service}")
+                }),
+            },
+            SuccessionChange::Policy(_)
+            | SuccessionChange::Switch(_)
+            | SuccessionChange::Named(..) => None,
         };
         if let Some(text) = refused {
             return self.refuse_request(token, &text);

@@ -18,21 +18,6 @@ pub(super) struct Seen {
     pub(super) error: Option<String>,
 }
 
-impl Seen {
-    pub(super) fn note(&mut self, said: Result<Option<Box<SourceFacts>>, String>, now: Tick) {
-        match said {
-            Ok(facts) => {
-                *self = Seen {
-                    at: now,
-                    facts,
-                    error: None,
-                };
-            }
-            Err(text) => self.error = Some(text),
-        }
-    }
-}
-
 /// How far a server is from being the source.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Standing {
@@ -74,6 +59,16 @@ impl Node {
 
     /// The same for people.
     pub(super) fn standing_text(&self, server: &Server) -> String {
+        let is_answered = self
+            .failover
+            .seen
+            .get(server)
+            .is_some_and(|seen| seen.error.is_none());
+        if server.is_service() && is_answered {
+            let all = self.applied.catalog.succession.candidates.iter();
+            let named = all.filter(|one| one.named_by.as_ref() == Some(server));
+            return format!("SRV records, which name {} of these servers", named.count());
+        }
         match self.standing(server, Tick(0)) {
             Standing::Writable => "it has everything and is writable".to_owned(),
             Standing::ReadOnly => "it has everything and is read-only".to_owned(),

@@ -28,9 +28,9 @@ use serde::Serialize;
 use self::choice::{Seen, Standing};
 use super::Node;
 use super::ingest::State;
-use super::port::{Effect, Order, SourceEffect};
-use super::state::catalog::{Command, SourceDefinition, SourceFacts};
-use super::state::succession::{Server, SuccessionChange, Switch};
+use super::port::{Effect, Order, Outcome, SourceEffect};
+use super::state::catalog::{Command, SourceDefinition};
+use super::state::succession::{CANDIDATES_MAX, Server, SuccessionChange, Switch, Targets};
 use crate::planted::{Bug, planted};
 use crate::types::{TICK_MS, Tick};
 use crate::version::Version;
@@ -41,8 +41,8 @@ const LOOK_MS: u64 = 5_000;
 /// The same while the source is not there, or another one takes its place.
 const LOOK_SOON_MS: u64 = 250;
 
-/// An order that was not answered is given again after this time.
-const ORDER_MS_MAX: u64 = 5_000;
+/// A question that was not answered is asked again after this time; a shell gives it up earlier.
+const LOOK_MS_MAX: u64 = 15_000;
 
 /// Kinds of orders: a server has one of each at a time.
 pub(super) const ORDERS_MAX: usize = 7;
@@ -69,6 +69,8 @@ pub(super) struct Failover {
     settled: Option<Tick>,
     /// Whether the operators' hook has let it begin.
     begun: bool,
+    /// Whether the next source replicates from the store. Told again, it would throw its relay log away.
+    catches_up: bool,
     /// Why the last try was given up, and when.
     failed: Option<(String, Tick)>,
 }
@@ -114,6 +116,7 @@ impl Node {
                 self.failover.since = None;
                 self.failover.settled = None;
                 self.failover.begun = false;
+                self.failover.catches_up = false;
                 if let Some(to) = self.successor() {
                     self.propose_switch(Some(to));
                 }
@@ -155,15 +158,25 @@ impl Node {
             .seen
             .retain(|server, _| known.contains(server));
         for definition in all {
-            self.order(definition, Order::Look);
+            match definition.server().is_service() {
+                true => self.order(definition, Order::Resolve),
+                false => self.order(definition, Order::Look),
+            }
         }
     }
 
     /// Tells a server to do something, unless it was told so and has not answered.
     fn order(&mut self, definition: SourceDefinition, order: Order) {
         let (now, failover) = (self.now, &mut self.failover);
-        let late = |at: Tick| at.after_ms(ORDER_MS_MAX) < now;
-        failover.orders.retain(|_, (.., at)| !late(*at));
+        failover.orders.retain(|_, (_, order, at)| {
+            // An order that is given again would run beside the first one.
+            let only_asks = matches!(order, Order::Look | Order::Resolve);
+            at.after_ms(if only_asks {
+                LOOK_MS_MAX
+            } else {
+                SWITCH_MS_MAX
+            }) >= now
+        });
         let server = definition.server();
         let mut orders = failover.orders.values();
         if orders.any(|(to, given, _)| *to == server && *given == order) {
@@ -180,14 +193,25 @@ impl Node {
     }
 
     /// A server has done what it was told to, or not.
-    pub(super) fn obeyed(&mut self, number: u64, result: Result<Option<Box<SourceFacts>>, String>) {
+    pub(super) fn obeyed(&mut self, number: u64, result: Result<Outcome, String>) {
         let Some((server, order, _)) = self.failover.orders.remove(&number) else {
             return;
         };
         match (order, result) {
-            (Order::Look, result) => {
-                let seen = self.failover.seen.entry(server).or_default();
-                seen.note(result, self.now);
+            (Order::Look, Ok(Outcome::Facts(facts))) => {
+                let (at, facts) = (self.now, Some(facts));
+                self.failover.seen.insert(
+                    server,
+                    Seen {
+                        at,
+                        facts,
+                        error: None,
+                    },
+                );
+            }
+            (Order::Resolve, Ok(Outcome::Targets(targets))) => self.resolved(server, targets),
+            (Order::Look | Order::Resolve, result) => {
+                self.failover.seen.entry(server).or_default().error = result.err();
             }
             (Order::Begins { .. }, Ok(_)) => self.failover.begun = true,
             (Order::Begins { .. }, Err(text)) => {
@@ -215,7 +239,27 @@ impl Node {
             (Order::Stay, Ok(_)) => self.propose_switch(None),
             // The next look says what has become of it.
             (Order::Retire | Order::Promote { .. }, Ok(_)) => self.failover.looked = Tick(0),
-            (Order::CatchUp | Order::Ends { .. }, _) => {}
+            (Order::CatchUp, Ok(_)) => self.failover.catches_up = true,
+            (Order::CatchUp, Err(text)) => {
+                self.give_up(&format!(
+                    "{server} cannot be made a replica of this store: {text}"
+                ));
+            }
+            (Order::Ends { .. }, _) => {}
+        }
+    }
+
+    /// Has the log say what SRV records name, if that is news. The list stays as it is during a switch.
+    fn resolved(&mut self, service: Server, mut targets: Targets) {
+        self.failover.seen.insert(service.clone(), Seen::default());
+        targets.sort_by_key(|(server, priority)| (*priority, server.clone()));
+        targets.truncate(CANDIDATES_MAX);
+        let change = SuccessionChange::Named(service, targets);
+        let before = &self.applied.catalog.succession;
+        let mut after = before.clone();
+        after.change(&change);
+        if after != *before && before.switch.is_none() {
+            self.propose_succession(change);
         }
     }
 
@@ -246,7 +290,10 @@ impl Node {
     }
 
     fn propose_switch(&mut self, switch: Option<Switch>) {
-        let change = SuccessionChange::Switch(switch);
+        self.propose_succession(SuccessionChange::Switch(switch));
+    }
+
+    fn propose_succession(&mut self, change: SuccessionChange) {
         // If it is not taken, the next tick comes to the same.
         self.propose_command(&Command::Succeed {
             by: 0,
@@ -297,7 +344,9 @@ impl Node {
             Standing::Writable => self.follow_next(next),
             Standing::ReadOnly if switch.promotes => self.promote(next),
             Standing::Lacks(_) if planted(Bug::PromotedBehind) => self.promote(next),
-            Standing::Lacks(_) if switch.promotes => self.order(next, Order::CatchUp),
+            Standing::Lacks(_) if switch.promotes && !self.failover.catches_up => {
+                self.order(next, Order::CatchUp)
+            }
             Standing::Diverged(set) => {
                 let text = format!("{} has transactions that the store lacks: {set}", switch.to);
                 self.give_up(&text);

@@ -2,13 +2,27 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::state::succession::Server;
+use crate::node::state::catalog::SourceFacts;
+use crate::node::state::succession::{Server, Targets};
+
+/// What came of an order.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Outcome {
+    /// It was carried out.
+    Done,
+    /// The server says this of itself.
+    Facts(Box<SourceFacts>),
+    /// The SRV records name these servers.
+    Targets(Targets),
+}
 
 /// What a server is told that can be the source, or was.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
     /// Say how it is.
     Look,
+    /// It is the name of SRV records: ask for them.
+    Resolve,
     /// Let nobody write.
     Retire,
     /// Take writes again, since it stays the source.

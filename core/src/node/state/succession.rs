@@ -19,9 +19,23 @@ pub struct Server {
     pub port: u16,
 }
 
+impl Server {
+    /// Whether it is the name of SRV records, such as `_mysql._tcp.example.com` (RFC 2782), and stands for
+    /// the servers that they name.
+    pub fn is_service(&self) -> bool {
+        self.host.starts_with('_')
+    }
+}
+
+/// What SRV records name: servers, each with its priority.
+pub type Targets = Vec<(Server, u16)>;
+
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.port)
+        match self.is_service() {
+            true => f.write_str(&self.host),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
     }
 }
 
@@ -42,6 +56,8 @@ pub struct Candidate {
     pub definition: SourceDefinition,
     /// The lowest is taken first.
     pub priority: u32,
+    /// The SRV records that name it, unless an operator did.
+    pub named_by: Option<Server>,
 }
 
 /// When the source is replaced by itself.
@@ -91,6 +107,8 @@ pub enum SuccessionChange {
     Policy(Policy),
     /// The store goes over to another source, or gives that up.
     Switch(Option<Switch>),
+    /// The SRV records of this name say this now.
+    Named(Server, Targets),
 }
 
 impl Succession {
@@ -106,7 +124,7 @@ impl Succession {
         left && !planted(Bug::LeftSourceFollowed)
     }
 
-    pub(super) fn change(&mut self, change: &SuccessionChange) {
+    pub(in crate::node) fn change(&mut self, change: &SuccessionChange) {
         match change {
             SuccessionChange::Add(candidate) => {
                 self.remove(&candidate.definition.server());
@@ -117,11 +135,41 @@ impl Succession {
             SuccessionChange::Remove(server) => self.remove(server),
             SuccessionChange::Policy(policy) => self.policy = *policy,
             SuccessionChange::Switch(switch) => self.switch.clone_from(switch),
+            SuccessionChange::Named(service, targets) => self.named(service, targets),
         }
     }
 
+    /// The servers of a service are these, with its account. A server that is a candidate by another's word
+    /// stays as it is.
+    fn named(&mut self, service: &Server, targets: &Targets) {
+        let Some(of) = self.candidate(service).cloned() else {
+            return;
+        };
+        self.candidates
+            .retain(|one| one.named_by.as_ref() != Some(service));
+        for (server, priority) in targets {
+            let is_new = !server.is_service() && self.candidate(server).is_none();
+            if is_new && self.candidates.len() < CANDIDATES_MAX {
+                self.candidates.push(Candidate {
+                    definition: SourceDefinition {
+                        host: server.host.clone(),
+                        port: server.port,
+                        ..of.definition.clone()
+                    },
+                    priority: of.priority.saturating_add((*priority).into()),
+                    named_by: Some(service.clone()),
+                });
+            }
+        }
+        // The same answer makes the same list.
+        self.candidates
+            .sort_by_key(|one| (one.priority, one.definition.server()));
+    }
+
     fn remove(&mut self, server: &Server) {
-        let others = |candidate: &Candidate| candidate.definition.server() != *server;
+        let others = |one: &Candidate| {
+            one.definition.server() != *server && one.named_by.as_ref() != Some(server)
+        };
         self.candidates.retain(others);
     }
 
@@ -140,6 +188,7 @@ impl Succession {
             self.candidates.push(Candidate {
                 definition,
                 priority: u32::MAX,
+                named_by: None,
             });
         }
     }

@@ -8,6 +8,7 @@ pub(super) fn settings(seed: u64, settings: &mut Settings) {
     let rng = &mut Rng::new(seed, "standby", 0);
     settings.standby = u64::from(rng.chance(150_000));
     settings.failover_ms = *rng.pick(&[1_000, 1_000, 3_000]);
+    settings.standby *= *rng.pick(&[1, 1, 2]);
 }
 
 /// Sources that die for longer than that, and some that are only started again.

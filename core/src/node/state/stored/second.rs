@@ -11,7 +11,7 @@ use crate::encryption::Encryption;
 use crate::gtid::{Gtid, GtidSet, Uuid};
 use crate::node::limits::Limits;
 use crate::node::state::consumers::{ConsumerChange, Consumers};
-use crate::node::state::succession::{self, Policy, Server, Switch};
+use crate::node::state::succession::{self, Policy, Server, Switch, Targets};
 use crate::node::state::{applied, base, catalog, index};
 use crate::source::LastTransaction;
 use crate::types::{DiskId, Index, SegmentId, Term};
@@ -46,6 +46,7 @@ pub struct Candidate {
     compression: Wanted,
     encryption: Encryption,
     priority: u32,
+    named_by: Option<Server>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -54,6 +55,7 @@ pub enum SuccessionChange {
     Remove(Server),
     Policy(Policy),
     Switch(Option<Switch>),
+    Named(Server, Targets),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -205,6 +207,7 @@ impl From<&succession::Candidate> for Candidate {
             compression: of.definition.compression.clone(),
             encryption: of.definition.encryption.clone(),
             priority: of.priority,
+            named_by: of.named_by.clone(),
         }
     }
 }
@@ -218,6 +221,7 @@ impl From<Candidate> for succession::Candidate {
                 ..is.definition.into()
             },
             priority: is.priority,
+            named_by: is.named_by,
         }
     }
 }
@@ -232,6 +236,9 @@ impl From<&succession::SuccessionChange> for SuccessionChange {
                 SuccessionChange::Remove(server.clone())
             }
             succession::SuccessionChange::Policy(policy) => SuccessionChange::Policy(*policy),
+            succession::SuccessionChange::Named(service, targets) => {
+                SuccessionChange::Named(service.clone(), targets.clone())
+            }
             succession::SuccessionChange::Switch(switch) => {
                 SuccessionChange::Switch(switch.clone())
             }
@@ -248,6 +255,9 @@ impl From<SuccessionChange> for succession::SuccessionChange {
             SuccessionChange::Remove(server) => succession::SuccessionChange::Remove(server),
             SuccessionChange::Policy(policy) => succession::SuccessionChange::Policy(policy),
             SuccessionChange::Switch(switch) => succession::SuccessionChange::Switch(switch),
+            SuccessionChange::Named(service, targets) => {
+                succession::SuccessionChange::Named(service, targets)
+            }
         }
     }
 }

@@ -1,0 +1,27 @@
+//! A real name server on this machine, which asks no other one.
+
+use std::process::Command;
+
+use crate::process::Process;
+use crate::scratch::Scratch;
+
+/// Starts dnsmasq at a port, with SRV records of one name: a port of `localhost` and its priority for each.
+pub fn serve(scratch: &Scratch, port: u16, name: &str, records: &[(u16, u16)]) -> Process {
+    let mut command = Command::new("/usr/sbin/dnsmasq");
+    command.args([
+        "--no-daemon",
+        "--conf-file=/dev/null",
+        "--no-resolv",
+        "--no-hosts",
+        "--local=/test/",
+    ]);
+    command.args([
+        "--bind-interfaces",
+        "--listen-address=127.0.0.1",
+        &format!("--port={port}"),
+    ]);
+    for (port, priority) in records {
+        command.arg(format!("--srv-host={name},localhost,{port},{priority}"));
+    }
+    Process::start("dnsmasq", command, &scratch.path().join("dnsmasq.log"))
+}
