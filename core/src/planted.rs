@@ -105,6 +105,18 @@ bugs! {
     EntryTypeForgotten = "entry-type-forgotten":
         "A follower that is far behind gets a change of the members as an unknown entry.",
 
+    // After a lost majority.
+    RecoveryDropsTail = "recovery-drops-tail":
+        "A node goes on alone without the entries that it did not know to be committed.",
+    RecoveryKeepsFounder = "recovery-keeps-founder": "A node goes on alone as the cluster of before.",
+    AncestorsForgotten = "ancestors-forgotten":
+        "A new node that reads the log of before a recovery is taken for a stranger.",
+    LearnerNotPaced = "learner-not-paced": "A learner that lacks much is sent it at once.",
+
+    // Retention by time.
+    OneClockBelieved = "one-clock-believed": "One clock is enough to judge the age of a file.",
+    YoungFilePurged = "young-file-purged": "The search by age ends one file too far.",
+
     // Memory.
     MetasKept = "metas-kept": "Applied entries stay in memory.",
 

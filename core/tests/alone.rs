@@ -1,18 +1,15 @@
-//! A node goes on without the others: also from the middle of a change of the members.
+//! A node that began alone becomes one that others can join.
 
-use std::collections::VecDeque;
 use std::iter;
 
 use kingbus_core::gtid::Uuid;
 use kingbus_core::log::Recovered;
 use kingbus_core::node::applied::Applied;
-use kingbus_core::node::members::{Member, MemberChange, Members};
-use kingbus_core::node::meta::Meta;
+use kingbus_core::node::members::{Member, Members};
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::{DiskId, Index, NodeId, SegmentId, Span, Term};
+use kingbus_core::types::NodeId;
 use kingbus_core::version::Version;
-use raft::eraftpb::{Entry, EntryType};
 
 /// A node that hears of no leader asks for votes before so many ticks have passed.
 const ELECTION_TICKS_MAX: u64 = 200;
@@ -35,45 +32,6 @@ fn config() -> Config {
     }
 }
 
-fn three() -> Members {
-    let voter = |id| Member {
-        disk: DiskId::new(id as u32),
-        ..Member::voter(NodeId(id), format!("n{id}"))
-    };
-    Members::new((1..=3).map(voter).collect())
-}
-
-/// The log of node 2 of three: entry 1 is applied, and entry 2 begins to take node 1 out.
-fn in_the_middle_of_a_change() -> Recovered {
-    let change = three().change(&[MemberChange::Remove(NodeId(1))]);
-    let entry = Entry {
-        entry_type: EntryType::EntryConfChangeV2,
-        index: 2,
-        term: 1,
-        data: change.expect("it can be made").encode().into(),
-        ..Entry::default()
-    };
-    let span = Span {
-        segment: SegmentId(1),
-        offset: 400,
-        len: entry.data.len() as u32,
-    };
-    let meta = Meta::of(&entry, span, Version::LAST).expect("an entry");
-    Recovered {
-        applied: Applied {
-            index: Index(1),
-            members: three(),
-            speaks: Version::LAST,
-            ..Applied::default()
-        },
-        metas: VecDeque::from([meta]),
-        terms: vec![(Index(1), Term(1))],
-        commit: Index(1),
-        disk: DiskId::new(2),
-        ..Recovered::default()
-    }
-}
-
 /// Lets the disk do all that it is asked for.
 fn settle(node: &mut Node) {
     loop {
@@ -88,16 +46,6 @@ fn settle(node: &mut Node) {
             None => return,
         }
     }
-}
-
-#[test]
-fn change_that_was_under_way_ends_and_the_log_says_who_is_left() {
-    let founder = DiskId::new(77).expect("not 0");
-    let mut node = Node::alone(config(), in_the_middle_of_a_change(), founder);
-    settle(&mut node);
-    assert!(node.is_alone_for_good());
-    // What was there counts, and the entries of this node come behind it.
-    assert!(node.commit() > Index(2));
 }
 
 #[test]

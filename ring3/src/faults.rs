@@ -188,8 +188,8 @@ impl World {
                 self.ask_purge(keep);
                 None
             }
-            // Nobody is a candidate here.
-            What::SwitchSource => None,
+            // Nobody is a candidate here, and no majority is given up.
+            What::SwitchSource | What::Recover { .. } => None,
             What::Members { changes } => {
                 self.wish(&changes);
                 None

@@ -100,7 +100,7 @@ impl World {
             }
             Asked::Purge => Note::Purge { node, done },
             Asked::HandOver => Note::HandOver { node, done },
-            Asked::Succession => unreachable!("nobody names candidates here"),
+            Asked::Succession | Asked::Retention => unreachable!("nobody asks for that here"),
         };
         self.note(note);
     }

@@ -25,6 +25,9 @@ const HAND_OVER_TOKEN: u64 = 1 << 41;
 /// The first request about who can take the source's place.
 pub const SUCCESSION_TOKEN: u64 = 1 << 42;
 
+/// The request to keep binlog for a time.
+pub const RETENTION_TOKEN: u64 = 1 << 43;
+
 /// A step that was refused so often is given up.
 const TRIES_MAX: u32 = 8;
 
@@ -41,12 +44,15 @@ pub enum Asked {
     HandOver,
     /// To say who can take the source's place.
     Succession,
+    /// To say for how long binlog is kept.
+    Retention,
 }
 
 impl Asked {
     /// What the request with this number was about.
     pub fn of(token: u64) -> Asked {
         match token {
+            RETENTION_TOKEN.. => Asked::Retention,
             SUCCESSION_TOKEN.. => Asked::Succession,
             HAND_OVER_TOKEN.. => Asked::HandOver,
             PURGE_TOKEN.. => Asked::Purge,
@@ -168,6 +174,14 @@ impl Wishes {
     /// Whether nothing is left to do.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
+    }
+
+    /// Nothing of it is wanted any more.
+    pub fn forget(&mut self) {
+        *self = Wishes {
+            asked: self.asked,
+            ..Wishes::default()
+        };
     }
 
     /// One more step; nodes go from 0.

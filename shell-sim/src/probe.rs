@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 158] = [
+pub const EXPECTED: [&str; 162] = [
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
     "acknowledgement_lost_with_the_connection",
@@ -72,6 +72,7 @@ pub const EXPECTED: [&str; 158] = [
     "left_unsynced",
     "log_tail_replaced",
     "log_tail_replaced_before_it_was_durable",
+    "lone_voter_got_company",
     "long_body_padded",
     "loss_noticed",
     "majority_lost",
@@ -95,6 +96,9 @@ pub const EXPECTED: [&str; 158] = [
     "purge_done",
     "purge_waits_for_a_reader",
     "purged",
+    "purged_by_age",
+    "recovered",
+    "recovery_interrupted",
     "replica_came_again",
     "replica_credit_used_up",
     "replica_finds_no_service",
@@ -166,14 +170,16 @@ pub const EXPECTED: [&str; 158] = [
 ];
 
 /// Situations that some seed or scenario reaches, and the seeds of `ci/test` need not.
-const RARER: [&str; 8] = [
+const RARER: [&str; 10] = [
     "applied_first_at_a_start",
     "chunk_void",
     "dump_refused_by_the_source",
     "emptied_node_votes",
+    "learner_paced",
     "lost_tail_noticed_in_the_file",
     "program_went_back",
     "purged_while_it_was_read",
+    "recovered_inside_a_change",
     "replaced_entry_came_back",
 ];
 

@@ -5,32 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use kingbus_core::node::go_on_alone;
 use kingbus_core::node::index::Checkpoint;
-use kingbus_core::node::{Config as NodeConfig, Node};
+use kingbus_core::node::port::{DiskEffect, DiskInput};
 use kingbus_core::types::{DiskId, Index, Term};
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use crate::admin::cli::say;
-use crate::admin::requests::Requests;
 use crate::admin::show::table;
 use crate::config::Config;
 use crate::disk::{Cache, Disk, Reader, log_folder};
-use crate::driver::{self, Driver, Outlets};
 use crate::folder::Folder;
 use crate::identity::Identity;
 use crate::opening::{self, Opened, Trouble};
-use crate::peers::Peers;
-use crate::replicas::Registry;
-use crate::secret::Keys;
-use crate::serving::ServingState;
-use crate::{log_lines, moment, os, serve, source};
+use crate::{log_lines, moment, os, serve};
 
-/// The log says it in this time.
+/// The disk takes the records in this time.
 const WRITTEN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// What is committed is written to an idle log after a moment.
-const SETTLED: Duration = Duration::from_secs(1);
 
 /// Which node, and what else is left of the cluster.
 #[derive(Debug, Args)]
@@ -94,7 +86,13 @@ impl RecoverArgs {
         if !self.begin {
             return say("Nothing was changed. With --begin, this node goes on alone\n");
         }
-        let keys = Keys::new(&identity.secret).and_before(identity.secret_before.as_ref());
+        let opened = open(&config.data)?;
+        if opened.recovered.disk.is_none() {
+            return Err(format!(
+                "{}: there is no log to go on with",
+                config.data.display()
+            ));
+        }
         let founder = loop {
             if let Some(founder) = DiskId::new(os::random()) {
                 break founder;
@@ -103,11 +101,8 @@ impl RecoverArgs {
         let node_config = serve::node_config(&config, &identity);
         let runtime = tokio::runtime::Runtime::new();
         let runtime = runtime.map_err(|error| format!("the runtime cannot be started: {error}"))?;
-        runtime.block_on(go_on_alone(open(&config.data)?, node_config, keys, founder))?;
-        let members = open(&config.data)?.recovered.applied.members;
-        if members.founder() != Some(founder) {
-            return Err("it was not written in time: do the same again".to_owned());
-        }
+        let effects = go_on_alone(&node_config, &opened.recovered, founder);
+        runtime.block_on(write(opened, effects))?;
         say(
             "done: start this node. Add others with `kingbus members add`, each with a new number and an \
              empty data folder\n",
@@ -171,50 +166,34 @@ fn missing(own: &Found) -> String {
     )
 }
 
-/// Runs the node until its log says that it is alone.
-async fn go_on_alone(
-    opened: Opened,
-    config: NodeConfig,
-    keys: Keys,
-    founder: DiskId,
-) -> Result<(), String> {
-    let (inbox, answers, inputs) = driver::queues();
-    let cache = Arc::new(Cache::new(0));
-    let reader = Reader::new(opened.files.clone(), cache, answers.clone());
-    let identity = source::Identity {
-        server_id: config.server_id,
-        server_uuid: config.cluster,
-        port: 0,
-        keys,
-        means: None,
-    };
-    let requests = Arc::new(Requests::new(inbox.clone()));
-    let outlets = Outlets {
-        peers: Peers::default(),
-        source: source::Connector::new(identity, inbox),
-        replicas: Registry::default(),
-        serving: ServingState::not(""),
-        accounts: Arc::default(),
-        disk: Disk::start(opened.files, opened.index, &reader, answers),
-        requests: requests.clone(),
-    };
-    let node = Node::alone(config, opened.recovered, founder);
-    let (stop, stopped) = oneshot::channel();
-    let driver = tokio::spawn(Driver::new(node, inputs, outlets, None).run(stopped));
-    let until = Instant::now() + WRITTEN_TIMEOUT;
-    loop {
-        let status = requests.status().await.ok_or("the node ended")?;
-        if status.role == "leader" && status.applied == status.last && status.last > 0 {
-            break;
+/// Carries out the effects, each behind a durable one.
+async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
+    let (answers, mut answered) = mpsc::unbounded_channel();
+    let reader = Reader::new(
+        opened.files.clone(),
+        Arc::new(Cache::new(0)),
+        answers.clone(),
+    );
+    let mut disk = Disk::start(opened.files, opened.index, &reader, answers);
+    let writing = async {
+        for effect in effects {
+            let mut waits = matches!(effect, DiskEffect::Write { .. });
+            disk.carry_out(effect);
+            while waits {
+                match answered.recv().await {
+                    Some(DiskInput::Written { .. }) => waits = false,
+                    Some(DiskInput::Full(true)) => return Err("the disk is full".to_owned()),
+                    Some(DiskInput::Damaged { text }) => return Err(text),
+                    None => return Err("the disk does not answer".to_owned()),
+                    Some(_) => {}
+                }
+            }
         }
-        if Instant::now() > until {
-            return Err("the disk is too slow; do the same again".to_owned());
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
-    sleep(SETTLED).await;
-    // A driver that ended has said so.
-    let _ = stop.send(());
-    let ended = driver.await.map_err(|_| "the node failed; see above")?;
-    ended.map_err(|error| error.to_string())
+        Ok(())
+    };
+    let written = timeout(WRITTEN_TIMEOUT, writing).await;
+    let written = written.unwrap_or_else(|_| Err("the disk is too slow".to_owned()));
+    written.map_err(|text| format!("{text}: see to that, and run this again"))?;
+    disk.stop().await;
+    Ok(())
 }

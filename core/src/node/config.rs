@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::Limits;
 use super::members::Members;
 use crate::gtid::Uuid;
+use crate::log::Layout;
 use crate::types::NodeId;
 use crate::version::Version;
 
@@ -40,6 +41,17 @@ pub struct Config {
     pub conduct: Conduct,
     /// The newest version that is written and understood: the program's last, but in tests of upgrades.
     pub knows: Version,
+}
+
+impl Config {
+    /// How its segments are laid out.
+    pub(super) fn layout(&self) -> Layout {
+        Layout {
+            cluster: self.cluster,
+            segment_bytes: self.segment_bytes,
+            long_body_bytes: self.long_body_bytes,
+        }
+    }
 }
 
 /// What operators choose for one node.

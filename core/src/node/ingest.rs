@@ -174,8 +174,7 @@ impl Node {
             && self.disk.damaged.is_none()
             && self.applied.catalog.source.is_some()
             && !self.applied.catalog.paused
-            && !self.applied.catalog.succession.is_left()
-            && self.alone.is_none();
+            && !self.applied.catalog.succession.is_left();
         match &self.ingest.state {
             State::None if !wanted => return self.source_reached(),
             _ if !wanted => {

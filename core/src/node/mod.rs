@@ -36,7 +36,7 @@ use self::config::ELECTION_TICKS;
 use self::failover::Failover;
 use self::health::Health;
 use self::ingest::Ingest;
-use self::members::alone::Alone;
+pub use self::members::alone::go_on_alone;
 use self::members::reconfigure::Reconfiguring;
 use self::members::stranger::Stranger;
 use self::members::versions::Versions;
@@ -62,7 +62,7 @@ use self::state::applied::Applied;
 pub use self::state::{applied, base, catalog, clock, consumers, index, meta, search, succession};
 use self::words::Errands;
 use crate::accounts::AllAccounts;
-use crate::log::{Layout, Recovered, Writer};
+use crate::log::{Recovered, Writer};
 use crate::planted::{Bug, planted};
 use crate::types::{DiskId, Index, NodeId, Term, Tick};
 
@@ -107,7 +107,6 @@ pub struct Node {
     requests: Requests,
     errands: Errands,
     reconfiguring: Reconfiguring,
-    alone: Option<Alone>,
     handover: Option<HandOver>,
     currency: Currency,
     purge: Purge,
@@ -130,19 +129,10 @@ struct Disk {
 impl Node {
     /// A node that goes on where the log on its disk ends.
     pub fn new(config: Config, recovered: Recovered) -> Node {
-        Node::begin(config, recovered, None)
-    }
-
-    fn begin(config: Config, recovered: Recovered, alone: Option<Alone>) -> Node {
         let commit_noted = recovered.commit.0;
         let applied = recovered.applied.clone();
         let begins = recovered.begins;
-        let layout = Layout {
-            cluster: config.cluster,
-            segment_bytes: config.segment_bytes,
-            long_body_bytes: config.long_body_bytes,
-        };
-        let writer = Writer::new(layout, config.opening, &recovered);
+        let writer = Writer::new(config.layout(), config.opening, &recovered);
         let raft = ready::raft_node(&config, recovered);
         let mut node = Node {
             config,
@@ -174,7 +164,6 @@ impl Node {
             requests: Requests::default(),
             errands: Errands::default(),
             reconfiguring: Reconfiguring::new(),
-            alone,
             handover: None,
             currency: Currency::default(),
             purge: Purge::default(),

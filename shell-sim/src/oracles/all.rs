@@ -15,6 +15,7 @@ use super::a_leader_has_a_majority::a_leader_has_a_majority;
 use super::a_leader_is_a_voter::a_leader_is_a_voter;
 use super::answers_are_durable::answers_are_durable;
 use super::committed_is_durable_on_a_majority::Committed;
+use super::configurations::id;
 use super::executed_is_a_function_of_the_log::Executed;
 use super::honest_purge::{honest_purge, honestly_ahead};
 use super::leader_completeness::leader_completeness;
@@ -108,6 +109,31 @@ impl Oracles {
     pub fn wiped(&mut self, node: usize) {
         self.votes.wiped(node);
         self.logs.wiped(node);
+    }
+
+    /// Whether a node is a member, and its disk has all that is committed.
+    pub fn can_survive(&self, node: usize) -> bool {
+        let is_member = self.members.have_begun() && self.members.last().get(id(node)).is_some();
+        let has =
+            |(index, term): (Index, u64)| self.logs.of(node).durable.term_at(index.0) == Some(term);
+        is_member && self.state.last().is_some_and(has)
+    }
+
+    /// What is in the log of this node counts, without a majority.
+    pub fn goes_on_alone(&mut self, node: usize) {
+        self.committed.last = self.last_written(node);
+    }
+
+    /// The last entry that a node has written.
+    pub fn last_written(&self, node: usize) -> u64 {
+        self.logs.of(node).written.terms.len() as u64
+    }
+
+    /// Whether a node ever belonged to the cluster.
+    pub fn was_member(&self, node: usize) -> bool {
+        self.members
+            .all()
+            .any(|members| members.get(id(node)).is_some())
     }
 
     /// A node writes these records at `offset` of a segment. Some: they are a snapshot, and replace its log.

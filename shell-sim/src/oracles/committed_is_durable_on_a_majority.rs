@@ -10,7 +10,7 @@ use super::logs::Logs;
 /// What is known to be committed.
 #[derive(Debug, Default)]
 pub struct Committed {
-    last: u64,
+    pub(super) last: u64,
 }
 
 impl Committed {

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_core::node::members::{Members, Role};
-use kingbus_core::types::{Index, NodeId};
+use kingbus_core::types::{DiskId, Index, NodeId};
 
 use super::members_are_a_function_of_the_log::members_of;
 use super::{Violation, number};
@@ -21,6 +21,8 @@ pub struct Configurations {
     /// By the entry that made them.
     changes: BTreeMap<u64, Members>,
     nodes: Vec<Seen>,
+    /// What an operator made founders, after a lost majority.
+    new_founders: Vec<DiskId>,
 }
 
 /// What a node has applied.
@@ -38,6 +40,7 @@ impl Configurations {
             founders,
             nobody: Members::default(),
             changes: BTreeMap::new(),
+            new_founders: Vec::new(),
             nodes: vec![Seen::default(); nodes],
         }
     }
@@ -48,6 +51,16 @@ impl Configurations {
             before: applied.0,
             now: applied.0,
         };
+    }
+
+    /// The log may get this founder.
+    pub fn may_found(&mut self, founder: DiskId) {
+        self.new_founders.push(founder);
+    }
+
+    /// All that there were.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Members> {
+        std::iter::once(&self.founders).chain(self.changes.values())
     }
 
     /// A node is about to take an input.
@@ -68,7 +81,12 @@ impl Configurations {
             return Ok(None);
         };
         let before = self.changes.range(..index.0).next_back();
-        let members = members_of(index, body, before.map(|(_, members)| members))?;
+        let members = members_of(
+            index,
+            body,
+            before.map(|(_, members)| members),
+            &self.new_founders,
+        )?;
         if self.changes.contains_key(&index.0) {
             return Ok(None);
         }

@@ -3,16 +3,18 @@
 
 use kingbus_core::node::members::{Members, Reconfiguration};
 use kingbus_core::node::status::Status;
-use kingbus_core::types::Index;
+use kingbus_core::types::{DiskId, Index};
 
 use super::Violation;
 use super::configurations::Configurations;
 
-/// The members that an entry makes of those before it. What tells the log from others stays.
+/// The members that an entry makes of those before it. What tells the log from others stays, unless an
+/// operator has chosen one of `new_founders`.
 pub(super) fn members_of(
     index: Index,
     body: &[u8],
     before: Option<&Members>,
+    new_founders: &[DiskId],
 ) -> Result<Members, Violation> {
     let Ok(Reconfiguration { members, .. }) = Reconfiguration::decode(body) else {
         return wrong(format!(
@@ -20,7 +22,8 @@ pub(super) fn members_of(
         ));
     };
     let founder = members.founder();
-    if founder.is_none() || before.is_some_and(|before| before.founder() != founder) {
+    let is_chosen = founder.is_some_and(|founder| new_founders.contains(&founder));
+    if founder.is_none() || !is_chosen && before.is_some_and(|before| before.founder() != founder) {
         return wrong(format!("entry {index} gives the log another founder"));
     }
     Ok(members)

@@ -22,6 +22,7 @@ mod a_refused_source_is_reported;
 mod a_silent_node_is_found;
 mod a_stuck_leader_hands_over;
 mod a_successor_has_everything;
+mod a_survivor_begins_anew;
 mod acknowledgements_are_said;
 mod answers_are_durable;
 mod committed_is_durable_on_a_majority;
@@ -32,6 +33,7 @@ mod file_names_never_go_back;
 mod frames_read_back;
 mod honest_purge;
 mod leader_completeness;
+mod learners_are_paced;
 mod log_has_no_gap;
 mod log_matching;
 mod members_are_a_function_of_the_log;
@@ -55,6 +57,7 @@ mod term_and_commit_never_go_back;
 mod the_source_is_understood;
 mod what_is_lacking_is_said;
 mod writes_are_numbered_upwards;
+mod young_binlog_stays;
 
 use std::fmt;
 
@@ -69,6 +72,7 @@ pub use self::a_refused_source_is_reported::{
 pub use self::a_silent_node_is_found::a_silent_node_is_found;
 pub use self::a_stuck_leader_hands_over::hands_over_when_stuck;
 pub use self::a_successor_has_everything::{a_left_source_is_left, a_successor_has_everything};
+pub use self::a_survivor_begins_anew::a_survivor_begins_anew;
 pub use self::acknowledgements_are_said::acknowledgements_are_said;
 pub use self::all::Oracles;
 pub use self::configurations::{Configurations, text as members_text};
@@ -76,6 +80,7 @@ pub use self::damage_is_noticed::damage_is_noticed;
 pub use self::election_safety::ElectionSafety;
 pub use self::file_names_never_go_back::{ServedFile, ServedFiles};
 pub use self::frames_read_back::frames_read_back;
+pub use self::learners_are_paced::Paced;
 pub use self::logs::Logs;
 pub use self::memory_is_bounded::{credit_is_kept, memory_is_bounded};
 pub use self::no_gap_no_repeat::{Have, ReplicaStream};
@@ -94,6 +99,7 @@ pub use self::state_machine_safety::StateMachineSafety;
 pub use self::the_source_is_understood::the_source_is_understood;
 pub use self::what_is_lacking_is_said::what_is_lacking_is_said;
 pub use self::writes_are_numbered_upwards::writes_are_numbered_upwards;
+pub use self::young_binlog_stays::young_binlog_stays;
 
 /// A property that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -29,7 +29,8 @@ impl What {
 impl Schedule {
     /// Nodes that may be damaged: fewer than half of the voters; none where others may come to vote.
     pub fn damaged_max(&self) -> usize {
-        let changes = |fault: &Fault| matches!(fault.what, What::Members { .. });
+        let changes =
+            |fault: &Fault| matches!(fault.what, What::Members { .. } | What::Recover { .. });
         if self.nodes == 0 || self.faults.iter().any(changes) {
             return 0;
         }

@@ -195,6 +195,11 @@ pub enum What {
         /// So many files besides the newest one stay.
         keep: u64,
     },
+    /// All members but one are lost for good, and an operator has that one go on alone. Spare nodes join it.
+    Recover {
+        /// This node, or the next one that has all that is committed.
+        target: Target,
+    },
     /// An operator has the leader hand over.
     HandOver,
     /// An operator has another server take the source's place.

@@ -29,6 +29,7 @@ impl Schedule {
         let nodes = nodes.unwrap_or_else(|| members::nodes(seed, &mut settings));
         let mut faults = faults(seed, nodes, &settings);
         faults.extend(members::faults(seed, nodes, &settings));
+        faults.extend(members::recoveries(seed, nodes, &settings));
         disk::settings(seed, &mut settings);
         faults.extend(disk::faults(seed, nodes, &settings));
         faults.extend(disk::ghosts(seed, nodes, &mut settings));

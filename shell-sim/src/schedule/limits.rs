@@ -20,6 +20,7 @@ fn limits(name: &str) -> (u64, u64) {
         "history" | "begin_after" | "replica_holes" => (0, 100_000),
         "recent_rows_max"
         | "read_rows_max"
+        | "learner_kib_s"
         | "checkpoint_bytes"
         | "long_body_bytes"
         | "transaction_bytes_max"

@@ -2,6 +2,7 @@
 
 use kingbus_core::gtid::Uuid;
 use kingbus_core::node::Config;
+use kingbus_core::node::config::Conduct;
 use kingbus_core::node::limits::Limits;
 use kingbus_core::node::members::Members;
 use kingbus_core::types::NodeId;
@@ -39,7 +40,10 @@ impl Schedule {
                 held_bytes: settings.retain_slack_bytes,
                 ..Limits::default()
             },
-            conduct: Default::default(),
+            conduct: Conduct {
+                learner_bytes_s: settings.learner_kib_s << 10,
+                ..Conduct::default()
+            },
             knows: Version::LAST,
         }
     }

@@ -41,6 +41,8 @@ settings! {
     learners = 0,
     /// Nodes that begin outside of the cluster, behind the learners.
     spares = 0,
+    /// What learners that lack much are sent, in KiB a second.
+    learner_kib_s = 100 << 10,
     /// Nodes, from the first, that begin with the program before.
     older = 0,
     /// 1: a server follows the store and can take the source's place. 2: SRV records name it.
@@ -104,6 +106,10 @@ settings! {
     retain_bytes = 0,
     /// Log that is kept beyond that for a node or a replica that is behind.
     retain_slack_bytes = 1 << 40,
+    /// Seconds for which an operator has binlog kept; 0: for ever, and nobody knows the time of day.
+    retain_s = 0,
+    /// The node whose time of day is a year ahead; 0: none.
+    wrong_clock = 0,
 
     /// Transactions in the source's binlog before the store begins.
     history = 20,

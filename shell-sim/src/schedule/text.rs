@@ -106,6 +106,7 @@ impl fmt::Display for What {
             }
             What::Purge { keep } => write!(f, "purge keep {keep}"),
             What::HandOver => write!(f, "hand-over"),
+            What::Recover { target } => write!(f, "recover {target}"),
             What::SwitchSource => write!(f, "switch-source"),
             What::ReplicaCut { replica, moment } => write!(f, "replica-cut {replica} {moment}"),
             What::ReplicaLost { replica } => write!(f, "replica-lost {replica}"),
@@ -375,6 +376,9 @@ impl<'a> Words<'a> {
                 changes: self.changes()?,
             },
             "hand-over" => What::HandOver,
+            "recover" => What::Recover {
+                target: self.target()?,
+            },
             "switch-source" => What::SwitchSource,
             "purge" => What::Purge {
                 keep: {

@@ -3,6 +3,9 @@
 use kingbus_core::event::{HEADER_LEN, Header, flags, kind};
 use kingbus_core::gtid::GtidSet;
 
+/// When each run begins, in seconds since 1970.
+pub const FIRST_SECOND: u32 = 1_700_000_000;
+
 /// How a server writes its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hand {
@@ -27,7 +30,7 @@ impl Hand {
             checksum: true,
             patch: 4,
             life: 0,
-            second: 1_700_000_000,
+            second: FIRST_SECOND,
         }
     }
 

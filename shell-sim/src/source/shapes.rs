@@ -128,7 +128,7 @@ pub fn transaction(recipe: Recipe, hand: Hand, start: u64) -> Made {
         start,
         fill: gtid.gno as u8 ^ (life as u8).rotate_right(3),
     };
-    let committed_us = 1_700_000_000_000_000 + (hand.life << 32) + gtid.gno;
+    let committed_us = u64::from(hand.second) * 1_000_000 + hand.life * 1_000 + gtid.gno;
     let (kind, body) = match gtid.tsid.tag.is_none() {
         true => (kind::GTID, plain_gtid(gtid, len, committed_us)),
         false => (kind::GTID_TAGGED, tagged_gtid(gtid, len, committed_us)),

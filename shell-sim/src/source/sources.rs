@@ -59,6 +59,13 @@ impl Sources {
         standby.semi_sync.all_are_told(&standby.transactions);
     }
 
+    /// The time of day, for all servers. No clock goes back.
+    pub fn clocks_say(&mut self, unix_s: u32) {
+        for source in &mut self.histories {
+            source.hand.second = source.hand.second.max(unix_s);
+        }
+    }
+
     /// A server lets nobody write from now on, or somebody again.
     pub fn set_read_only(&mut self, number: u64, read_only: bool) {
         let at = self.now[number as usize - 1];

@@ -106,7 +106,12 @@ impl World {
         }
     }
 
-    fn disk_effect(&mut self, node: usize, life: u64, effect: DiskEffect) -> Result<(), Violation> {
+    pub(super) fn disk_effect(
+        &mut self,
+        node: usize,
+        life: u64,
+        effect: DiskEffect,
+    ) -> Result<(), Violation> {
         match effect {
             DiskEffect::Create { segment, len } => {
                 self.hosts[node].disk.segments.create(segment, len);

@@ -113,6 +113,7 @@ impl World {
             What::Members { changes } => self.wish(&changes),
             What::Purge { keep } => self.ask_purge(keep)?,
             What::HandOver => self.ask_hand_over()?,
+            What::Recover { target } => self.recover(self.resolve(target))?,
             What::SwitchSource => self.ask_switch()?,
             What::ReplicaCut { replica, moment } => self.cut_replica(replica, moment)?,
             What::ReplicaLost { replica } => self.lose_replica(replica),
@@ -176,6 +177,7 @@ impl World {
             | What::ReplicaLost { .. }
             | What::Purge { .. }
             | What::HandOver
+            | What::Recover { .. }
             | What::SwitchSource
             | What::ReplicaFresh { .. }
             | What::ReplicaHole { .. }

@@ -10,7 +10,7 @@ use kingbus_core::version::Version;
 use super::TICK_US;
 use super::event::Event;
 use crate::disk::Disk;
-use crate::oracles::Told;
+use crate::oracles::{Paced, Told};
 use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
 use crate::source::Link;
@@ -29,6 +29,10 @@ pub struct Host {
     pub damaged: bool,
     /// Whether its disk was emptied.
     pub wiped: bool,
+    /// Another node went on without it: it never starts again.
+    pub lost: bool,
+    /// What it sent to learners that lack much, as the leader of its last term.
+    pub paced: Paced,
     /// Whether it does not reach the source.
     pub walled: bool,
     /// It says itself that its disk was emptied, and takes no part.
@@ -104,6 +108,8 @@ impl Host {
             disk: Disk::new(seed, number),
             damaged: false,
             wiped: false,
+            lost: false,
+            paced: Paced::default(),
             given_up: false,
             paused: 0,
             walled: false,

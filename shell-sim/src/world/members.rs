@@ -21,6 +21,9 @@ impl World {
             (*change, node)
         });
         let resolved: Vec<_> = resolved.collect();
+        if resolved.iter().any(|(_, node)| self.hosts[*node].lost) {
+            return;
+        }
         self.wishes.wish(resolved.into_iter());
         self.try_soon(1);
     }
@@ -87,6 +90,8 @@ impl World {
     fn probe_change(&mut self, before: &Members, after: &Members) {
         let leader = self.oracles.elections.last();
         let probes = &mut self.probes;
+        let grows = before.voters().count() == 1 && after.voters().count() > 1;
+        probes.hit_if(grows, "lone_voter_got_company");
         for member in after.iter() {
             let old = before.get(member.id);
             let role = old.map(|old| old.role);

@@ -14,7 +14,9 @@ mod peers;
 mod programs;
 mod purge;
 mod recorded;
+mod recover;
 mod replicas;
+mod retention;
 mod sources;
 mod standby;
 mod start;
@@ -66,6 +68,8 @@ pub struct World {
     named_again: bool,
     /// Requests about the standby that were taken.
     standby_named: u64,
+    /// Whether the cluster has agreed for how long binlog is kept.
+    age_agreed: bool,
     wishes: Wishes,
     /// Whether the next try is coming.
     wish_planned: bool,
@@ -128,6 +132,7 @@ impl World {
             naming: Naming::default(),
             named_again: false,
             standby_named: 0,
+            age_agreed: false,
             wishes: Wishes::default(),
             wish_planned: false,
             joint_of: None,
@@ -341,6 +346,9 @@ impl World {
             return Ok(());
         }
         self.oracles.members.step(node);
+        if matches!(input, Input::Tick) {
+            host.paced.tick(self.schedule.settings.learner_kib_s << 10);
+        }
         if let Some(recorded) = &mut self.recorded {
             recorded.input(node, &input);
         }

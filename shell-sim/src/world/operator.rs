@@ -20,6 +20,7 @@ impl World {
     pub(super) fn operate(&mut self) -> Result<(), Violation> {
         self.after(PATIENCE_US, Event::Operator);
         self.name_standby()?;
+        self.set_age()?;
         if self.naming.is_done() {
             return Ok(());
         }
@@ -60,6 +61,10 @@ impl World {
                 self.standby_answered(token, done);
                 return Ok(());
             }
+            Asked::Retention => {
+                self.age_agreed |= done;
+                return Ok(());
+            }
             Asked::Members => {
                 self.wish_answered(node, token, done);
                 return Ok(());
@@ -91,6 +96,7 @@ impl World {
     pub(super) fn watch(&mut self) -> Result<(), Violation> {
         self.after(WATCH_US, Event::Watch);
         self.watch_hosts();
+        self.tell_time()?;
         self.end_silent_replicas()?;
         self.watch_upstream();
         for node in 0..self.hosts.len() {

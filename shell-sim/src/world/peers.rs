@@ -1,7 +1,9 @@
 //! Messages between nodes, as frames on the network.
 
 use bytes::Bytes;
-use kingbus_core::node::peer::{Envelope, NOTE};
+use kingbus_core::node::config::PROMOTED_BEHIND_MAX;
+use kingbus_core::node::members::Role;
+use kingbus_core::node::peer::{Envelope, NOTE, entry_span};
 use kingbus_core::node::port::{Input, PeerInput};
 use kingbus_core::types::{Index, NodeId};
 use raft::eraftpb::MessageType;
@@ -9,7 +11,7 @@ use raft::eraftpb::MessageType;
 use super::{Event, World};
 use crate::frames::{alter, frame_bytes, kind_name};
 use crate::network::Fate;
-use crate::oracles::{Violation, frames_read_back, nobody_is_sent_what_it_cannot_read};
+use crate::oracles::{Paced, Violation, frames_read_back, nobody_is_sent_what_it_cannot_read};
 use crate::plant::Plant;
 use crate::trace::Note;
 
@@ -41,6 +43,7 @@ impl World {
                 self.oracles.leader_commits(node, envelope.leader_commit)?;
                 if first {
                     self.led_since_us = self.now_us;
+                    self.hosts[node].paced = Paced::default();
                     self.probes.hit("leader_elected");
                     self.note(Note::Leads {
                         node: node as u64 + 1,
@@ -64,6 +67,7 @@ impl World {
             MessageType::MsgTimeoutNow => self.probes.hit("leader_handed_over"),
             _ => {}
         }
+        self.paces(node, &envelope)?;
         let mut note = Note::Sent {
             from: from as u64 + 1,
             to: to as u64 + 1,
@@ -140,6 +144,24 @@ impl World {
         }
         self.note(note);
         Ok(())
+    }
+
+    /// Counts what goes to a learner that lacks much.
+    fn paces(&mut self, node: usize, envelope: &Envelope) -> Result<(), Violation> {
+        let message = &envelope.message;
+        let lacks_much = message.index + PROMOTED_BEHIND_MAX < self.oracles.last_written(node);
+        if !lacks_much || message.msg_type != MessageType::MsgAppend || message.entries.is_empty() {
+            return Ok(());
+        }
+        let member = self.oracles.members.of(node).get(envelope.to);
+        if member.is_none_or(|member| member.role != Role::Learner) {
+            return Ok(());
+        }
+        self.probes.hit("learner_paced");
+        let spans = message.entries.iter().filter_map(entry_span);
+        let bytes = spans.map(|span| u64::from(span.len)).sum();
+        let bytes_s = self.schedule.settings.learner_kib_s << 10;
+        self.hosts[node].paced.sends(node, bytes, bytes_s)
     }
 
     /// A node speaks as the leader of a term.

@@ -50,8 +50,12 @@ impl World {
         let body = self.hosts[node].disk.row_body(row);
         let before = self.oracles.purges.first(node);
         self.oracles.applied(node, row, &body, &self.sources)?;
-        if names_source(row, &body) {
-            self.hosts[node].refused = false;
+        let command =
+            (row.content == Content::Command).then(|| Command::decode(&body, Version::LAST));
+        match command {
+            Some(Ok(Command::SetSource { .. })) => self.hosts[node].refused = false,
+            Some(Ok(Command::Purge { by: 0, base, .. })) => self.purged_by_itself(&base)?,
+            _ => {}
         }
         self.probes
             .hit_if(self.oracles.purges.first(node) > before, "purged");
@@ -74,10 +78,4 @@ impl World {
         });
         Ok(())
     }
-}
-
-/// Whether an entry is an operator's word on the source.
-fn names_source(row: &Row, body: &[u8]) -> bool {
-    let command = || Command::decode(body, Version::LAST);
-    row.content == Content::Command && matches!(command(), Ok(Command::SetSource { .. }))
 }

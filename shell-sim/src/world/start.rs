@@ -20,11 +20,19 @@ const EFFECTS_MAX: u64 = 8;
 
 impl World {
     pub(super) fn start(&mut self, node: usize) -> Result<(), Violation> {
-        let number = node as u64 + 1;
-        let host = &mut self.hosts[node];
-        if host.node.is_some() {
+        if self.hosts[node].node.is_some() || self.hosts[node].lost {
             return Ok(());
         }
+        match self.read_log(node)? {
+            Some(recovered) => self.run(node, recovered),
+            None => Ok(()),
+        }
+    }
+
+    /// A new process reads the log. None: it does not trust the disk, or dies.
+    pub(super) fn read_log(&mut self, node: usize) -> Result<Option<Recovered>, Violation> {
+        let number = node as u64 + 1;
+        let host = &mut self.hosts[node];
         let begun_before = host.life > 0;
         host.life += 1;
         host.refused = false;
@@ -39,10 +47,10 @@ impl World {
         let checkpoint = host.disk.index.last_checkpoint().is_some();
         self.drill(node)?;
         let Some(opened) = self.open(node)? else {
-            return Ok(());
+            return Ok(None);
         };
         if self.dies_starting(node)? {
-            return Ok(());
+            return Ok(None);
         }
         self.applied_at_the_start(node, opened.recovered.applied.index)?;
         let interrupted = self.oracles.logs.interrupted;
@@ -78,6 +86,10 @@ impl World {
             last,
             cut_bytes: opened.cut_bytes,
         });
+        Ok(Some(recovered))
+    }
+
+    fn run(&mut self, node: usize, recovered: Recovered) -> Result<(), Violation> {
         let knows = self.hosts[node].knows;
         let config = Config {
             knows,

@@ -1,7 +1,8 @@
 //! From the TOML file to a [`Config`]: where secrets come from, what cannot be, and what to do then.
 
+mod cluster;
+
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
@@ -11,18 +12,16 @@ use kingbus_core::node::config::{Conduct, LEARNER_BYTES_S_DEFAULT, SEGMENT_BYTES
 use kingbus_core::node::limits::{HELD_BYTES_DEFAULT, Limits};
 
 use super::sections::{
-    AdminSection, ClusterSection, File, IdentitySection, OperatorSection, ReplicasSection,
-    SourceSection,
+    AdminSection, File, IdentitySection, OperatorSection, ReplicasSection, SourceSection,
 };
 use super::{
-    ADMIN_DEFAULT, Admin, CONNECTIONS_MAX_DEFAULT, Cluster, Config, ConfigError, Identity,
-    Replicas, Source, archive, hooks, log, parse_start, typed,
+    ADMIN_DEFAULT, Admin, CONNECTIONS_MAX_DEFAULT, Config, ConfigError, Identity, Replicas, Source,
+    archive, hooks, log, parse_start, typed,
 };
-use crate::secret::{Keys, SECRET_BYTES_MIN, Secret};
-use crate::{peers, tls};
+use crate::secret::Secret;
+use crate::tls;
 
 const SEGMENT_MIB_RANGE: std::ops::RangeInclusive<u64> = 8..=4096;
-const NODES_MAX: usize = 7;
 const LEARNER_BYTES_S_MIN: u64 = 1_000_000;
 /// The password in `kingbus.example.toml`.
 const EXAMPLE: &str = "change me";
@@ -494,108 +493,5 @@ impl Reading<'_> {
             compression,
             tls,
         })
-    }
-
-    fn cluster(&self, section: ClusterSection) -> Result<Cluster, ConfigError> {
-        let mut nodes = BTreeMap::new();
-        for node in section.nodes {
-            if node.id == 0 {
-                return Err(self.error("cluster.nodes", "a node's id must be 1 or more"));
-            }
-            let address = self.address("cluster.nodes", &node.address)?;
-            if nodes.values().any(|known| *known == address) {
-                let text = format!("two nodes have the address {address}; each needs its own");
-                return Err(self.error("cluster.nodes", text));
-            }
-            if nodes.insert(node.id, address).is_some() {
-                let text = format!("two nodes have the id {}; number them 1, 2, 3", node.id);
-                return Err(self.error("cluster.nodes", text));
-            }
-        }
-        if nodes.len() > NODES_MAX {
-            let text = format!("{} nodes; at most {NODES_MAX}, best 3 or 5", nodes.len());
-            return Err(self.error("cluster.nodes", text));
-        }
-        let id = self.own_id(section.id)?;
-        let Some(own) = nodes.get(&id) else {
-            let text = format!("node {id} is not among cluster.nodes; add it there");
-            return Err(self.error("cluster.id", text));
-        };
-        let listen = section.listen.unwrap_or_else(|| own.clone());
-        let secret = self.needed(
-            "cluster.secret",
-            section.secret,
-            section.secret_file,
-            "KINGBUS_CLUSTER_SECRET",
-        )?;
-        if secret.meant.reveal().len() < SECRET_BYTES_MIN {
-            let text = format!(
-                "shorter than {SECRET_BYTES_MIN} bytes; make one with `openssl rand -hex 32`, the same \
-                 on every node"
-            );
-            return Err(self.error("cluster.secret", text));
-        }
-        let listen = self.address("cluster.listen", &listen)?;
-        let before = self.secret(
-            "cluster.secret_before",
-            section.secret_before,
-            section.secret_before_file,
-            "KINGBUS_CLUSTER_SECRET_BEFORE",
-        )?;
-        let files = [section.ssl_ca, section.ssl_cert, section.ssl_key];
-        Ok(Cluster {
-            certificates: self.between_nodes(files)?,
-            secret_before: before.map(|before| before.meant),
-            id,
-            listen,
-            nodes,
-            join: section.join,
-            secret: secret.meant,
-            secret_literal: secret.literal,
-        })
-    }
-
-    /// Number of this node. With a variable for it, all nodes can have the same file.
-    fn own_id(&self, id: Option<u64>) -> Result<u64, ConfigError> {
-        if let Some(id) = id {
-            return Ok(id);
-        }
-        let variable = "KINGBUS_CLUSTER_ID";
-        let text = (self.env)(variable).ok_or_else(|| {
-            let text = format!("missing: set it, or the variable {variable}");
-            self.error("cluster.id", text)
-        })?;
-        text.trim().parse().map_err(|_| {
-            let text = format!("{variable} is `{text}`, and must be a number");
-            self.error("cluster.id", text)
-        })
-    }
-
-    /// Certificates for connections between nodes: authorities, certificate and key.
-    fn between_nodes(
-        &self,
-        files: [Option<PathBuf>; 3],
-    ) -> Result<Option<peers::Given>, ConfigError> {
-        let keys = ["cluster.ssl_ca", "cluster.ssl_cert", "cluster.ssl_key"];
-        if files.iter().all(Option::is_none) {
-            return Ok(None);
-        }
-        let mut read = keys.iter().zip(&files).map(|(key, file)| {
-            let text = self.pem(key, file.as_deref())?;
-            text.ok_or_else(|| {
-                let text =
-                    "missing: ssl_ca, ssl_cert and ssl_key are given together, or none of them";
-                self.error(key, text)
-            })
-        });
-        let mut next = || read.next().expect("there are three");
-        let given = peers::Given {
-            ca: next()?,
-            certificate: next()?,
-            key: Secret::new(next()?),
-        };
-        let usable = peers::Encryption::by_given(&given, &Keys::new(&Secret::new("")));
-        usable.map_err(|(key, text)| self.error(&format!("cluster.{key}"), text))?;
-        Ok(Some(given))
     }
 }

@@ -1,85 +1,83 @@
 //! After most voters are lost for good: one node goes on alone with what it has, as another cluster.
 //!
-//! It leads without a vote, counts all that is in its log, and writes that it is the only member, in a log
-//! with another founder. So those that are lost do not mix with it if they come back. It follows no source
-//! meanwhile: all this is done before the node serves again.
+//! While the node is stopped, its log gets an entry that makes it the only member, with another founder. The
+//! record of that entry says that it is committed, and so is all before it. After a crash the log has either
+//! that record or its old members. The lost nodes know the old founder, and stay apart if they come back.
 
-use serde::Serialize;
+use raft::eraftpb::{Entry, EntryType};
 
-use super::{Member, Members, Reconfiguration, Role};
-use crate::log::Recovered;
-use crate::node::{Config, Node};
-use crate::types::DiskId;
+use super::{Member, Members, Role};
+use crate::log::{HardState, Recovered, SegmentStart, Writer};
+use crate::node::Config;
+use crate::node::port::DiskEffect;
+use crate::node::state::catalog::Command;
+use crate::planted::{Bug, planted};
+use crate::types::{DiskId, Index, SegmentId};
+use crate::version::Version;
 
 /// The others may go on, too, and come to the next terms. No entry of theirs is to have a term of this
 /// node's.
 const TERMS_APART: u64 = 1 << 20;
 
-/// What the members are from now on, whatever the log says.
-#[derive(Debug, Serialize)]
-pub(in crate::node) struct Alone {
-    members: Members,
-    /// Whether the log says so, too.
-    written: bool,
+/// What makes a stopped node the only member of a new cluster. Each write must be durable before the next
+/// effect is carried out. `founder` is drawn at random.
+pub fn go_on_alone(config: &Config, recovered: &Recovered, founder: DiskId) -> Vec<DiskEffect> {
+    let applied = &recovered.applied;
+    let last = match planted(Bug::RecoveryDropsTail) {
+        true => applied.index.0,
+        false => applied.index.0 + recovered.metas.len() as u64,
+    };
+    let hard = HardState {
+        term: recovered.hard.term + TERMS_APART,
+        vote: config.id.0,
+    };
+    let entry = |behind: u64, entry_type, data: Vec<u8>| Entry {
+        entry_type,
+        term: hard.term,
+        index: last + behind,
+        data: data.into(),
+        ..Entry::default()
+    };
+    // The first version has no place for the founders of before.
+    let speak = Command::Speak(Version::SECOND).encode();
+    let members = only_member(config, recovered, founder).found().encode();
+    let entries = [
+        entry(1, EntryType::EntryNormal, speak),
+        entry(2, EntryType::EntryConfChangeV2, members),
+    ];
+    let layout = config.layout();
+    let lens = entries
+        .iter()
+        .map(|entry| layout.entry_len_max(entry.data.len()));
+    let start = SegmentStart {
+        hard: recovered.hard,
+        commit: applied.index,
+        first_index: Index(last + 1),
+        entries_len: lens.sum(),
+    };
+    let mut writer = Writer::new(layout, config.opening, recovered);
+    let mut effects = Vec::new();
+    if !writer.make_room(start.entries_len, &mut effects) {
+        writer.written(writer.last_seq());
+    }
+    let first = writer.first_segment().max(SegmentId(1));
+    writer.begin_segment(start, first, applied.base.as_deref().cloned(), &mut effects);
+    writer.append(Some(hard), &entries[..1], applied.index, true, &mut effects);
+    writer.append(None, &entries[1..], Index(last + 2), true, &mut effects);
+    effects
 }
 
-impl Alone {
-    /// The node of this configuration, in a log with this founder.
-    fn new(config: &Config, recovered: &Recovered, founder: DiskId) -> Alone {
-        let known = match recovered.applied.members.is_empty() {
-            true => &config.members,
-            false => &recovered.applied.members,
-        };
-        let own = known.get(config.id).cloned();
-        let own = own.unwrap_or_else(|| Member::voter(config.id, ""));
-        let own = Member {
-            role: Role::Voter,
-            outgoing: false,
-            disk: recovered.disk,
-            ..own
-        };
-        Alone {
-            members: Members::founded_by(Some(founder), vec![own]),
-            written: false,
-        }
-    }
-}
-
-impl Node {
-    /// A node that goes on without all others. `founder` is drawn at random. When it has nothing left to
-    /// apply, its log says that it is alone, and it is to be stopped.
-    pub fn alone(config: Config, mut recovered: Recovered, founder: DiskId) -> Node {
-        let alone = Alone::new(&config, &recovered, founder);
-        let applied = &mut recovered.applied;
-        applied.ancestors.extend(applied.members.founder());
-        applied.members = alone.members.clone();
-        recovered.hard.term += TERMS_APART;
-        Node::begin(config, recovered, Some(alone))
-    }
-
-    /// Whether the log says that this node is alone.
-    pub fn is_alone_for_good(&self) -> bool {
-        let written = self.alone.as_ref().is_some_and(|alone| alone.written);
-        written && self.applied.index == self.log().last()
-    }
-
-    /// A change of the members was applied that was under way when the others were lost: it ends here.
-    /// Whether it was one.
-    pub(in crate::node) fn ends_here(&mut self, entry: &Reconfiguration) -> bool {
-        let Some(alone) = &mut self.alone else {
-            return false;
-        };
-        if entry.members == alone.members {
-            alone.written = true;
-            return false;
-        }
-        self.applied.members = alone.members.clone();
-        true
-    }
-
-    /// The entry that is still to be written.
-    pub(in crate::node) fn says_alone(&self) -> Option<Reconfiguration> {
-        let alone = self.alone.as_ref().filter(|alone| !alone.written)?;
-        Some(alone.members.found())
-    }
+fn only_member(config: &Config, recovered: &Recovered, founder: DiskId) -> Members {
+    let before = &recovered.applied.members;
+    let own = before.get(config.id).or(config.members.get(config.id));
+    let own = Member {
+        role: Role::Voter,
+        outgoing: false,
+        disk: recovered.disk,
+        ..own.cloned().unwrap_or_else(|| Member::voter(config.id, ""))
+    };
+    let kept = before
+        .founder()
+        .filter(|_| planted(Bug::RecoveryKeepsFounder));
+    Members::founded_by(kept.or(Some(founder)), vec![own])
 }

@@ -197,9 +197,6 @@ impl Node {
     ) {
         self.reconfiguring.untold = true;
         self.reconfiguring.since = index;
-        if self.ends_here(entry) {
-            return;
-        }
         let wanted = entry.members.conf_state();
         if anew || planted(Bug::OutgoingIgnored) {
             self.align(&wanted);
@@ -303,9 +300,7 @@ impl Node {
         if !leads || self.raft.raft.has_pending_conf() {
             return;
         }
-        if let Some(entry) = self.says_alone() {
-            self.propose_members(&entry);
-        } else if self.applied.members.is_empty() {
+        if self.applied.members.is_empty() {
             let entry = self.with_disks(&self.config.members).found();
             self.propose_members(&entry);
         } else if let Some(entry) = self.says_where() {

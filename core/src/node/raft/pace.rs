@@ -11,6 +11,7 @@ use super::peer::entry_span;
 use crate::node::config::PROMOTED_BEHIND_MAX;
 use crate::node::members::Role;
 use crate::node::{Node, fingerprint};
+use crate::planted::{Bug, planted};
 use crate::types::{NodeId, TICK_MS};
 
 /// After a pause so much may go at once, as the time in which it would have gone.
@@ -65,6 +66,7 @@ impl Node {
         let member = self.members().get(to);
         let is_learner = member.is_some_and(|member| member.role == Role::Learner);
         let is_paced = is_learner && lacks_much && !message.entries.is_empty();
+        let is_paced = is_paced && !planted(Bug::LearnerNotPaced);
         if !is_paced && !self.pace.holds_for(to) {
             return Some(message);
         }

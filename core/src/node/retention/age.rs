@@ -12,6 +12,7 @@ use crate::node::Node;
 use crate::node::config::FILES_READ_MAX;
 use crate::node::port::DiskEffect;
 use crate::node::state::index::BinlogFile;
+use crate::planted::{Bug, planted};
 use crate::types::{TICK_MS, Tick};
 
 /// Files are looked at for their age ten times in the time that they are kept, and at least so often.
@@ -71,7 +72,14 @@ impl Node {
             .ingest
             .last_commit
             .map(|(us, at)| us / 1_000_000 + self.seconds_since(at));
-        Some(last.map_or(most, |last| last.min(most)))
+        // After a start, this node's own clock may be all that it has heard. Before MySQL 8.0 commits have no
+        // time, so a single node never hears another one.
+        let identity = self.applied.catalog.identity.as_ref();
+        let is_only_clock =
+            self.is_only_voter() && identity.is_some_and(|of| of.version.starts_with("5."));
+        let is_confirmed =
+            clocks.len() > 1 || last.is_some() || is_only_clock || planted(Bug::OneClockBelieved);
+        is_confirmed.then(|| last.map_or(most, |last| last.min(most)))
     }
 
     /// Looks which of these files were begun early enough.
@@ -135,6 +143,9 @@ impl Node {
 
     /// Purges what was found to be old.
     fn ages_known(&mut self, mut ages: Ages) {
+        if planted(Bug::YoungFilePurged) && ages.low < ages.files.len() {
+            ages.low += 1;
+        }
         let last = ages.low.checked_sub(1).map(|at| ages.files.swap_remove(at));
         match (ages.wish, last) {
             (wish @ Wish::Limit(_), Some(file)) => self.ask_state_before(wish, file),

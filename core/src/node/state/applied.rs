@@ -242,7 +242,7 @@ impl Applied {
 
     fn members_are(&mut self, members: &Members) {
         let before = self.members.founder();
-        if before != members.founder() {
+        if before != members.founder() && !planted(Bug::AncestorsForgotten) {
             self.ancestors.extend(before);
         }
         self.members = members.clone();

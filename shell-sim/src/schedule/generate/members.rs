@@ -20,6 +20,7 @@ pub(super) fn nodes(seed: u64, settings: &mut Settings) -> u64 {
     if rng.chance(200_000) {
         settings.learners = *rng.pick(&[1, 1, 2]).min(&(free - settings.spares));
     }
+    settings.learner_kib_s = *rng.pick(&[512, settings.learner_kib_s]);
     voters + settings.learners + settings.spares
 }
 
@@ -38,6 +39,22 @@ pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     };
     let missed = missed(seed, nodes, settings);
     (1..=stories).flat_map(story).chain(missed).collect()
+}
+
+/// The majority is lost for good, now and then twice; mostly where there are nodes to join the survivor.
+pub(super) fn recoveries(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
+    let rng = &mut Rng::new(seed, "recoveries", 0);
+    if !rng.chance(if settings.spares > 0 { 150_000 } else { 10_000 }) {
+        return Vec::new();
+    }
+    let all = (0..*rng.pick(&[1, 1, 2])).map(|_| Fault {
+        at_ms: rng.range(1_500, settings.faults_ms),
+        for_ms: 0,
+        what: What::Recover {
+            target: super::target(rng, nodes),
+        },
+    });
+    all.collect()
 }
 
 /// All voters but one are replaced by the spares. One that goes sleeps through that, gets the whole change

@@ -1,4 +1,4 @@
-//! Purges: an operator's, and those that a bound on the log's size makes.
+//! Purges: an operator's, and those that a bound on the log's size or age makes.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, IndexLoss, Moment, Settings, Sides, Target, What};
@@ -19,6 +19,9 @@ pub(super) fn settings(seed: u64, settings: &mut Settings) {
     if rng.chance(500_000) {
         settings.retain_bytes = *rng.pick(&[4 << 10, 32 << 10, 128 << 10]);
         settings.retain_slack_bytes = *rng.pick(&[0, 16 << 10, 128 << 10, 1 << 40]);
+    } else if rng.chance(500_000) {
+        settings.retain_s = *rng.pick(&[1, 3, 5, 3_600]);
+        settings.wrong_clock = rng.below(3);
     }
 }
 

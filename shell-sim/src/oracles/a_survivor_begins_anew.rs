@@ -1,0 +1,29 @@
+//! After a lost majority (docs/internals/members.md): the node that goes on counts all that was in its log,
+//! and is the only member of another cluster.
+
+use kingbus_core::log::Recovered;
+
+use super::Violation;
+use super::configurations::{id, text};
+
+/// A node's log before and after `kingbus recover`.
+pub fn a_survivor_begins_anew(
+    node: usize,
+    before: &Recovered,
+    after: &Recovered,
+) -> Result<(), Violation> {
+    let had = before.applied.index.0 + before.metas.len() as u64;
+    let kept = after.terms.last().map_or(0, |(first, _)| first.0 - 1);
+    let members = &after.applied.members;
+    let what = if kept != had || !after.metas.is_empty() {
+        format!("counts {kept} of the {had} entries that it had")
+    } else if !members.iter().map(|member| member.id).eq([id(node)]) {
+        format!("goes on with {}", text(members))
+    } else if members.founder() == before.applied.members.founder() {
+        "goes on with the founder of before".to_owned()
+    } else {
+        return Ok(());
+    };
+    let text = format!("node {} {what}", id(node));
+    Err(Violation::new("a_survivor_begins_anew", text))
+}

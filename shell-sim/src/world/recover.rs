@@ -1,0 +1,78 @@
+//! The operator gives up the cluster, and has one node go on alone: `kingbus recover`.
+
+use kingbus_core::node::go_on_alone;
+use kingbus_core::node::port::DiskEffect;
+use kingbus_core::types::DiskId;
+use kingbus_core::version::Version;
+
+use super::World;
+use crate::oracles::{Violation, a_survivor_begins_anew};
+use crate::schedule::{Change, IndexLoss, Target};
+
+/// Writes of a recovery in which the machine dies; the operator then runs it again.
+const INTERRUPTED_PPM: u64 = 150_000;
+
+impl World {
+    /// The first member from `from` on that has all that is committed survives. Spare nodes join it.
+    pub(super) fn recover(&mut self, from: usize) -> Result<(), Violation> {
+        let nodes = self.hosts.len();
+        let mut all = (from..from + nodes).map(|node| node % nodes);
+        let Some(survivor) = all.find(|node| self.oracles.can_survive(*node)) else {
+            return Ok(());
+        };
+        for node in 0..nodes {
+            self.take_down(node);
+            self.hosts[node].disk.stop();
+            self.end_replicas_of(node);
+            self.hosts[node].knows = Version::LAST;
+        }
+        self.hosts[survivor].armed.clear();
+        self.hosts[survivor].disk.bad_reads = None;
+        let joint = self.oracles.members.last().is_joint();
+        self.probes.hit_if(joint, "recovered_inside_a_change");
+        while !self.write_alone(survivor)? {
+            self.probes.hit("recovery_interrupted");
+        }
+        self.probes.hit("recovered");
+        self.wishes.forget();
+        for node in 0..nodes {
+            let is_new = !self.oracles.was_member(node) && !self.hosts[node].lost;
+            self.hosts[node].lost = node != survivor && !is_new;
+            if is_new {
+                let target = Target::Node(node as u64 + 1);
+                self.wish(&[(Change::Add, target)]);
+                self.wish(&[(Change::Promote, target)]);
+            }
+            self.start(node)?;
+        }
+        Ok(())
+    }
+
+    /// Whether it came to its end.
+    fn write_alone(&mut self, node: usize) -> Result<bool, Violation> {
+        let before = self.read_log(node)?.expect("its disk is sound");
+        let host = &mut self.hosts[node];
+        let founder = DiskId::of_random(host.rng.draw() as u32);
+        let config = self.schedule.config(node, host.life);
+        let effects = go_on_alone(&config, &before, founder);
+        self.oracles.members.may_found(founder);
+        for effect in effects {
+            let is_write = matches!(effect, DiskEffect::Write { .. });
+            self.disk_effect(node, self.hosts[node].life, effect)?;
+            self.oracles.goes_on_alone(node);
+            let host = &mut self.hosts[node];
+            host.last_seq = 0;
+            if is_write && host.rng.chance(INTERRUPTED_PPM) {
+                host.disk.crash(&self.schedule.settings, IndexLoss::Suffix);
+                return Ok(false);
+            }
+            host.disk.stop();
+            host.disk.sync_all();
+            self.oracles.logs.synced(node, u64::MAX);
+        }
+        let after = self.read_log(node)?.expect("its disk is sound");
+        a_survivor_begins_anew(node, &before, &after)?;
+        self.oracles.leads(node, after.hard.term)?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,83 @@
+//! Binlog is kept for a time, where a schedule says so: the time of day, and what is purged by it.
+
+use kingbus_core::node::base::Base;
+use kingbus_core::node::limits::Limits;
+use kingbus_core::node::port::{AdminInput, Input};
+
+use super::World;
+use crate::operator::RETENTION_TOKEN;
+use crate::oracles::{Violation, young_binlog_stays};
+use crate::schedule::{Hardware, What};
+use crate::source::events::FIRST_SECOND;
+
+/// How far a wrong clock is ahead.
+const YEAR_S: u64 = 365 * 24 * 60 * 60;
+
+/// For so long a replica or a node holds what is old.
+const HELD_S: u64 = 2;
+
+impl World {
+    /// The operator sets the time, until the cluster has taken it.
+    pub(super) fn set_age(&mut self) -> Result<(), Violation> {
+        let seconds = self.schedule.settings.retain_s;
+        let node = (self.now_us / 1_000_000) as usize % self.hosts.len();
+        if seconds == 0 || self.age_agreed || self.hosts[node].paused > 0 {
+            return Ok(());
+        }
+        let limits = Some(Limits {
+            seconds: Some(seconds),
+            held_seconds: HELD_S,
+            ..Limits::default()
+        });
+        let ask = AdminInput::SetLimits {
+            token: RETENTION_TOKEN,
+            limits,
+        };
+        self.input(node, self.hosts[node].life, Input::Admin(ask))
+    }
+
+    /// Sources and nodes look at their clocks.
+    pub(super) fn tell_time(&mut self) -> Result<(), Violation> {
+        if self.schedule.settings.retain_s == 0 {
+            return Ok(());
+        }
+        let unix_s = self.unix_s();
+        self.sources.clocks_say(unix_s as u32);
+        for node in 0..self.hosts.len() {
+            let is_wrong = self.schedule.settings.wrong_clock == node as u64 + 1;
+            let ahead_s = if is_wrong { YEAR_S } else { 0 };
+            if self.hosts[node].paused == 0 {
+                self.input(node, self.hosts[node].life, Input::Clock(unix_s + ahead_s))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn unix_s(&self) -> u64 {
+        u64::from(FIRST_SECOND) + self.now_us / 1_000_000
+    }
+
+    /// A leader has purged what is before `base`, and no operator asked for it.
+    pub(super) fn purged_by_itself(&mut self, base: &Base) -> Result<(), Violation> {
+        let settings = &self.schedule.settings;
+        if settings.retain_s == 0 || settings.retain_bytes > 0 {
+            return Ok(());
+        }
+        // Nodes count on by their ticks, and a source that is rewritten may leap a second.
+        let leaps = self.schedule.faults.iter().map(|fault| match fault.what {
+            What::Hardware(Hardware::ClockJump { by_ms, .. }) => by_ms.div_ceil(1_000),
+            What::Upstream(_) => 1,
+            _ => 0,
+        });
+        let drift_s = (self.now_us / 1_000_000 * settings.drift_ppm).div_ceil(500_000);
+        let latest_s = self.unix_s() + 1 + drift_s + leaps.sum::<u64>();
+        let ordinal = base
+            .applied
+            .file
+            .as_ref()
+            .map_or(1, |file| file.ordinal + 1);
+        let first = self.oracles.history.files.by_ordinal(ordinal);
+        self.probes.hit("purged_by_age");
+        young_binlog_stays(first.expect("it was applied"), latest_s, settings.retain_s)
+    }
+}
