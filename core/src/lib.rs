@@ -20,6 +20,7 @@ pub mod reader;
 pub mod recording;
 pub mod replica;
 pub mod rows;
+pub mod schema;
 pub mod source;
 pub mod types;
 pub mod version;

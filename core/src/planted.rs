@@ -62,6 +62,7 @@ bugs! {
 
     // The clock.
     ClockForgetsPurged = "clock-forgets-purged": "Purged transactions do not count for the clock.",
+    ConsumerRepeats = "consumer-repeats": "A reader of changes gets its last transaction again.",
 
     // Another source.
     PromotedBehind = "promoted-behind":

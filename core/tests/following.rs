@@ -16,7 +16,8 @@ use kingbus_core::node::config::{
 };
 use kingbus_core::node::members::{Member, Members};
 use kingbus_core::node::port::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, Order, SourceEffect, SourceInput,
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, Order, Outcome, SourceEffect,
+    SourceInput,
 };
 use kingbus_core::node::succession::{Candidate, SuccessionChange};
 use kingbus_core::node::{Config, Node};
@@ -377,22 +378,22 @@ fn source_that_was_made_read_only_for_nothing_takes_writes_again_however_often_t
         alone.wait(TICK_MS);
         for (number, host, order) in std::mem::take(&mut alone.orders) {
             let is_source = host == "db1";
-            let said = |read_only| Ok(Some(Box::new(facts(GtidSet::new(), read_only))));
+            let said = |read_only| Ok(Outcome::Facts(Box::new(facts(GtidSet::new(), read_only))));
             let result = match order {
                 Order::Look if is_source => said(read_only),
                 Order::Look if read_only || stays > 0 => Err("it is gone".to_owned()),
                 Order::Look => said(true),
-                Order::Begins { .. } | Order::Ends { .. } => Ok(None),
+                Order::Begins { .. } | Order::Ends { .. } => Ok(Outcome::Done),
                 Order::Retire => {
                     read_only = true;
-                    Ok(None)
+                    Ok(Outcome::Done)
                 }
                 Order::Stay => {
                     stays += 1;
                     read_only = stays < 5;
                     match read_only {
                         true => Err("the network is busy".to_owned()),
-                        false => Ok(None),
+                        false => Ok(Outcome::Done),
                     }
                 }
                 order => panic!("{host} is told {order:?}"),

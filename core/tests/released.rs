@@ -152,6 +152,7 @@ fn applied() -> Applied {
         speaks: Version::FIRST,
         skipped: GtidSet::new(),
         ancestors: Vec::new(),
+        schemas: None,
         generations: Vec::new(),
     }
 }

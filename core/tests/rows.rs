@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use kingbus_core::event::{CHECKSUM_LEN, HEADER_LEN, Header, flags, kind, make_clock};
-use kingbus_core::rows::{Changes, Filter, Unreadable};
+use kingbus_core::node::clock::Scn;
+use kingbus_core::rows::{Changes, Filter, Format, Unreadable, Wanted};
+use kingbus_core::schema::{History, Statement};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -51,11 +53,17 @@ fn lines_of<'a>(
     tables: &str,
 ) -> Result<Vec<Value>, Unreadable> {
     let filter: Filter = tables.parse().expect("tables");
-    let (mut changes, mut out) = (Changes::new(filter, false), Vec::new());
+    let (mut changes, mut out) = (
+        Changes::new(Wanted {
+            filter,
+            ..Wanted::default()
+        }),
+        Vec::new(),
+    );
     let mut all = Vec::new();
     for piece in pieces {
         let mut at = 0;
-        while at < piece.len() {
+        while at < piece.len() || changes.has_more() {
             at += changes.take(&piece[at..], &mut out)?;
             all.append(&mut out);
         }
@@ -249,6 +257,7 @@ proptest! {
         file in 0..FILES.len(),
         flips in prop::collection::vec((0.0..1.0, any::<u8>()), 1..30),
         tolerant in any::<bool>(),
+        format in prop::sample::select(&[Format::Kingbus, Format::Debezium, Format::Maxwell]),
     ) {
         let mut events = events(FILES[file]);
         let bounds = bounds(&events);
@@ -259,23 +268,90 @@ proptest! {
                 events[at] = byte;
             }
         }
-        let (mut changes, mut out) = (Changes::new(Filter::default(), tolerant), Vec::new());
-        let mut at = 0;
-        while at < events.len() {
-            match changes.take(&events[at..], &mut out) {
-                Ok(taken) => at += taken,
-                Err(_) => {
-                    prop_assert!(!tolerant);
-                    break;
-                }
-            }
-            let text = String::from_utf8(std::mem::take(&mut out)).expect("text");
-            // The last line may still lack its end.
-            for line in text.lines().filter(|line| line.starts_with('{') && line.ends_with('}')) {
-                prop_assert!(serde_json::from_str::<Value>(line).is_ok(), "{}", line);
-            }
-        }
+        let history = Some(Default::default());
+        let told = told(&events, Wanted { format, tolerant, history, ..Wanted::default() });
+        prop_assert!(!tolerant || told.iter().all(|line| line["text"] != "unreadable"));
     }
+
+    #[test]
+    fn any_statement_leaves_a_history_that_reads_back(
+        first in prop::sample::select(&["CREATE TABLE t (", "ALTER TABLE t", "DROP", "RENAME TABLE"]),
+        words in prop::collection::vec(prop::sample::select(WORDS.split(' ').collect::<Vec<_>>()), 0..12),
+    ) {
+        let mut history = History::default();
+        let texts = ["CREATE TABLE t (a INT KEY, b TEXT)".to_owned(), format!("{first} {}", words.join(" "))];
+        for (number, text) in (1..).zip(texts) {
+            history.follow(number, &Statement { text: text.into(), ..Statement::default() });
+        }
+        prop_assert_eq!(History::decode(&history.encode().expect("short")), Some(history));
+    }
+}
+
+const WORDS: &str = "a b t é ( ) , . ' ` \\ /* */ /*! -- ADD DROP CHANGE MODIFY RENAME COLUMN TO TABLE INT \
+                     ENUM 'x' FIRST AFTER PRIMARY KEY CONVERT CHARSET LIKE INDEX";
+
+/// All lines, and a last one that says why they end.
+fn told(mut events: &[u8], wanted: Wanted) -> Vec<Value> {
+    let (mut changes, mut all, mut why) = (Changes::new(wanted), Vec::new(), "end");
+    while (!events.is_empty() || changes.has_more()) && !changes.is_done() && why == "end" {
+        let mut out = Vec::new();
+        match changes.take(events, &mut out) {
+            Ok(taken) => events = &events[taken..],
+            Err(_) => why = "unreadable",
+        }
+        all.append(&mut out);
+    }
+    changes.put_error(&mut all, why);
+    let text = String::from_utf8(all).expect("text");
+    text.lines()
+        .map(|line| serde_json::from_str(line).expect(line))
+        .collect()
+}
+
+#[test]
+fn stream_ends_behind_the_transaction_that_was_asked_for() {
+    let until = Some(Scn(3));
+    let told = told(
+        &events("mysql-9.7/ddl.binlog"),
+        Wanted {
+            until,
+            ..Wanted::default()
+        },
+    );
+    assert_eq!(
+        told.iter().filter_map(|line| line["scn"].as_u64()).max(),
+        Some(3)
+    );
+}
+
+#[test]
+fn history_names_columns_until_a_transaction_is_passed_over() {
+    let file = events("mysql-5.6/row-types.binlog");
+    let wanted = Wanted {
+        history: Some(Default::default()),
+        ..Wanted::default()
+    };
+    let named = told(&file, wanted.clone());
+    let first = of(&named, "insert")[0];
+    assert!(
+        first["names"] == "history" && first["after"]["id"].is_number(),
+        "{first}"
+    );
+    let is = |at: &usize, kind| Header::parse(&file[*at..]).is_some_and(|head| head.kind == kind);
+    let before = bounds(&file)
+        .into_iter()
+        .take_while(|at| !is(at, kind::TABLE_MAP));
+    let (made, filled) = file.split_at(
+        before
+            .filter(|at| is(at, kind::GTID))
+            .last()
+            .expect("it has rows"),
+    );
+    let unnamed = told(&[made, &make_clock(1_000, true), filled].concat(), wanted);
+    assert_eq!(
+        of(&unnamed, "insert")[0]["after"]["@1"],
+        first["after"]["id"]
+    );
 }
 
 #[test]

@@ -28,6 +28,9 @@ pub const SUCCESSION_TOKEN: u64 = 1 << 42;
 /// The request to keep binlog for a time.
 pub const RETENTION_TOKEN: u64 = 1 << 43;
 
+/// The requests of a program that reads changes of rows have numbers from here on.
+pub const FIND_TOKENS: u64 = 1 << 44;
+
 /// A step that was refused so often is given up.
 const TRIES_MAX: u32 = 8;
 
@@ -46,12 +49,15 @@ pub enum Asked {
     Succession,
     /// To say for how long binlog is kept.
     Retention,
+    /// To find a transaction.
+    Find,
 }
 
 impl Asked {
     /// What the request with this number was about.
     pub fn of(token: u64) -> Asked {
         match token {
+            FIND_TOKENS.. => Asked::Find,
             RETENTION_TOKEN.. => Asked::Retention,
             SUCCESSION_TOKEN.. => Asked::Succession,
             HAND_OVER_TOKEN.. => Asked::HandOver,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 162] = [
+pub const EXPECTED: [&str; 163] = [
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
     "acknowledgement_lost_with_the_connection",
@@ -16,6 +16,7 @@ pub const EXPECTED: [&str; 162] = [
     "clients_wait",
     "connection_died",
     "connection_died_inside_a_frame",
+    "consumer_resumed",
     "crash",
     "crash_at_first_effects",
     "crash_before_the_first_segment_was_durable",

@@ -38,6 +38,7 @@ pub mod recover;
 mod reference;
 mod reload;
 pub mod replicas;
+mod schemas;
 pub mod secret;
 pub mod serve;
 pub mod service_manager;

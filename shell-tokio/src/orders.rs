@@ -64,7 +64,7 @@ pub async fn obey(
             hook(&config.hooks, "after", from.as_ref(), &to).await?;
         }
         Order::Look => {
-            let facts = source::told(identity, definition, None).await?;
+            let facts = source::told(identity, definition, None).await?.facts;
             return Ok(Outcome::Facts(Box::new(facts)));
         }
         Order::Resolve => {

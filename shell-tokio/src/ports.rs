@@ -24,8 +24,10 @@ use crate::os::TcpListener;
 use crate::replicas::access::Access;
 use crate::replicas::own_dump::OwnDumps;
 use crate::replicas::{self, Registry};
+use crate::schemas::Historian;
 use crate::secret::Keys;
 use crate::serving::ServingState;
+use crate::source;
 use crate::tls::Authority;
 
 /// What clients are told until the log is open.
@@ -108,6 +110,16 @@ impl Ports {
             clustered: config.cluster.is_some(),
             operations: Arc::default(),
             dumps: port.own_dumps(),
+            historian: Arc::new(Historian::new(
+                port.own_dumps(),
+                source::Identity {
+                    server_id: identity.server_id,
+                    server_uuid: identity.server_uuid,
+                    port: replicas_port,
+                    keys: keys.clone(),
+                    means: None,
+                },
+            )),
             own: Arc::new(http::Own {
                 server_id: identity.server_id,
                 server_uuid: identity.server_uuid,
@@ -148,6 +160,7 @@ impl Ports {
         self.serving.set(Serving::No { text });
         assert!(self.reader.set(reader).is_ok(), "one log");
         assert!(self.requests.set(requests.clone()).is_ok(), "one node");
+        tokio::spawn(self.operators.historian.clone().keep(requests.clone()));
         self.answer(Answerer::Node(requests));
     }
 

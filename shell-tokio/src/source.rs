@@ -343,7 +343,9 @@ impl Connection {
                 let input = SourceInput::Waits { epoch, waits };
                 Ok(self.inbox.source(input).await?)
             }
-            Output::Ran => unreachable!("a connection for binlog runs no statements"),
+            Output::Rows(_) | Output::Ran => {
+                unreachable!("a connection for binlog runs no statements")
+            }
             Output::Failed(failure) => Err(Over::Lost(failure)),
         }
     }

@@ -18,13 +18,19 @@ pub struct Response {
 
 /// Sends one request to 127.0.0.1 and reads the response to its end.
 pub fn request(port: u16, method: &str, path: &str, body: &str) -> Result<Response> {
+    request_with(port, &format!("{method} {path}"), &[], body)
+}
+
+/// The same with further headers.
+pub fn request_with(port: u16, request: &str, headers: &[&str], body: &str) -> Result<Response> {
+    let headers: String = headers.iter().flat_map(|header| [header, "\r\n"]).collect();
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.set_write_timeout(Some(TIMEOUT))?;
     write!(
         stream,
-        "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n\
+        "{request} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n{headers}\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         body.len(),
     )?;

@@ -172,6 +172,15 @@ impl Node {
         Some(all.collect())
     }
 
+    /// Starts its program against this node's admin port, with its output in a file.
+    pub fn spawn(&self, arguments: &[&str], output: &Path) -> Process {
+        let mut command = Command::new(&self.program);
+        command
+            .args(arguments)
+            .env("KINGBUS_ADMIN", format!("127.0.0.1:{}", self.admin));
+        Process::start("kingbus", command, output)
+    }
+
     /// Runs its program against this node's admin port; its output, and whether it ended
     /// well.
     pub fn command(&self, arguments: &[&str], password: Option<&str>) -> (String, bool) {

@@ -10,6 +10,7 @@ pub mod binlog;
 pub mod browser;
 pub mod check;
 mod compressed;
+pub mod debezium;
 pub mod disk;
 pub mod dns;
 pub mod dump;

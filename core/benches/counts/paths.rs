@@ -127,6 +127,7 @@ impl Following {
                 | Output::Established(_)
                 | Output::Begun
                 | Output::Ran
+                | Output::Rows(_)
                 | Output::Waits(_) => {}
                 Output::Failed(failure) => panic!("{}", failure.text),
             }

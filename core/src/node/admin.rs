@@ -63,6 +63,8 @@ impl Node {
             }
             AdminInput::SetLimits { token, limits } => self.set_limits(token, limits),
             AdminInput::Consume { token, change } => self.consume(token, change),
+            AdminInput::Schemas { token } => self.tell_schemas(token),
+            AdminInput::SetSchemas { token, new } => self.set_schemas(token, new),
             AdminInput::ChangeSuccession { token, change } => {
                 self.change_succession(token, change);
             }

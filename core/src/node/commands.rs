@@ -46,7 +46,9 @@ impl Node {
             Command::Account { by, number, change } => {
                 self.account_changed(*by, *number, change);
             }
-            Command::Keep { by, number, .. } | Command::Consume { by, number, .. } => {
+            Command::Schemas { by, number, .. }
+            | Command::Keep { by, number, .. }
+            | Command::Consume { by, number, .. } => {
                 self.request_done(*by, *number);
             }
             Command::Succeed { by, number, .. } => {

@@ -21,6 +21,7 @@ mod raft;
 mod reach;
 mod readers;
 mod retention;
+mod schema_requests;
 pub(crate) mod state;
 pub mod status;
 pub mod words;
@@ -59,7 +60,9 @@ use self::retention::Retention;
 use self::retention::purge::Purge;
 use self::retention::space::NearlyFull;
 use self::state::applied::Applied;
-pub use self::state::{applied, base, catalog, clock, consumers, index, meta, search, succession};
+pub use self::state::{
+    applied, base, catalog, clock, consumers, index, meta, schemas, search, succession,
+};
 use self::words::Errands;
 use crate::accounts::AllAccounts;
 use crate::log::{Recovered, Writer};

@@ -3,21 +3,19 @@
 //! `Node` is driven by one thread: `step(Input)`, then `poll()` until `None`. Effects are carried
 //! out in the order in which they come out. None of them blocks the node; answers come back as inputs.
 
+mod admin;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::config::Conduct;
+pub use self::admin::{AdminEffect, AdminInput};
 pub use super::failover::order::{Order, Outcome};
-use super::limits::Limits;
-use super::members::{MemberChange, Members};
+use super::members::Members;
 use super::raft::peer::Envelope;
 pub use super::readers::find::Sought;
 use super::state::catalog::{SourceDefinition, SourceFacts, SourceVariables};
-use super::state::consumers::ConsumerChange;
 use super::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use super::state::succession::{Server, SuccessionChange};
-use super::status::{FoundTransaction, ListedFile, Status};
-use crate::accounts::{AccountChange, AllAccounts};
+use crate::accounts::AllAccounts;
 use crate::gtid::GtidSet;
 use crate::planted::{Bug, planted};
 pub use crate::replica::DumpRequest;
@@ -385,163 +383,6 @@ pub enum DiskInput {
     },
     /// So many bytes can still be written; told now and then.
     Free(u64),
-}
-
-/// From the operator.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum AdminInput {
-    /// What is going on?
-    Status {
-        /// For the answer.
-        token: u64,
-    },
-    /// Follow this source from now on; None: follow none.
-    SetSource {
-        /// For the answer.
-        token: u64,
-        /// The source; its password sealed.
-        definition: Option<SourceDefinition>,
-    },
-    /// Follow the source that is named, or pause.
-    Follow {
-        /// For the answer.
-        token: u64,
-        /// Whether to.
-        follow: bool,
-    },
-    /// Change an account. Who is told `Refused` with a text that begins with `Operation` was understood, and
-    /// the account does not allow it.
-    ChangeAccount {
-        /// For the answer.
-        token: u64,
-        /// The change.
-        change: AccountChange,
-    },
-    /// Which binlog files are there?
-    Files {
-        /// For the answer.
-        token: u64,
-        /// Those that begin at this entry or later.
-        from: Index,
-    },
-    /// Where is this transaction?
-    Find {
-        /// For the answer.
-        token: u64,
-        /// Which.
-        sought: Sought,
-    },
-    /// Change the members, all of this in one step.
-    ChangeMembers {
-        /// For the answer.
-        token: u64,
-        /// Each of another node.
-        changes: Vec<MemberChange>,
-    },
-    /// Forget everything before this binlog file.
-    Purge {
-        /// For the answer.
-        token: u64,
-        /// The file's name.
-        to: String,
-    },
-    /// Have another voter lead.
-    HandOver {
-        /// For the answer.
-        token: u64,
-    },
-    /// The configuration says this from now on. It has no answer.
-    Configured {
-        /// How much of the log to keep, unless the cluster has agreed on something.
-        limits: Limits,
-        /// What operators chose for this node.
-        conduct: Conduct,
-    },
-    /// This node is to stop: if it leads, it has another voter lead first.
-    StepDown {
-        /// For the answer.
-        token: u64,
-    },
-    /// Forget the binlog files that were ended by then.
-    PurgeBefore {
-        /// For the answer.
-        token: u64,
-        /// In seconds since 1970.
-        unix_s: u64,
-    },
-    /// Change who can take the source's place, and when.
-    ChangeSuccession {
-        /// For the answer.
-        token: u64,
-        /// Not a switch.
-        change: SuccessionChange,
-    },
-    /// A program that reads changes of rows says how far it is, or is gone.
-    Consume {
-        /// For the answer.
-        token: u64,
-        /// The change.
-        change: ConsumerChange,
-    },
-    /// Have another server take the source's place.
-    SwitchSource {
-        /// For the answer.
-        token: u64,
-        /// Which; None: the best one.
-        to: Option<Server>,
-    },
-    /// Binlog is not archived, for this reason, or it is again. It has no answer.
-    Archive {
-        /// Why not.
-        trouble: Option<String>,
-    },
-    /// Have the whole cluster keep so much of the log; None: each leader as it is configured.
-    SetLimits {
-        /// For the answer.
-        token: u64,
-        /// What is purged by itself.
-        limits: Option<Limits>,
-    },
-}
-
-/// To the operator.
-#[derive(Clone, Debug, Serialize)]
-pub enum AdminEffect {
-    /// Answer to `Status`.
-    Status {
-        /// Of the question.
-        token: u64,
-        /// All there is to say.
-        status: Box<Status>,
-    },
-    /// Answer to `Files`.
-    Files {
-        /// Of the question.
-        token: u64,
-        /// The first of them, in their order.
-        files: Vec<ListedFile>,
-        /// Where the next ones begin, if there are more.
-        next: Option<Index>,
-    },
-    /// Answer to `Find`.
-    Found {
-        /// Of the question.
-        token: u64,
-        /// The transaction.
-        found: Box<FoundTransaction>,
-    },
-    /// Answer to all other requests: done on a majority.
-    Done {
-        /// Of the question.
-        token: u64,
-    },
-    /// Answer to all other requests: not done.
-    Refused {
-        /// Of the question.
-        token: u64,
-        /// Why, and what to do.
-        text: String,
-    },
 }
 
 /// Whether client connections are served now. Told whenever it changes, first right after start.

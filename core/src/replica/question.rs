@@ -3,7 +3,8 @@
 use super::sql::Events;
 use crate::accounts::{AccountChange, AllAccounts};
 use crate::gtid::GtidSet;
-use crate::node::status::Status;
+use crate::node::port::Sought;
+use crate::node::status::{FoundTransaction, Status};
 
 /// A question of a [`Session`](super::Session).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub enum Question {
     Clients,
     /// The binlog files: [`Told::Files`].
     Files,
+    /// Where a transaction is: [`Told::Found`].
+    Find(Sought),
     /// What events say: [`Told::Events`].
     Events(Events),
     /// Purge all before the file of this name: [`Told::Done`].
@@ -74,6 +77,8 @@ pub enum Told {
     Clients(Clients),
     /// The binlog files, in their order.
     Files(Vec<FileSize>),
+    /// The transaction.
+    Found(Box<FoundTransaction>),
     /// Rows of SHOW BINLOG EVENTS.
     Events(Vec<EventRow>),
     /// The accounts of the log.

@@ -5,6 +5,10 @@ use encoding_rs::Encoding;
 use super::text::{put_base64_digits, put_escaped};
 use crate::event::collation;
 
+/// MySQL's character sets of one byte: a name, and for each byte four hexadecimal digits of what MySQL 9.7
+/// converts it to; `----` where that is nothing.
+const SINGLE_BYTES: &str = include_str!("charsets.txt");
+
 /// How the texts of a column are written.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Charset {
@@ -16,37 +20,30 @@ pub(super) enum Charset {
     Utf32,
     /// A character set that many programs know.
     Known(&'static Encoding),
-    /// One that only MySQL knows.
-    Other(&'static str),
+    /// A line of [`SINGLE_BYTES`].
+    Table(&'static str, &'static str),
+    Unknown,
 }
 
 impl Charset {
     /// That of a collation, by its number.
     pub(super) fn of_collation(number: u64) -> Charset {
         let found = u32::try_from(number).ok().and_then(collation);
-        let Some((name, _)) = found else {
-            return Charset::Other("unknown");
-        };
+        Charset::named(found.map_or("", |(name, _)| name))
+    }
+
+    /// By MySQL's name for it.
+    pub(super) fn named(name: &str) -> Charset {
+        let mut tables = SINGLE_BYTES.lines().filter_map(|line| line.split_once(' '));
+        if let Some((name, table)) = tables.find(|(known, _)| *known == name) {
+            return Charset::Table(name, table);
+        }
         Charset::Known(match name {
             "binary" => return Charset::Binary,
-            "ascii" | "utf8mb3" | "utf8mb4" => return Charset::Utf8,
+            "ascii" | "utf8" | "utf8mb3" | "utf8mb4" => return Charset::Utf8,
             "utf32" => return Charset::Utf32,
             // What MySQL calls so is that of Windows.
             "latin1" => encoding_rs::WINDOWS_1252,
-            "latin2" => encoding_rs::ISO_8859_2,
-            "latin5" => encoding_rs::WINDOWS_1254,
-            "latin7" => encoding_rs::ISO_8859_13,
-            "greek" => encoding_rs::ISO_8859_7,
-            "hebrew" => encoding_rs::ISO_8859_8,
-            "tis620" => encoding_rs::WINDOWS_874,
-            "koi8r" => encoding_rs::KOI8_R,
-            "koi8u" => encoding_rs::KOI8_U,
-            "cp1250" => encoding_rs::WINDOWS_1250,
-            "cp1251" => encoding_rs::WINDOWS_1251,
-            "cp1256" => encoding_rs::WINDOWS_1256,
-            "cp1257" => encoding_rs::WINDOWS_1257,
-            "cp866" => encoding_rs::IBM866,
-            "macroman" => encoding_rs::MACINTOSH,
             "sjis" | "cp932" => encoding_rs::SHIFT_JIS,
             "ujis" | "eucjpms" => encoding_rs::EUC_JP,
             "euckr" => encoding_rs::EUC_KR,
@@ -55,7 +52,7 @@ impl Charset {
             "big5" => encoding_rs::BIG5,
             "ucs2" | "utf16" => encoding_rs::UTF_16BE,
             "utf16le" => encoding_rs::UTF_16LE,
-            other => return Charset::Other(other),
+            _ => return Charset::Unknown,
         })
     }
 
@@ -66,7 +63,8 @@ impl Charset {
             Charset::Utf8 => "utf8mb4",
             Charset::Utf32 => "utf32",
             Charset::Known(encoding) => encoding.name(),
-            Charset::Other(name) => name,
+            Charset::Table(name, _) => name,
+            Charset::Unknown => "unknown",
         }
     }
 
@@ -78,7 +76,10 @@ impl Charset {
             Charset::Known(encoding) => {
                 encoding.decode_without_bom_handling_and_without_replacement(bytes)
             }
-            Charset::Binary | Charset::Other(_) => None,
+            Charset::Table(_, table) => by_table(table, bytes)
+                .collect::<Option<String>>()
+                .map(Into::into),
+            Charset::Binary | Charset::Unknown => None,
         };
         match &text {
             Some(text) => put_escaped(out, text),
@@ -92,11 +93,21 @@ impl Charset {
         match self {
             Charset::Utf32 => utf32(bytes).unwrap_or_default(),
             Charset::Known(encoding) => encoding.decode_without_bom_handling(bytes).0.into_owned(),
-            Charset::Utf8 | Charset::Binary | Charset::Other(_) => {
+            Charset::Table(_, table) => by_table(table, bytes)
+                .map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER))
+                .collect(),
+            Charset::Utf8 | Charset::Binary | Charset::Unknown => {
                 String::from_utf8_lossy(bytes).into_owned()
             }
         }
     }
+}
+
+fn by_table(table: &str, bytes: &[u8]) -> impl Iterator<Item = Option<char>> {
+    bytes.iter().map(|byte| {
+        let digits = &table[4 * usize::from(*byte)..][..4];
+        char::from_u32(u32::from_str_radix(digits, 16).ok()?)
+    })
 }
 
 fn utf32(bytes: &[u8]) -> Option<String> {
@@ -137,7 +148,7 @@ mod tests {
         for (collation, name) in [
             (63, "binary"),
             (45, "utf8mb4"),
-            (4, "cp850"),
+            (10, "swe7"),
             (9_999, "unknown"),
         ] {
             let mut out = Vec::new();

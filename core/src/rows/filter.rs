@@ -77,6 +77,20 @@ impl Filter {
         (self.wanted.is_empty() || self.wanted.iter().any(is)) && !self.unwanted.iter().any(none)
     }
 
+    /// A table or a database that is asked for by its name, and of which `rights` allow nothing.
+    pub fn outside_of(&self, rights: &Filter) -> Option<String> {
+        let is_outside = |Pattern { database, table }: &&Pattern| match (
+            database.contains('*'),
+            table.contains('*'),
+        ) {
+            (true, _) => false,
+            (false, true) => !rights.wants_some_of(database),
+            (false, false) => !rights.wants(database, table),
+        };
+        let pattern = self.wanted.iter().find(is_outside)?;
+        Some(format!("{}.{}", pattern.database, pattern.table))
+    }
+
     /// Whether everything is wanted.
     pub fn is_all(&self) -> bool {
         self.wanted.is_empty() && self.unwanted.is_empty()

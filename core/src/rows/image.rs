@@ -19,7 +19,7 @@ pub(super) enum Cell<'a> {
 
 /// What happened to rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
+enum Operation {
     Insert,
     Update,
     Delete,
@@ -28,7 +28,7 @@ pub(super) enum Operation {
 /// The rows of an event.
 #[derive(Debug)]
 pub(super) struct Rows<'a> {
-    pub(super) operation: Operation,
+    operation: Operation,
     /// The columns that there are before and after, a bit for each.
     columns: [&'a [u8]; 2],
     /// Whether documents can be there by their changes.
@@ -39,6 +39,11 @@ pub(super) struct Rows<'a> {
 /// The number of the table, in an event's body.
 pub(super) fn table_id(body: &[u8]) -> Option<u64> {
     Reader::new(body).u48()
+}
+
+/// Whether these are the last rows of their statement.
+pub(super) fn ends_statement(body: &[u8]) -> bool {
+    body.get(6).is_some_and(|flags| flags & 1 != 0)
 }
 
 impl<'a> Rows<'a> {
@@ -105,6 +110,7 @@ impl<'a> Rows<'a> {
 
     fn image(&mut self, which: usize, table: &Table, cells: &mut Vec<Cell<'a>>) -> Option<()> {
         let r = &mut self.rest;
+        cells.reserve(table.columns.len());
         let patched = match self.partial && which == 1 {
             // An option says whether a bit for each document follows.
             true if r.lenenc()? & 1 != 0 => r.bytes(table.documents().div_ceil(8))?,

@@ -9,6 +9,7 @@ use super::decimal::Shape;
 use super::text::put_text;
 use super::time::fraction_len;
 use crate::reader::Reader;
+use crate::schema::{Definition, Family};
 
 /// Columns of a table at most; MySQL has 4,096.
 const COLUMNS_MAX: usize = 4_096;
@@ -54,6 +55,7 @@ mod field {
     pub(super) const NAMES: u8 = 4;
     pub(super) const SET_VALUES: u8 = 5;
     pub(super) const ENUM_VALUES: u8 = 6;
+    pub(super) const GEOMETRY_TYPES: u8 = 7;
     pub(super) const KEY: u8 = 8;
     pub(super) const KEY_WITH_PREFIX: u8 = 9;
     pub(super) const ENUM_DEFAULT_CHARSET: u8 = 10;
@@ -78,8 +80,9 @@ pub(super) enum Kind {
     OldTime,
     OldDateTime,
     OldTimestamp,
-    /// Of so many bytes.
+    /// Of so many bits.
     Bit(u8),
+    /// Of so many bytes.
     Enum(u8),
     Set(u8),
     /// With a length of so many bytes before it.
@@ -95,7 +98,8 @@ impl Kind {
     /// The bytes of the next value.
     pub(super) fn take<'a>(self, r: &mut Reader<'a>) -> Option<&'a [u8]> {
         let len = match self {
-            Kind::Int(len) | Kind::Bit(len) | Kind::Enum(len) | Kind::Set(len) => usize::from(len),
+            Kind::Bit(bits) => usize::from(bits.div_ceil(8)),
+            Kind::Int(len) | Kind::Enum(len) | Kind::Set(len) => usize::from(len),
             Kind::Null => 0,
             Kind::Year => 1,
             Kind::Date | Kind::OldTime => 3,
@@ -129,6 +133,8 @@ pub(super) struct Column {
     pub(super) label: Vec<u8>,
     pub(super) name: String,
     pub(super) unsigned: bool,
+    /// Its type is POINT.
+    pub(super) is_point: bool,
     pub(super) charset: Charset,
     /// Of an ENUM or a SET; empty where they are not known.
     pub(super) values: Vec<String>,
@@ -141,6 +147,8 @@ pub(super) enum Known {
     Types,
     /// Signs and character sets, too.
     Signs,
+    /// The rest is from the history of the schema.
+    History,
     /// Everything.
     Names,
 }
@@ -217,9 +225,9 @@ impl Table {
         while !r.is_empty() {
             let field = r.u8()?;
             let mut of = Reader::new(r.lenenc_bytes()?);
+            self.known = self.known.max(Known::Signs);
             match field {
                 field::SIGNS => {
-                    self.known = self.known.max(Known::Signs);
                     let numbers = self
                         .columns
                         .iter_mut()
@@ -238,6 +246,15 @@ impl Table {
                     for column in &mut self.columns {
                         let name = of.lenenc_bytes()?;
                         *column = column.called(String::from_utf8_lossy(name).into_owned());
+                    }
+                }
+                field::GEOMETRY_TYPES => {
+                    for column in self
+                        .columns
+                        .iter_mut()
+                        .filter(|column| matches!(column.kind, Kind::Geometry(_)))
+                    {
+                        column.is_point = of.lenenc()? == 1;
                     }
                 }
                 field::SET_VALUES => sets = Some(of),
@@ -302,6 +319,32 @@ impl Table {
         Some(())
     }
 
+    /// Takes what the table map does not say from a definition, if that fits all that the map does say.
+    pub(super) fn complete(&mut self, definition: &Definition) {
+        let (defined, has_signs) = (&definition.columns, self.known > Known::Types);
+        let fits = self.columns.iter().zip(defined).all(|(column, defined)| {
+            let is_checked = has_signs && matches!(column.kind, Kind::Int(_));
+            column.kind.family() == Some(defined.family)
+                && (!is_checked || column.unsigned == defined.unsigned)
+        });
+        if self.known == Known::Names || !fits || defined.len() != self.columns.len() {
+            return;
+        }
+        for (column, defined) in self.columns.iter_mut().zip(defined) {
+            *column = column.called(defined.name.clone());
+            column.values.clone_from(&defined.values);
+            if !has_signs {
+                column.unsigned = defined.unsigned;
+                column.charset = Charset::named(defined.charset.as_deref().unwrap_or_default());
+            }
+        }
+        self.key = (0..defined.len())
+            .filter(|at| defined[*at].key.is_some())
+            .collect();
+        self.key.sort_by_key(|at| defined[*at].key);
+        self.known = Known::History;
+    }
+
     /// How many columns hold JSON documents.
     pub(super) fn documents(&self) -> usize {
         let documents = self.columns.iter();
@@ -318,6 +361,7 @@ impl Column {
             label: Vec::new(),
             name: String::new(),
             unsigned: false,
+            is_point: false,
             charset: Charset::Utf8,
             values: Vec::new(),
         };
@@ -337,10 +381,34 @@ impl Column {
 }
 
 impl Kind {
+    fn family(self) -> Option<Family> {
+        Some(match self {
+            Kind::Null => return None,
+            Kind::Int(len) => Family::Int(len),
+            Kind::Float | Kind::Double => Family::Real,
+            Kind::Decimal(_) => Family::Decimal,
+            Kind::Year
+            | Kind::Date
+            | Kind::Time(_)
+            | Kind::DateTime(_)
+            | Kind::Timestamp(_)
+            | Kind::OldTime
+            | Kind::OldDateTime
+            | Kind::OldTimestamp => Family::Temporal,
+            Kind::Bit(_) => Family::Bit,
+            Kind::Enum(_) => Family::Enum,
+            Kind::Set(_) => Family::Set,
+            Kind::Text(_) | Kind::Char(_) => Family::Text,
+            Kind::Json(_) => Family::Json,
+            Kind::Geometry(_) => Family::Geometry,
+            Kind::Vector(_) => Family::Vector,
+        })
+    }
+
     fn has_sign(self) -> bool {
         matches!(
             self,
-            Kind::Int(_) | Kind::Float | Kind::Double | Kind::Decimal(_)
+            Kind::Int(_) | Kind::Year | Kind::Float | Kind::Double | Kind::Decimal(_)
         )
     }
 
@@ -387,8 +455,9 @@ fn kind(code: u8, shape: &mut Reader<'_>) -> Option<Kind> {
             let (bits, bytes) = (shape.u8()?, shape.u8()?);
             Kind::Bit(
                 bytes
-                    .checked_add(u8::from(bits > 0))
-                    .filter(|len| *len <= 8)?,
+                    .checked_mul(8)?
+                    .checked_add(bits)
+                    .filter(|bits| *bits <= 64)?,
             )
         }
         code::VARCHAR | code::VAR_STRING => Kind::Text(if shape.u16()? > 255 { 2 } else { 1 }),

@@ -6,6 +6,25 @@ use std::io::Write;
 const HEX: &[u8; 16] = b"0123456789abcdef";
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
+/// The name of a further field; it has nothing to escape.
+pub(super) fn put_name(out: &mut Vec<u8>, name: &str) {
+    out.extend_from_slice(b",\"");
+    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(b"\":");
+}
+
+/// A further field with a string.
+pub(super) fn put_string(out: &mut Vec<u8>, name: &str, text: &str) {
+    put_name(out, name);
+    put_text(out, text);
+}
+
+/// A further field with a number.
+pub(super) fn put_number(out: &mut Vec<u8>, name: &str, number: u64) {
+    put_name(out, name);
+    put_unsigned(out, number);
+}
+
 /// A string.
 pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
@@ -16,6 +35,12 @@ pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
 /// What stands between the quotes of a string.
 pub(super) fn put_escaped(out: &mut Vec<u8>, text: &str) {
     let bytes = text.as_bytes();
+    // Without an early end, the compiler looks at many bytes at once.
+    if !bytes.iter().fold(false, |found, byte| {
+        found | matches!(byte, 0..=0x1f | b'"' | b'\\')
+    }) {
+        return out.extend_from_slice(bytes);
+    }
     let mut from = 0;
     for (at, byte) in bytes.iter().enumerate() {
         let short = match byte {
@@ -88,9 +113,12 @@ pub(super) fn put_signed(out: &mut Vec<u8>, number: i64) {
 }
 
 /// An integer with zeros before it, so many digits in all.
-pub(super) fn put_digits(out: &mut Vec<u8>, number: u64, digits: u32) {
-    for place in (0..digits).rev() {
-        out.push(b'0' + (number / 10_u64.pow(place) % 10) as u8);
+pub(super) fn put_digits(out: &mut Vec<u8>, mut number: u64, digits: u32) {
+    let from = out.len();
+    out.resize(from + digits as usize, 0);
+    for digit in out[from..].iter_mut().rev() {
+        *digit = b'0' + (number % 10) as u8;
+        number /= 10;
     }
 }
 

@@ -130,6 +130,7 @@ fn put_choices(out: &mut Vec<u8>, column: &Column, bits: u64) -> Option<()> {
         .values
         .iter()
         .enumerate()
+        .take(64)
         .filter(|(at, _)| bits >> at & 1 != 0);
     for (nth, (_, value)) in chosen.enumerate() {
         if nth > 0 {

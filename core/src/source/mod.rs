@@ -115,6 +115,8 @@ pub enum Output {
     Encrypt,
     /// Logged in; waits for [`Input::Dump`].
     Established(SourceFacts),
+    /// A statement of [`Input::Run`] was answered with these; NULL is an empty text.
+    Rows(Vec<Vec<String>>),
     /// All statements of [`Input::Run`] are carried out.
     Ran,
     /// A chunk to be stored.

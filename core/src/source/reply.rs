@@ -13,8 +13,8 @@ const LOCAL_FILE: u8 = 0xfb;
 pub(super) const EOF_BYTES_MAX: usize = 9;
 /// Most columns of an answer to what is asked here.
 const COLUMNS_MAX: u64 = 64;
-/// Rows of an answer that are kept; what is asked here has fewer.
-const ROWS_MAX: usize = 64;
+/// Memory for the rows of an answer; the longest is a list of tables.
+const ROWS_BYTES_MAX: usize = 32 << 20;
 
 /// An ERR packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,6 @@ pub(super) type Value = Option<Vec<u8>>;
 pub(super) enum Answer {
     Done,
     Refused(ServerError),
-    /// The first rows.
     Rows(Vec<Vec<Value>>),
 }
 
@@ -81,6 +80,7 @@ pub(super) struct AnswerReader {
     /// Column definitions, and the EOF after them, that are still to come.
     definitions_left: u64,
     rows: Vec<Vec<Value>>,
+    rows_bytes: usize,
 }
 
 impl AnswerReader {
@@ -116,10 +116,9 @@ impl AnswerReader {
         if is_eof(payload) {
             return Ok(Some(Answer::Rows(std::mem::take(&mut self.rows))));
         }
-        if self.rows.len() < ROWS_MAX {
-            self.rows
-                .push(parse_row(payload, columns).ok_or(Malformed)?);
-        }
+        self.rows_bytes += payload.len() + (columns as usize + 1) * size_of::<Value>();
+        let row = parse_row(payload, columns).filter(|_| self.rows_bytes <= ROWS_BYTES_MAX);
+        self.rows.push(row.ok_or(Malformed)?);
         Ok(None)
     }
 

@@ -9,7 +9,7 @@ use super::assembler::Assembler;
 use super::dump::{self, Dump};
 use super::login::{self, Login};
 use super::release::Release;
-use super::reply::{Answer, AnswerReader, Malformed, ServerError};
+use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
 use super::setup::{self, Setup, UNKNOWN_SYSTEM_VARIABLE};
 use super::{Failure, History, Input, Output, Retry, Settings, StoredFile};
 use crate::compression::{Method, pack, unpack};
@@ -406,7 +406,15 @@ impl Session {
             }
             Phase::Running(Running { now, reader, .. }) => match reader.feed(bytes) {
                 None => {}
-                Some(Ok(Answer::Done | Answer::Rows(_))) => self.run_next(),
+                Some(Ok(Answer::Done)) => self.run_next(),
+                Some(Ok(Answer::Rows(rows))) => {
+                    let text = |value: &Value| {
+                        String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned()
+                    };
+                    let rows = rows.iter().map(|row| row.iter().map(text).collect());
+                    self.outputs.push_back(Output::Rows(rows.collect()));
+                    self.run_next();
+                }
                 // An older server does without it.
                 Some(Ok(Answer::Refused(error))) if error.code == UNKNOWN_SYSTEM_VARIABLE => {
                     self.run_next();

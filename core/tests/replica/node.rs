@@ -26,6 +26,7 @@ pub(crate) fn tells(question: &Question) -> Told {
             Told::Events(self::events().into_iter().take(rows).collect())
         }
         Question::Kill(7) => Told::Refused(1094, "Unknown thread id: 7".to_owned()),
+        Question::Find(_) => Told::Refused(1220, "it is not in the store".to_owned()),
         Question::Accounts => Told::Accounts(Default::default()),
         Question::Kill(_)
         | Question::ChangeAccount(_)

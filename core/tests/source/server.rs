@@ -252,6 +252,7 @@ impl Wire {
                 Output::Chunk { seq, body } => self.chunks.push((seq, body)),
                 Output::Begun => self.begun = true,
                 Output::Ran => self.ran = true,
+                Output::Rows(_) => {}
                 Output::Waits(waits) => self.waits.push(waits),
                 Output::Failed(failure) => {
                     self.failed = Some(failure.text.clone());

@@ -11,6 +11,7 @@ mod configurations;
 mod logs;
 mod record;
 
+mod a_consumer_gets_every_row;
 mod a_crash_is_not_damage;
 mod a_damaged_node_is_silent;
 mod a_damaged_node_says_so;
@@ -61,6 +62,7 @@ mod young_binlog_stays;
 
 use std::fmt;
 
+pub use self::a_consumer_gets_every_row::Consumed;
 pub use self::a_crash_is_not_damage::{a_crash_is_not_damage, a_sound_disk_is_trusted};
 pub use self::a_damaged_node_is_silent::a_damaged_node_is_silent;
 pub use self::a_damaged_node_says_so::a_damaged_node_says_so;

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use kingbus_core::checksum::crc32c;
 use kingbus_core::chunk::{Chunk, Part};
 use kingbus_core::gtid::{Gtid, GtidSet};
 use kingbus_core::node::catalog::Command;
@@ -72,7 +73,7 @@ pub struct Stored {
 impl OneHistory {
     /// A node is given a chunk of this history.
     pub fn given(&mut self, body: &[u8], history: usize) {
-        self.given.insert(crc32c::crc32c(body), history);
+        self.given.insert(crc32c(body), history);
     }
 
     /// The store may begin after these.
@@ -117,7 +118,7 @@ impl OneHistory {
             }
         };
         let is = Chunk::parse(body).map_err(|error| wrong(row, &error.to_string()))?;
-        let Some(history) = self.given.get(&crc32c::crc32c(body)).copied() else {
+        let Some(history) = self.given.get(&crc32c(body)).copied() else {
             return Err(wrong(row, "a chunk that nobody brought"));
         };
         if self.last != Some(history) {
@@ -155,6 +156,7 @@ impl OneHistory {
             | Command::Account { .. }
             | Command::Succeed { .. }
             | Command::Consume { .. }
+            | Command::Schemas { .. }
             | Command::Keep { .. } => {}
             Command::Speak(_) => {
                 self.knows_last.get_or_insert(entry);

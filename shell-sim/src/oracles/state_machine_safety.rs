@@ -1,6 +1,7 @@
 //! State-machine safety (Raft, section 5.4.3): what one node has applied at an index, no other node
 //! applies anything else at. With it, on every node: each entry in its turn, once.
 
+use kingbus_core::checksum::crc32c;
 use kingbus_core::node::index::{Content, Row};
 use kingbus_core::types::Index;
 
@@ -113,7 +114,7 @@ impl Applied {
     fn new(row: &Row, body: &[u8]) -> Applied {
         Applied {
             term: row.term.0,
-            crc: crc32c::crc32c(body),
+            crc: crc32c(body),
             void: matches!(&row.content, Content::Chunk(chunk) if chunk.void),
         }
     }

@@ -128,6 +128,7 @@ fn settings(rng: &mut Rng) -> Settings {
             0
         },
         drain_us_max: *rng.pick(&[100, 1_000, 30_000]),
+        consumer: u64::from(rng.chance(150_000)),
         ..usual
     }
 }

@@ -143,6 +143,8 @@ settings! {
 
     /// Model replicas.
     replicas = 2,
+    /// 1: a program reads changes of rows.
+    consumer = 0,
     /// Heartbeat period that replicas ask for, in milliseconds; 0: none.
     heartbeat_ms = 1_000,
     /// Silence after which a replica takes another node, in milliseconds.

@@ -9,6 +9,12 @@ use super::events::{Hand, VERSION_NUMBER, put, query};
 /// An event of a kind that nobody knows.
 const UNKNOWN_KIND: u8 = 200;
 
+/// Table 1 is `d.tt`, with one LONGBLOB.
+const TABLE_MAP: &[u8] = b"\x01\0\0\0\0\0\0\0\x01d\0\x02tt\0\x01\xfc\x01\x04\0";
+
+/// An event with one row of it, up to the length of the value.
+const ROW_HEAD: &[u8] = b"\x01\0\0\0\0\0\x01\0\x02\0\x01\x01\0";
+
 /// What a transaction does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
@@ -68,6 +74,23 @@ pub struct Recipe {
     pub life: u64,
 }
 
+impl Recipe {
+    /// How many rows its events have.
+    pub fn rows(&self) -> usize {
+        let rows = self.len.div_ceil(self.event_len);
+        match self.shape {
+            Shape::Rows | Shape::XaPrepare | Shape::TableFromRows | Shape::Unknown => rows,
+            Shape::Savepoint => rows + 1,
+            Shape::Statement
+            | Shape::Definition
+            | Shape::Empty
+            | Shape::XaCommit
+            | Shape::Payload
+            | Shape::Incident => 0,
+        }
+    }
+}
+
 /// A whole transaction: its bytes, and where each of its events ends.
 pub struct Made {
     /// The events.
@@ -100,8 +123,11 @@ impl Pen {
         let mut left = len;
         while left > 0 {
             let now = left.min(event_len);
-            self.put(kind::TABLE_MAP, &[self.fill; 20]);
-            self.put(kind::WRITE_ROWS, &vec![self.fill; now]);
+            let value_len = now.saturating_sub(ROW_HEAD.len() + 4);
+            let mut row = [ROW_HEAD, &(value_len as u32).to_le_bytes()].concat();
+            row.resize(row.len() + value_len, self.fill);
+            self.put(kind::TABLE_MAP, TABLE_MAP);
+            self.put(kind::WRITE_ROWS, &row);
             left -= now;
         }
     }

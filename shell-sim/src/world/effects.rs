@@ -23,7 +23,10 @@ impl World {
         match effect {
             Effect::Peer(envelope) => self.send(node, life, envelope),
             Effect::Source(effect) => self.source_effect(node, life, effect),
-            Effect::Replica(effect) => self.replica_effect(node, life, effect),
+            Effect::Replica(effect) => match self.for_consumer(node, life, effect)? {
+                Some(effect) => self.replica_effect(node, life, effect),
+                None => Ok(()),
+            },
             Effect::Disk(effect) => self.disk_effect(node, life, effect),
             Effect::Admin(effect) => self.admin_effect(node, life, effect),
             Effect::Serving(serving) => {
@@ -60,7 +63,8 @@ impl World {
     ) -> Result<(), Violation> {
         match effect {
             AdminEffect::Status { status, .. } => self.status(node, life, &status),
-            AdminEffect::Files { .. } | AdminEffect::Found { .. } => {
+            AdminEffect::Found { token, found } => self.consumer_found(token, Some(*found)),
+            AdminEffect::Files { .. } | AdminEffect::Schemas { .. } => {
                 unreachable!("no operator here asks what is in the store")
             }
             AdminEffect::Done { token } => self.operator_answered(node, token, None),

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use kingbus_core::node::port::{DiskEffect, Order};
+use kingbus_core::node::port::{DiskEffect, Input, Order};
 use kingbus_core::types::{Epoch, ReplicaId};
 
 /// An event. Nodes go by their number from 0; `life` counts a node's starts: what is meant for an
@@ -92,6 +92,12 @@ pub enum Event {
         life: u64,
         epoch: Epoch,
     },
+    /// Something arrives at a node.
+    Input {
+        node: usize,
+        life: u64,
+        input: Box<Input>,
+    },
     /// The operator tries to change the members.
     Wish,
     /// A client of the source commits.
@@ -150,6 +156,7 @@ impl Event {
             Event::Tick { node, .. }
             | Event::Unreachable { node, .. }
             | Event::Synced { node, .. }
+            | Event::Input { node, .. }
             | Event::Answer { node, .. }
             | Event::Harmed { node, .. }
             | Event::SourceLogin { node, .. }

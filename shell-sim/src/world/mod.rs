@@ -1,5 +1,6 @@
 //! The world: a heap of events, nodes and models between which they go, oracles that watch.
 
+mod consumer;
 mod damage;
 mod drill;
 mod effects;
@@ -28,6 +29,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use kingbus_core::node::port::{DiskInput, Input, PeerInput};
 use kingbus_core::types::{NodeId, TICK_MS};
 
+use self::consumer::Consumer;
 use self::event::{Event, Timed};
 use self::host::Host;
 use self::peers::commit_told;
@@ -61,6 +63,7 @@ pub struct World {
     sources: Sources,
     commits: Rng,
     replicas: Vec<Replica>,
+    consumer: Consumer,
     /// What nodes were told, of those that are recorded.
     recorded: Option<Recorded>,
     naming: Naming,
@@ -129,6 +132,7 @@ impl World {
             sources,
             replicas,
             recorded: None,
+            consumer: Consumer::new(seed),
             naming: Naming::default(),
             named_again: false,
             standby_named: 0,
@@ -268,6 +272,7 @@ impl World {
                 self.source_failed(node, life, epoch, "the connection is lost".into())
             }
             Event::Commit => self.commit(),
+            Event::Input { node, life, input } => self.input(node, life, *input),
             Event::SourceUp => self.source_up(),
             Event::ReplicaConnect { replica } => self.replica_connect(replica),
             Event::ReplicaDump { replica, conn } => self.replica_dump(replica, conn),

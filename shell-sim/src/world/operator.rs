@@ -69,6 +69,7 @@ impl World {
                 self.wish_answered(node, token, done);
                 return Ok(());
             }
+            Asked::Find => return self.consumer_found(token, None),
             Asked::Source => {}
         }
         self.probes.hit_if(!done, "operator_refused");
@@ -141,6 +142,7 @@ impl World {
         self.naming.look(status, &self.sources);
         self.says_why(node, status)?;
         self.probe_status(node, status);
+        self.consumer_looks(node, life, status);
         self.hosts[node].executed = status.executed.clone();
         self.hosts[node].applied = status.applied;
         let replaced = self.oracles.history.files.replaced > 0;
@@ -241,6 +243,7 @@ impl World {
         });
         let replicas = self.replicas.iter_mut();
         lacks(&self.sources, &self.oracles, &self.wishes, said, replicas)
+            .or_else(|| self.consumer_lacks())
     }
 
     /// Whether the run may stop.

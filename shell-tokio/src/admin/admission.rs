@@ -16,7 +16,7 @@ use tracing::{Instrument as _, info_span, warn};
 use super::connections::Arrival;
 use super::http::error;
 use super::{page, web};
-use crate::config::Config;
+use crate::config::{ChangeReader, Config};
 use crate::secret::Secret;
 use crate::tls::{self, Authority};
 
@@ -34,6 +34,7 @@ pub struct Terms {
     /// The accounts of the configuration, which are not in the log.
     pub(super) configured: Vec<String>,
     token: Option<Secret>,
+    readers: Vec<ChangeReader>,
     requires_tls: bool,
     pub(super) acceptor: TlsAcceptor,
 }
@@ -54,6 +55,7 @@ impl Terms {
         Terms {
             configured,
             token: config.token.clone(),
+            readers: config.readers.clone(),
             requires_tls: config.requires_tls,
             acceptor: acceptor.expect("it was checked when the configuration was read"),
         }
@@ -120,7 +122,7 @@ pub(super) async fn admit(
 async fn admitted(
     admission: Admission,
     arrival: Arrival,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
     let terms = admission.terms.borrow().clone();
@@ -146,6 +148,21 @@ async fn admitted(
     let given = given.and_then(|value| value.strip_prefix("Bearer "));
     if given.is_some_and(|given| token.is(given)) {
         admission.warn_of_listeners(arrival);
+        return next.run(request).await;
+    }
+    if let Some(reader) = terms
+        .readers
+        .iter()
+        .find(|reader| given.is_some_and(|given| reader.token.is(given)))
+    {
+        let own = format!("/v1/consumers/{}", reader.name);
+        if !["/v1/changes", &own].contains(&request.uri().path()) {
+            return error(
+                StatusCode::FORBIDDEN,
+                &format!("this token is for /v1/changes and {own} only"),
+            );
+        }
+        request.extensions_mut().insert(reader.tables.clone());
         return next.run(request).await;
     }
     error(
@@ -177,6 +194,7 @@ pub(super) mod tests {
         let terms = Terms {
             configured: Vec::new(),
             token: None,
+            readers: Vec::new(),
             requires_tls: false,
             acceptor,
         };

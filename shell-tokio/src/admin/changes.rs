@@ -15,27 +15,26 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use hyper::body::Frame;
 use kingbus_core::gtid::GtidSet;
 use kingbus_core::node::clock::Scn;
 use kingbus_core::node::port::Sought;
 use kingbus_core::node::status::Status;
-use kingbus_core::replica::DumpRequest;
-use kingbus_core::rows::{Changes, Filter};
+use kingbus_core::rows::place::{self, HEARTBEAT_MS, NoPlace};
+use kingbus_core::rows::{Changes, Filter, Wanted};
 use serde::Deserialize;
-use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::connections::Stay;
 use super::http::{Port, error};
-use super::requests::Requests;
+use super::requests::{Requests, SILENT};
 use crate::counted::Counted;
 use crate::moment;
-use crate::replicas::own_dump::{Ended, OwnDump, Piece};
+use crate::replicas::own_dump::{OwnDump, Piece};
 
 /// Readers at once.
 const READERS_MAX: usize = 256;
@@ -49,8 +48,13 @@ const LINES_BYTES: usize = 64 << 10;
 /// Buffers of lines on their way to a reader.
 const BUFFERS_MAX: usize = 2;
 
-/// Without changes a reader hears of the clock so often.
-const HEARTBEAT: Duration = Duration::from_secs(1);
+/// A little less than the node's own pause, so that each of its heartbeats makes one.
+const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
+
+/// A reader that comes from a node which was further is waited for so long.
+const AHEAD_PATIENCE: Duration = Duration::from_secs(2);
+
+const EVENT_STREAM: &str = "text/event-stream";
 
 /// What `GET /v1/changes` is asked for.
 #[derive(Debug, Default, Deserialize)]
@@ -70,70 +74,103 @@ pub struct WantedChanges {
     /// `skip`: say in a line what cannot be read, and go on.
     /// Default: end there
     errors: Option<String>,
+    /// The shape of lines: `kingbus`, `debezium` or `maxwell`.
+    /// Default: `kingbus`
+    format: Option<String>,
 }
 
 /// Why there is no stream: the status and the text.
 type Refusal = (StatusCode, String);
 
-/// Where a stream ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Until {
-    Never,
-    AllThereIs,
-    Scn(u64),
-}
-
 pub(super) async fn changes(
     State(port): State<Port>,
     Extension(stay): Extension<Stay>,
-    wanted: Result<Query<WantedChanges>, QueryRejection>,
-) -> Response {
-    let begun = match wanted {
-        Ok(Query(wanted)) => begin(&port, &wanted).await,
-        Err(wrong) => Err((StatusCode::BAD_REQUEST, wrong.body_text())),
+    rights: Option<Extension<Filter>>,
+    headers: HeaderMap,
+    asked: Result<Query<WantedChanges>, QueryRejection>,
+) -> Result<Response, Response> {
+    let wrong = |text: String| error(StatusCode::BAD_REQUEST, &text);
+    let Query(mut asked) = asked.map_err(|rejection| wrong(rejection.body_text()))?;
+    let said = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    if let Some(id) = said("last-event-id") {
+        (asked.after, asked.consumer) = (Some(id.to_owned()), None);
+    }
+    let is_event_stream = said("accept").is_some_and(|kinds| kinds.contains(EVENT_STREAM));
+    let wanted = Wanted {
+        rights: rights.map(|rights| rights.0).unwrap_or_default(),
+        is_event_stream,
+        ..asked.wanted().map_err(wrong)?
     };
-    let stream = match begun {
-        Ok(stream) => stream,
-        Err((code, text)) => return error(code, &text),
-    };
+    let stream = begin(&port, &asked, wanted)
+        .await
+        .map_err(|(code, text)| error(code, &text))?;
     stay.as_long_as_it_takes();
     let (to, lines) = mpsc::channel(BUFFERS_MAX);
     tokio::spawn(stream.run(to));
-    let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
-    (kind, Body::new(Lines(lines))).into_response()
+    let kind = if is_event_stream {
+        EVENT_STREAM
+    } else {
+        "application/x-ndjson"
+    };
+    let head = [
+        (header::CONTENT_TYPE, kind),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    Ok((head, Body::new(Lines(lines))).into_response())
 }
 
 /// A reader's stream.
 struct Stream {
     changes: Changes,
     dump: OwnDump,
-    until: Until,
+    /// Lines that are still to be sent.
+    out: Vec<u8>,
     _counted: Counted<'static>,
 }
 
-async fn begin(port: &Port, wanted: &WantedChanges) -> Result<Stream, Refusal> {
-    let wrong = |text: String| (StatusCode::BAD_REQUEST, text);
-    let filter: Filter = match &wanted.tables {
-        Some(text) => text
-            .parse()
-            .map_err(|error| wrong(format!("tables: {error}")))?,
-        None => Filter::default(),
-    };
-    let until = wanted.until().map_err(wrong)?;
-    let tolerant = match wanted.errors.as_deref() {
-        None => false,
-        Some("skip") => true,
-        Some(other) => return Err(wrong(format!("errors: `{other}` is not skip"))),
-    };
+fn cannot(text: impl Into<String>) -> Refusal {
+    (StatusCode::SERVICE_UNAVAILABLE, text.into())
+}
+
+async fn begin(port: &Port, asked: &WantedChanges, mut wanted: Wanted) -> Result<Stream, Refusal> {
+    if let Some(name) = wanted.filter.outside_of(&wanted.rights) {
+        let text =
+            format!("this token may not read {name}: see admin.readers of the configuration");
+        return Err((StatusCode::FORBIDDEN, text));
+    }
     let counted = Counted::new(&READERS);
     if READERS.load(std::sync::atomic::Ordering::Relaxed) > READERS_MAX {
-        let text = format!("{READERS_MAX} programs read changes already: ask another node");
-        return Err((StatusCode::SERVICE_UNAVAILABLE, text));
+        return Err(cannot(format!(
+            "{READERS_MAX} programs read changes already: ask another node"
+        )));
     }
-    let cannot = |text: String| (StatusCode::SERVICE_UNAVAILABLE, text);
     let requests = port.node().await.map_err(cannot)?;
-    let status = requests.status().await;
-    let status = status.ok_or_else(|| cannot("the node does not answer".to_owned()))?;
+    let began = Instant::now();
+    let executed = loop {
+        match start(&requests, asked).await {
+            Err((StatusCode::CONFLICT, _)) if began.elapsed() < AHEAD_PATIENCE => {
+                sleep(AHEAD_PATIENCE / 20).await
+            }
+            found => break found?,
+        }
+    };
+    wanted.history = port.historian.current(&requests).await.map_err(cannot)?;
+    let ends = asked.until.as_deref().map(str::trim) == Some("latest");
+    let dump = port
+        .dumps
+        .begin(place::request("GET /v1/changes", executed, ends))
+        .await;
+    Ok(Stream {
+        changes: Changes::new(wanted),
+        dump: dump.ok_or_else(|| cannot(SILENT))?,
+        out: Vec::new(),
+        _counted: counted,
+    })
+}
+
+/// The transactions that the reader has, if this node can serve the rest.
+async fn start(requests: &Requests, asked: &WantedChanges) -> Result<GtidSet, Refusal> {
+    let status = requests.status().await.ok_or_else(|| cannot(SILENT))?;
     if let Some(text) = status
         .not_serving_because
         .as_ref()
@@ -141,40 +178,20 @@ async fn begin(port: &Port, wanted: &WantedChanges) -> Result<Stream, Refusal> {
     {
         return Err(cannot(format!("{text}: ask another node")));
     }
-    let after = wanted.place(&status).map_err(wrong)?;
-    let executed = executed(&requests, &status, &after).await?;
+    let after = asked
+        .place(&status)
+        .map_err(|text| (StatusCode::BAD_REQUEST, text))?;
+    let executed = executed(requests, &status, &after).await?;
     let missing = status.purged.minus(&executed);
-    if !missing.is_empty() {
-        let (first, file) = (
-            status.first_scn,
-            status.first_file.as_deref().unwrap_or_default(),
-        );
-        let text = format!(
-            "what follows is purged: the first transaction that is there has scn {first}, in {file}. \
-             Missing: {missing}"
-        );
-        return Err((StatusCode::GONE, text));
+    if missing.is_empty() {
+        return Ok(executed);
     }
-    let request = DumpRequest {
-        executed,
-        place: None,
-        by_gtid: true,
-        uuid: None,
-        server_id: 0,
-        client: "GET /v1/changes".to_owned(),
-        non_block: until == Until::AllThereIs,
-        heartbeat_ms: HEARTBEAT.as_millis() as u64,
-        heartbeat_v2: false,
-        checksum: true,
-        clock: true,
-    };
-    let dump = port.dumps.begin(request).await;
-    Ok(Stream {
-        changes: Changes::new(filter, tolerant),
-        dump: dump.ok_or_else(|| cannot("the node does not answer".to_owned()))?,
-        until,
-        _counted: counted,
-    })
+    let (first, file) = (status.first_scn, status.first_file.unwrap_or_default());
+    let text = format!(
+        "what follows is purged: the first transaction that is there has scn {first}, in {file}. \
+         Missing: {missing}"
+    );
+    Err((StatusCode::GONE, text))
 }
 
 impl WantedChanges {
@@ -194,14 +211,25 @@ impl WantedChanges {
         }
     }
 
-    fn until(&self) -> Result<Until, String> {
-        match self.until.as_deref().map(str::trim) {
-            None => Ok(Until::Never),
-            Some("latest") => Ok(Until::AllThereIs),
-            Some(scn) => scn.parse().map(Until::Scn).map_err(|_| {
-                format!("until: `{scn}` is neither `latest` nor the scn of a transaction")
-            }),
-        }
+    fn wanted(&self) -> Result<Wanted, String> {
+        let tables = self.tables.as_deref().unwrap_or_default();
+        let format = self.format.as_deref().unwrap_or("kingbus");
+        Ok(Wanted {
+            filter: tables.parse().map_err(|error| format!("tables: {error}"))?,
+            format: format.parse().map_err(|error| format!("format: {error}"))?,
+            until: match self.until.as_deref().map(str::trim) {
+                None | Some("latest") => None,
+                Some(scn) => Some(scn.parse().map(Scn).map_err(|_| {
+                    format!("until: `{scn}` is neither `latest` nor the scn of a transaction")
+                })?),
+            },
+            tolerant: match self.errors.as_deref() {
+                None => false,
+                Some("skip") => true,
+                Some(other) => return Err(format!("errors: `{other}` is not skip")),
+            },
+            ..Wanted::default()
+        })
     }
 }
 
@@ -226,115 +254,89 @@ async fn executed(requests: &Requests, status: &Status, after: &str) -> Result<G
     match requests.find(Sought::Time(us)).await {
         Ok(found) if found.is_first => Ok(GtidSet::new()),
         Ok(found) => Ok(found.before),
-        // Nothing was committed since.
-        Err(_) => Ok(status.executed.clone()),
+        Err(text) if text == Sought::NOTHING_SINCE => Ok(status.executed.clone()),
+        Err(text) => Err(cannot(text)),
     }
 }
 
-async fn after_scn(requests: &Requests, status: &Status, scn: Scn) -> Result<GtidSet, Refusal> {
-    let (first, last) = (status.first_scn, status.scn);
-    if scn.number() > last.number() || scn.generation() > last.generation() {
-        let text = format!("there is no transaction with scn {scn} yet: the last has {last}");
-        return Err((StatusCode::CONFLICT, text));
+/// The transactions up to this one.
+pub(crate) async fn after_scn(
+    requests: &Requests,
+    status: &Status,
+    scn: Scn,
+) -> Result<GtidSet, Refusal> {
+    let refusal = |why| match why {
+        NoPlace::Ahead(text) | NoPlace::Diverged(text) => (StatusCode::CONFLICT, text),
+        NoPlace::Purged(text) => (StatusCode::GONE, text),
+    };
+    if let Some(executed) = place::behind(status, scn).map_err(refusal)? {
+        return Ok(executed);
     }
-    if scn.number() == last.number() {
-        return Ok(status.executed.clone());
-    }
-    if scn.number() + 1 == first.number() {
-        return Ok(status.purged.clone());
-    }
-    if scn.number() < first.number() {
-        let text = format!(
-            "what follows scn {scn} is purged: the first transaction that is there has {first}"
-        );
-        return Err((StatusCode::GONE, text));
-    }
-    let found = requests.find(Sought::Scn(scn)).await;
-    let found = found.map_err(|text| (StatusCode::SERVICE_UNAVAILABLE, text))?;
-    if found.scn.generation() > scn.generation() {
-        let text = format!(
-            "the transaction with scn {scn} is not in the store: another source was followed before it came. \
-             Begin behind the GTIDs that you have"
-        );
-        return Err((StatusCode::CONFLICT, text));
-    }
-    let mut executed = found.before;
-    executed.union(&GtidSet::of(found.gtid));
-    Ok(executed)
+    let found = requests.find(Sought::Scn(scn)).await.map_err(cannot)?;
+    place::behind_found(scn, found).map_err(refusal)
 }
 
 impl Stream {
     /// Sends lines until the end that was asked for, or until nobody reads them.
     async fn run(mut self, to: mpsc::Sender<Option<Bytes>>) {
-        let gone = to.clone();
         let ended = tokio::select! {
             ended = self.lines(&to) => ended,
-            () = gone.closed() => return,
+            () = to.closed() => return,
         };
-        let last = match ended {
-            Ok(()) => None,
-            Err(text) => {
-                let scn = self.changes.told();
-                Some(Bytes::from(format!(
-                    "{}\n",
-                    json!({ "scn": scn, "op": "error", "text": text })
-                )))
-            }
-        };
-        // A stream that is cut tells every HTTP client that something is wrong.
-        if let Some(line) = last
-            && to.send(Some(line)).await.is_ok()
-        {
+        match &ended {
+            Ok(()) => self.changes.put_heartbeat(&mut self.out),
+            Err(text) => self.changes.put_error(&mut self.out, text),
+        }
+        if send(&mut self.out, &to).await.is_ok() && ended.is_err() {
+            // A stream that is cut tells every HTTP client that something is wrong. What has not left by then
+            // is dropped.
+            sleep(HEARTBEAT / 4).await;
             let _ = to.send(None).await;
         }
     }
 
     async fn lines(&mut self, to: &mpsc::Sender<Option<Bytes>>) -> Result<(), String> {
-        let mut out = Vec::new();
+        let Stream {
+            changes, dump, out, ..
+        } = self;
         let mut said = Instant::now();
-        loop {
-            let (head, body, is_all) = match self.dump.next().await {
-                Ok(Piece::Events { head, body, is_all }) => (head, body, is_all),
-                Ok(Piece::End) => break,
-                Err(Ended::Refused(text)) => return Err(text),
-                Err(Ended::Closed) => {
-                    return Err(
-                        "this node does not serve any more: go on at another one".to_owned()
+        while let Piece::Events { head, body, is_all } =
+            dump.next().await.map_err(|ended| ended.to_string())?
+        {
+            // A reader that waits holds a copy, and none of the windows that all readers share.
+            let body = body.map_or_else(Bytes::new, |body| body.into_events());
+            for mut events in [head, body] {
+                let mut is_own = false;
+                while !events.is_empty() || changes.has_more() {
+                    events.advance(
+                        changes
+                            .take(&events, out)
+                            .map_err(|unreadable| unreadable.to_string())?,
                     );
-                }
-                Err(Ended::Unreadable) => {
-                    return Err("the log cannot be read here: ask another node".to_owned());
-                }
-            };
-            for events in [&*head, body.as_ref().map_or(&[], |body| body.events())] {
-                let mut at = 0;
-                while at < events.len() {
-                    let taken = self.changes.take(&events[at..], &mut out);
-                    if out.len() >= LINES_BYTES || taken.is_err() {
-                        said = Instant::now();
-                        send(&mut out, to).await?;
-                    }
-                    at += taken.map_err(|unreadable| unreadable.to_string())?;
-                    if self.is_done() {
-                        send(&mut out, to).await?;
+                    if changes.is_done() {
                         return Ok(());
                     }
+                    if out.len() >= LINES_BYTES {
+                        if !is_own && to.capacity() == 0 {
+                            (events, is_own) = (Bytes::copy_from_slice(&events), true);
+                        }
+                        said = Instant::now();
+                        send(out, to).await?;
+                        out.reserve(LINES_BYTES + LINES_BYTES / 2);
+                    }
                 }
             }
-            if out.is_empty() && said.elapsed() >= HEARTBEAT {
-                self.changes.put_heartbeat(&mut out);
+            let is_due = said.elapsed() >= HEARTBEAT;
+            if is_due && out.is_empty() {
+                changes.put_heartbeat(out);
             }
-            if is_all && !out.is_empty() {
+            if (is_all || is_due) && !out.is_empty() {
                 said = Instant::now();
-                send(&mut out, to).await?;
+                send(out, to).await?;
             }
+            tokio::task::yield_now().await;
         }
-        self.changes.put_heartbeat(&mut out);
-        send(&mut out, to).await
-    }
-
-    fn is_done(&self) -> bool {
-        matches!(self.until, Until::Scn(scn) if self.changes.told() >= scn)
+        Ok(())
     }
 }
 

@@ -22,6 +22,9 @@ pub(super) struct ChangesArgs {
     /// Tables, such as 'shop.*,!shop.log' [default: all]
     #[arg(long, value_name = "PATTERNS")]
     tables: Option<String>,
+    /// The shape of lines: kingbus, debezium or maxwell [default: kingbus]
+    #[arg(long, value_name = "NAME")]
+    format: Option<String>,
     /// Say in a line what cannot be read, and go on
     #[arg(long)]
     skip_errors: bool,
@@ -36,6 +39,7 @@ impl ChangesArgs {
             ("until", &self.until),
             ("tables", &self.tables),
             ("errors", &errors),
+            ("format", &self.format),
         ];
         let given = given.into_iter().filter_map(|(name, value)| {
             let value = encoded(value.as_ref()?);

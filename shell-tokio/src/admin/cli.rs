@@ -17,6 +17,7 @@ use super::node_args::NodeArgs;
 use super::own_node;
 use super::restore_command::RestoreArgs;
 use super::retention::RetentionCommand;
+use super::schema::SchemaCommand;
 use super::show;
 use super::status_command::{self, StatusArgs};
 use super::upgrade_command::UpgradeCommand;
@@ -106,6 +107,11 @@ enum Command {
     Consumers {
         #[command(subcommand)]
         command: ConsumersCommand,
+    },
+    /// Keep the names of columns, for a source that does not write them into its binlog
+    Schema {
+        #[command(subcommand)]
+        command: SchemaCommand,
     },
     /// Say how to get a database back to where it was before a transaction
     RestorePoint(RestoreArgs),
@@ -282,6 +288,7 @@ impl Cli {
             Command::Find(find) => find.run(),
             Command::Changes(changes) => changes.run(),
             Command::Consumers { command } => command.run(),
+            Command::Schema { command } => command.run(),
             Command::RestorePoint(restore) => restore.run(),
             Command::Archive { command } => command.run(),
             Command::HandOver { node } => {

@@ -31,6 +31,7 @@ use crate::config;
 use crate::os::TcpListener;
 use crate::ports::OPENING;
 use crate::replicas::own_dump::OwnDumps;
+use crate::schemas::Historian;
 use crate::secret::Keys;
 
 /// Longest body; a GTID set may be long.
@@ -121,6 +122,8 @@ pub struct Port {
     pub operations: Arc<Operations>,
     /// To read binlog.
     pub dumps: OwnDumps,
+    /// For the history of the source's tables.
+    pub historian: Arc<Historian>,
     /// What replicas know of it.
     pub own: Arc<Own>,
 }

@@ -204,6 +204,12 @@ fn consumers(page: &mut Page, status: &Status) {
         "Transactions that came since a program said how far it is",
         all.iter().map(|(labels, behind)| (&labels[..], *behind)),
     );
+    let silent = all.iter().zip(&status.consumers);
+    page.gauge(
+        "consumer_silent_seconds",
+        "Time since a program said how far it is",
+        silent.filter_map(|((labels, _), one)| Some((&labels[..], one.silent_s?))),
+    );
 }
 
 fn clients(page: &mut Page) {

@@ -12,6 +12,7 @@ use kingbus_core::node::consumers::ConsumerChange;
 use kingbus_core::node::limits::Limits;
 use kingbus_core::node::members::MemberChange;
 use kingbus_core::node::port::{AdminEffect, AdminInput, Sought};
+use kingbus_core::node::schemas::{NewSchemas, Schemas};
 use kingbus_core::node::status::{FoundTransaction, ListedFile, Status};
 use kingbus_core::node::succession::{Server, SuccessionChange};
 use kingbus_core::types::Index;
@@ -25,7 +26,7 @@ use crate::driver::Inbox;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Of a node that is gone or hangs.
-const SILENT: &str = "the node does not answer";
+pub(crate) const SILENT: &str = "the node does not answer";
 
 /// An answer of the node.
 #[derive(Debug)]
@@ -36,6 +37,8 @@ pub enum Answer {
     Files(Vec<ListedFile>, Option<Index>),
     /// To a search.
     Found(Box<FoundTransaction>),
+    /// Where the history of tables is.
+    Schemas(Box<Schemas>),
     /// Done on a majority.
     Done,
     /// Not done: why, and what to do.
@@ -67,8 +70,7 @@ impl Requests {
     pub async fn status(&self) -> Option<Box<Status>> {
         match self.ask(|token| AdminInput::Status { token }).await {
             Some(Answer::Status(status)) => Some(status),
-            Some(Answer::Files(..) | Answer::Found(_) | Answer::Done | Answer::Refused(_))
-            | None => None,
+            Some(_) | None => None,
         }
     }
 
@@ -84,7 +86,7 @@ impl Requests {
                     from = next;
                 }
                 Some(Answer::Refused(text)) => return Err(text),
-                Some(Answer::Status(_) | Answer::Found(_) | Answer::Done) | None => {
+                Some(_) | None => {
                     return Err(SILENT.to_owned());
                 }
             }
@@ -139,9 +141,7 @@ impl Requests {
         match self.ask(|token| AdminInput::Find { token, sought }).await {
             Some(Answer::Found(found)) => Ok(*found),
             Some(Answer::Refused(text)) => Err(text),
-            Some(Answer::Status(_) | Answer::Files(..) | Answer::Done) | None => {
-                Err(SILENT.to_owned())
-            }
+            Some(_) | None => Err(SILENT.to_owned()),
         }
     }
 
@@ -170,6 +170,20 @@ impl Requests {
             .await
     }
 
+    /// Where the history of the source's tables is.
+    pub async fn schemas(&self) -> Result<Schemas, String> {
+        match self.ask(|token| AdminInput::Schemas { token }).await {
+            Some(Answer::Schemas(schemas)) => Ok(*schemas),
+            Some(_) | None => Err(SILENT.to_owned()),
+        }
+    }
+
+    /// Has the cluster keep this one, or none.
+    pub async fn set_schemas(&self, new: Option<NewSchemas>) -> Result<(), String> {
+        self.request(|token| AdminInput::SetSchemas { token, new })
+            .await
+    }
+
     /// Begins to have another server take the source's place. Error: why not, and what to do.
     pub async fn switch_source(&self, to: Option<Server>) -> Result<(), String> {
         self.request(|token| AdminInput::SwitchSource { token, to })
@@ -193,9 +207,7 @@ impl Requests {
         match self.ask(request).await {
             Some(Answer::Done) => Ok(()),
             Some(Answer::Refused(text)) => Err(text),
-            Some(Answer::Status(_) | Answer::Files(..) | Answer::Found(_)) | None => {
-                Err(SILENT.to_owned())
-            }
+            Some(_) | None => Err(SILENT.to_owned()),
         }
     }
 
@@ -221,6 +233,7 @@ impl Requests {
             AdminEffect::Status { token, status } => (token, Answer::Status(status)),
             AdminEffect::Files { token, files, next } => (token, Answer::Files(files, next)),
             AdminEffect::Found { token, found } => (token, Answer::Found(found)),
+            AdminEffect::Schemas { token, schemas } => (token, Answer::Schemas(schemas)),
             AdminEffect::Done { token } => (token, Answer::Done),
             AdminEffect::Refused { token, text } => (token, Answer::Refused(text)),
         };

@@ -10,7 +10,7 @@ use super::http::{
     Port, delete_source, hand_over, healthz, history, livez, members, metrics, pause, post_members,
     purge, put_source, resume, source, status,
 };
-use super::{changes, consumers, page, retention, succession, users, v1};
+use super::{changes, consumers, databus, page, retention, schema, succession, users, v1};
 
 /// One request.
 pub struct Route {
@@ -72,6 +72,18 @@ pub fn first() -> Vec<Route> {
             source,
             "SourceStatus",
             "`source` of the status",
+        ),
+        route(
+            "GET /sources",
+            databus::sources,
+            "[LogicalSource]",
+            "The tables of the schema history, as a relay of Databus lists them",
+        ),
+        route(
+            "GET /containerStats/inbound/events/total",
+            databus::inbound,
+            "object",
+            "`numDataEvents` (transactions here), `minScn` and `maxScn`, as a relay of Databus names them",
         ),
         route("PUT /source", put_source, DONE, "Names the source"),
         route(
@@ -215,6 +227,24 @@ pub fn second() -> Vec<Route> {
             changes::changes,
             LINES,
             "The changes of rows, a JSON object a line, for as long as you read: [changes.md](changes.md)",
+        ),
+        route(
+            "GET /v1/schema",
+            schema::get,
+            "[KnownTable]",
+            "The tables of the schema history",
+        ),
+        route(
+            "POST /v1/schema",
+            schema::read,
+            "Operation",
+            "Begins to read the source's tables, whose history is kept from then on",
+        ),
+        route(
+            "DELETE /v1/schema",
+            schema::delete,
+            DONE,
+            "Keeps no schema history any more",
         ),
         route(
             "GET /v1/consumers",

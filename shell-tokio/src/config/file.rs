@@ -1,6 +1,7 @@
 //! From the TOML file to a [`Config`]: where secrets come from, what cannot be, and what to do then.
 
 mod cluster;
+mod readers;
 
 use std::cell::RefCell;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -412,7 +413,13 @@ impl Reading<'_> {
                 ),
             ));
         }
+        if token.is_none() && missing.is_none() && !section.readers.is_empty() {
+            let text =
+                "without admin.token everybody reads all tables: set that, or admin.token_file";
+            return Err(self.error("admin.readers", text));
+        }
         Ok(Admin {
+            readers: self.readers(section.readers, token.as_ref())?,
             listen,
             token,
             token_file_missing: missing,

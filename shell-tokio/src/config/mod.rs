@@ -119,6 +119,19 @@ pub struct Admin {
     pub requires_tls: bool,
     /// Where requests of kingbus 0.8 are answered, on loopback.
     pub listen_08: Option<SocketAddr>,
+    /// Programs with tokens of their own.
+    pub readers: Vec<ChangeReader>,
+}
+
+/// A program that may read the changes of some tables.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeReader {
+    /// The consumer whose place it may set.
+    pub name: String,
+    /// What it sends in the place of `admin.token`.
+    pub token: Secret,
+    /// What it may read.
+    pub tables: kingbus_core::rows::Filter,
 }
 
 /// Who the cluster is to its replicas and to the source, as far as an operator says it. The rest is in

@@ -169,6 +169,19 @@ pub(super) struct AdminSection {
     /// `HOST:PORT` of this machine for scripts that speak to kingbus 0.8. They send no token, so it must be
     /// on loopback.
     pub(super) listen_08: Option<String>,
+    /// Tokens that only read changes of some tables, and keep their place under the name:
+    /// `[{ name = "cache", token_file = "PATH", tables = "shop.*" }, ...]`.
+    #[serde(default)]
+    pub(super) readers: Vec<ReaderEntry>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReaderEntry {
+    pub(super) name: String,
+    pub(super) token: Option<String>,
+    pub(super) token_file: Option<PathBuf>,
+    pub(super) tables: String,
 }
 
 /// Who the store is to its replicas and to the source. If these are set, then to the same on every node, and

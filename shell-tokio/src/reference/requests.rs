@@ -6,7 +6,9 @@ use crate::admin::admission::OPEN;
 use crate::admin::routes::{self, Route};
 
 /// Where the types of bodies and answers are.
-pub const SOURCES: [&str; 15] = [
+pub const SOURCES: [&str; 17] = [
+    include_str!("../admin/schema.rs"),
+    include_str!("../admin/databus.rs"),
     include_str!("../admin/http.rs"),
     include_str!("../admin/source_body.rs"),
     include_str!("../admin/users.rs"),
@@ -45,7 +47,7 @@ const ANSWERS: &str = r#"
 | 202 | It is begun |
 | 400 | The body cannot be used. `error` in the answer says why, as for all errors below |
 | 401 | The token is missing or wrong |
-| 403 | The request comes from a web page of another site |
+| 403 | The request comes from a web page of another site, or with a reader's token that does not allow it |
 | 413 | The body is longer than 4 MiB |
 | 426 | `admin.require_tls` is set: use `https://` |
 | 503 | It was not done, or the node cannot answer now |

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
 use kingbus_core::replica::DumpRequest;
-use kingbus_core::types::{ReplicaId, Slice};
+use kingbus_core::types::{ReplicaId, Slice, Span};
 
 use super::{Registry, line};
 use crate::disk::{Reader, Stored};
@@ -60,6 +60,11 @@ impl Body {
     pub fn events(&self) -> &[u8] {
         self.stored.part(self.slice)
     }
+
+    /// The same, to be kept.
+    pub fn into_events(self) -> Bytes {
+        self.stored.bytes.slice_ref(self.events())
+    }
 }
 
 /// Why a dump ended too early.
@@ -73,6 +78,16 @@ pub enum Ended {
     Unreadable,
 }
 
+impl std::fmt::Display for Ended {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Ended::Refused(text) => text,
+            Ended::Closed => "this node does not serve any more: go on at another one",
+            Ended::Unreadable => "the log cannot be read here: ask another node",
+        })
+    }
+}
+
 impl OwnDumps {
     /// From this node, once there is a log.
     pub(super) fn new(reader: Arc<OnceLock<Reader>>, registry: Registry, inbox: Inbox) -> OwnDumps {
@@ -84,10 +99,15 @@ impl OwnDumps {
         }
     }
 
+    /// The body of an entry. None: it cannot be read.
+    pub async fn entry(&self, span: Span) -> Option<Bytes> {
+        Some(self.reader.get()?.read(span).await.ok()?.bytes)
+    }
+
     /// Begins one. None: there is no node.
     pub async fn begin(&self, request: DumpRequest) -> Option<OwnDump> {
-        let reader = self.reader.get()?.clone();
         let replica = ReplicaId(self.last.fetch_add(1, Ordering::Relaxed));
+        let reader = self.reader.get()?.of_client(replica.0);
         let (way, effects) = line::way(None);
         self.registry.dumps().insert(replica, way);
         let dump = OwnDump {

@@ -62,6 +62,10 @@ impl Port {
                 };
                 Told::Files(files.into_iter().map(size).collect())
             }),
+            Question::Find(sought) => match requests.find(sought).await {
+                Ok(found) => Ok(Told::Found(Box::new(found))),
+                Err(text) => Err((NOT_EXECUTED, text)),
+            },
             Question::Events(events) => self.events(events).await,
             Question::Kill(number) => done(self.clients.kill(number, user)),
             Question::PurgeTo(file) => {

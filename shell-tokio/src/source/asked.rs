@@ -14,6 +14,17 @@ use super::{
 };
 use crate::tls::Stream;
 
+/// The text in the answers of one connection; the longest are the definitions of all tables.
+const ANSWERS_BYTES_MAX: usize = 128 << 20;
+
+/// What a server said.
+pub struct Said {
+    /// Of itself, before all statements.
+    pub facts: SourceFacts,
+    /// The rows of each statement that has some.
+    pub answers: Vec<Vec<Vec<String>>>,
+}
+
 /// Logs in and asks for the facts, no more.
 pub(super) async fn look(
     epoch: Epoch,
@@ -32,6 +43,7 @@ pub(super) async fn look(
     )
     .await
     .unwrap_or_else(|_| late())
+    .map(|said| said.facts)
 }
 
 /// Statements for a server, from what it says of itself, and from the address that it sees us at.
@@ -42,7 +54,7 @@ pub async fn told(
     identity: &Identity,
     definition: &SourceDefinition,
     statements: Option<Statements<'_>>,
-) -> Result<SourceFacts, String> {
+) -> Result<Said, String> {
     let definition = SourceDefinition {
         semi_sync: false,
         ..definition.clone()
@@ -81,7 +93,7 @@ async fn ask(
     identity: &Identity,
     definition: &SourceDefinition,
     then: Then<'_>,
-) -> Result<SourceFacts, Over> {
+) -> Result<Said, Over> {
     let mut session = session(epoch, identity, definition)?;
     let address = format!("{}:{}", definition.host, definition.port);
     let stream = connect(&address).await?;
@@ -93,6 +105,7 @@ async fn ask(
         keys: &identity.keys,
     };
     let (mut facts, mut done) = (None, matches!(then, Then::Quit));
+    let (mut answers, mut bytes) = (Vec::new(), 0);
     loop {
         let input = match read(&mut wire.stream, &mut session).await {
             Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
@@ -120,12 +133,19 @@ async fn ask(
                     facts = Some(said);
                 }
                 Output::Failed(failure) => return Err(Over::Lost(failure)),
+                Output::Rows(rows) => {
+                    bytes += rows.iter().flatten().map(String::len).sum::<usize>();
+                    if bytes > ANSWERS_BYTES_MAX {
+                        return Err(Over::Lost("its answers are too long".into()));
+                    }
+                    answers.push(rows);
+                }
                 Output::Begun | Output::Ran => done = true,
                 Output::Chunk { .. } | Output::Waits(_) => {}
             }
         }
         if done && let Some(facts) = facts.take() {
-            return Ok(facts);
+            return Ok(Said { facts, answers });
         }
     }
 }
@@ -145,7 +165,7 @@ pub async fn try_out(
 
 async fn try_in_time(identity: &Identity, source: &SourceDefinition) -> Result<SourceFacts, Over> {
     let both = async {
-        let facts = ask(Epoch(0), identity, source, Then::Quit).await?;
+        let facts = ask(Epoch(0), identity, source, Then::Quit).await?.facts;
         // The source is not to wait for acknowledgements of this connection.
         let source = SourceDefinition {
             semi_sync: false,

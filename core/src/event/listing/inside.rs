@@ -20,7 +20,7 @@ pub struct Inside<'a> {
 }
 
 /// What a compressed transaction holds.
-pub(crate) enum Payload<'a> {
+enum Payload<'a> {
     Nothing,
     Plain(&'a [u8]),
     Zstd(Box<Decoder<'static, &'a [u8]>>),
@@ -29,7 +29,7 @@ pub(crate) enum Payload<'a> {
 impl<'a> Inside<'a> {
     pub(super) fn new(event: &'a [u8], checksum: Checksum) -> Inside<'a> {
         Inside {
-            payload: Payload::new(event, checksum, WINDOW_LOG_MAX).unwrap_or(Payload::Nothing),
+            payload: Payload::new(event, checksum).unwrap_or(Payload::Nothing),
             event: Vec::new(),
         }
     }
@@ -62,12 +62,7 @@ impl Iterator for Inside<'_> {
 }
 
 impl<'a> Payload<'a> {
-    /// Reads from an event, with a window of at most 2 to this power.
-    pub(crate) fn new(
-        event: &'a [u8],
-        checksum: Checksum,
-        window_log_max: u32,
-    ) -> Option<Payload<'a>> {
+    fn new(event: &'a [u8], checksum: Checksum) -> Option<Payload<'a>> {
         let head = PayloadHeader::parse(event, checksum).ok()?;
         let end = head.payload_offset as u64 + head.payload_size;
         let end = usize::try_from(end).ok()?.min(event.len());
@@ -76,7 +71,7 @@ impl<'a> Payload<'a> {
             PayloadCompression::None => Some(Payload::Plain(bytes)),
             PayloadCompression::Zstd => {
                 let mut decoder = Decoder::with_buffer(bytes).ok()?;
-                decoder.window_log_max(window_log_max).ok()?;
+                decoder.window_log_max(WINDOW_LOG_MAX).ok()?;
                 Some(Payload::Zstd(Box::new(decoder)))
             }
             PayloadCompression::Other(_) => None,
@@ -84,7 +79,7 @@ impl<'a> Payload<'a> {
     }
 
     /// Appends the next `len` bytes; `None` if there are less.
-    pub(crate) fn take(&mut self, len: usize, out: &mut Vec<u8>) -> Option<()> {
+    fn take(&mut self, len: usize, out: &mut Vec<u8>) -> Option<()> {
         let read = match self {
             Payload::Nothing => return None,
             Payload::Plain(bytes) => bytes.take(len as u64).read_to_end(out),

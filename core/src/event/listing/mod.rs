@@ -21,7 +21,6 @@ mod inside;
 mod user_var;
 
 pub use inside::Inside;
-pub(crate) use inside::Payload;
 
 use super::{Checksum, FormatDescription, HEADER_LEN, Header, kind};
 

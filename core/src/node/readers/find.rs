@@ -35,6 +35,11 @@ pub enum Sought {
     Scn(Scn),
 }
 
+impl Sought {
+    /// Why a search by time ends that went through all of the log.
+    pub const NOTHING_SINCE: &str = "nothing that was committed then or later is in the store";
+}
+
 /// Searches under way, by the shell's tokens.
 #[derive(Debug, Default, Serialize)]
 pub(in crate::node) struct Searches(BTreeMap<u64, Search>);
@@ -226,7 +231,7 @@ impl Node {
         let end = self.applied.visible().next();
         if from >= end {
             let text = match self.searches.0[&token].sought {
-                Sought::Time(_) => "nothing that was committed then or later is in the store",
+                Sought::Time(_) => Sought::NOTHING_SINCE,
                 Sought::Gtid(_) | Sought::Scn(_) => "it was purged just now: try again",
             };
             return self.end_search_with(token, Err(text.to_owned()));

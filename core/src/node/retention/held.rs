@@ -78,7 +78,17 @@ impl Node {
                     .filter(|_| !self.does_without(NodeId(*id))),
             ]
         });
-        let readers = replicas.into_iter().chain(consumers);
+        let schemas = self
+            .applied
+            .schemas
+            .filter(|kept| kept.needs >= self.applied.first());
+        let schemas = schemas.map(|kept| {
+            (
+                kept.needs,
+                Some("the schema history has not read it yet".to_owned()),
+            )
+        });
+        let readers = replicas.into_iter().chain(consumers).chain(schemas);
         readers.chain(others.flatten())
     }
 }

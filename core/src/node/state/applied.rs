@@ -7,13 +7,14 @@ use super::base::Base;
 use super::catalog::{Catalog, Command};
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
+use super::schemas::KeptSchemas;
 use crate::chunk::Part;
 use crate::gtid::{GtidSet, Uuid};
 use crate::node::config::CHECKPOINT_ROWS_MAX;
 use crate::node::members::Members;
 use crate::planted::{Bug, planted};
 use crate::source::LastTransaction;
-use crate::types::{DiskId, Epoch, Index};
+use crate::types::{DiskId, Epoch, Index, Span};
 use crate::version::Version;
 
 /// State after entry `index`.
@@ -60,6 +61,8 @@ pub struct Applied {
     pub generations: Vec<u64>,
     /// The founders that the log had before, one for each time that a node went on without the others.
     pub ancestors: Vec<DiskId>,
+    /// Where the history of the source's tables is.
+    pub schemas: Option<KeptSchemas>,
 }
 
 /// A transaction of which some parts were applied.
@@ -89,7 +92,7 @@ impl Applied {
         self.since_checkpoint += u64::from(meta.row.span.len);
         let mut ops = Vec::with_capacity(2);
         match &meta.change {
-            Change::Command(command) => self.command(command),
+            Change::Command(command) => self.command(command, meta.row.span),
             Change::Members(entry) => self.members_are(&entry.members),
             Change::None | Change::File { .. } => {}
         }
@@ -256,7 +259,7 @@ impl Applied {
         }
     }
 
-    fn command(&mut self, command: &Command) {
+    fn command(&mut self, command: &Command, span: Span) {
         match command {
             Command::SetSource { definition, .. } => {
                 let before = std::mem::replace(&mut self.catalog.source, definition.clone());
@@ -284,6 +287,13 @@ impl Applied {
             }
             Command::Succeed { change, .. } => self.catalog.succession.change(change),
             Command::Consume { change, .. } => self.catalog.consumers.change(change),
+            Command::Schemas { new: None, .. } => self.schemas = None,
+            Command::Schemas { new: Some(new), .. } => {
+                if new.replaces.is_none() || new.replaces == self.schemas.map(|kept| kept.entry) {
+                    let (entry, needs) = (self.index, new.needs);
+                    self.schemas = Some(KeptSchemas { entry, span, needs });
+                }
+            }
             Command::Keep { limits, .. } => self.catalog.limits = *limits,
             Command::Refuse(refusal) => self.catalog.refusal = Some(refusal.clone()),
             Command::Skip(gtids) => {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::base::Base;
 use super::consumers::{ConsumerChange, Consumers};
+use super::schemas::NewSchemas;
 use super::stored::{self, first, second};
 use super::succession::{Succession, SuccessionChange};
 use crate::accounts::{AccountChange, Accounts};
@@ -206,6 +207,15 @@ pub enum Command {
         /// The change.
         change: ConsumerChange,
     },
+    /// The history of the source's tables is this one.
+    Schemas {
+        /// The node that was asked.
+        by: u64,
+        /// Its number for the request.
+        number: u64,
+        /// None: none is kept.
+        new: Option<NewSchemas>,
+    },
 }
 
 /// The catalog after all commands so far.
@@ -302,6 +312,11 @@ impl Command {
                 by: *by,
                 number: *number,
                 change: change.into(),
+            }),
+            Command::Schemas { by, number, new } => of_second(second::Command::Schemas {
+                by: *by,
+                number: *number,
+                new: new.clone(),
             }),
             Command::Consume { by, number, change } => of_second(second::Command::Consume {
                 by: *by,

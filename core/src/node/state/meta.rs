@@ -92,7 +92,11 @@ fn read_body(body: &[u8], knows: Version) -> Result<Read, Unreadable> {
         return Ok((Content::Empty, Change::None, None));
     };
     if *kind == catalog::KIND {
-        let command = Command::decode(body, knows)?;
+        let mut command = Command::decode(body, knows)?;
+        if let Command::Schemas { new: Some(new), .. } = &mut command {
+            // It is payload, and is read from the log.
+            new.history = Vec::new();
+        }
         return Ok((Content::Command, Change::Command(Box::new(command)), None));
     }
     if !chunk::is_chunk(body) {

@@ -9,6 +9,7 @@ pub mod consumers;
 pub(crate) mod count;
 pub mod index;
 pub mod meta;
+pub mod schemas;
 pub mod search;
 pub(crate) mod stored;
 pub mod succession;

@@ -165,7 +165,9 @@ impl Conversation {
                 }
             }
             Statement::Show(show) => match &show.what {
-                Shown::End | Shown::Source { .. } | Shown::Files if !self.rights.monitor => {
+                Shown::End | Shown::Source { .. } | Shown::Files | Shown::Transaction(_)
+                    if !self.rights.monitor =>
+                {
                     return Err(refusal::lacks("SUPER, REPLICATION CLIENT"));
                 }
                 Shown::Events(_) | Shown::Replicas { .. } if !self.rights.replicate => {
@@ -178,6 +180,7 @@ impl Conversation {
                     Some(Question::Clients)
                 }
                 Shown::Files => Some(Question::Files),
+                Shown::Transaction(which) => Some(Question::Find(shows::sought(which)?)),
                 Shown::Events(events) => Some(Question::Events(events.clone())),
                 Shown::Grants(name) | Shown::Account(name) => {
                     self.may_see(name.as_ref())?;

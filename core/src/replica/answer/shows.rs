@@ -3,15 +3,29 @@
 use super::columns::{Row, Shape, long, short, text, text_or_null};
 use super::evaluate::lines;
 use super::{Conversation, Known};
+use crate::node::clock::Scn;
+use crate::node::port::Sought;
 use crate::node::status::Status;
 use crate::replica::question::{Client, Clients, EventRow, FileSize, Told};
 use crate::replica::result::{ResultSet, SqlError, column_flag};
 use crate::replica::sql::Shown;
+use crate::replica::time;
 use crate::replica::variables::{Scope, VARIABLES};
 
 /// A row of texts and numbers.
 macro_rules! row {
     ($($value:expr),* $(,)?) => { vec![$(Some($value.to_string())),*] };
+}
+
+/// What SHOW BINLOG TRANSACTION looks for.
+pub(super) fn sought(which: &str) -> Result<Sought, SqlError> {
+    let scn = which.parse().ok().map(|scn| Sought::Scn(Scn(scn)));
+    let gtid = which.parse().ok().map(Sought::Gtid);
+    let time = time::parse(which).map(|seconds| Sought::Time(seconds * 1_000_000));
+    let text = "SHOW BINLOG TRANSACTION takes an scn, a GTID, or a time in UTC such as '2026-12-01 10:00:00'";
+    scn.or(gtid)
+        .or(time)
+        .ok_or_else(|| SqlError::new(1210, "HY000", text))
 }
 
 impl Conversation {
@@ -47,6 +61,7 @@ impl Conversation {
             Shown::Processes => self.processes(known.clients()),
             Shown::Files => self.files(known.files()),
             Shown::End => self.end(known.status()),
+            Shown::Transaction(_) => self.transaction(known),
             Shown::Events(_) => self.events(known.events()),
             Shown::Replicas { old } => self.replicas(known.clients(), *old),
             Shown::Source { old } => self.source_status(known, *old),
@@ -161,6 +176,31 @@ impl Conversation {
             ],
             rows.collect(),
         )
+    }
+
+    fn transaction(&self, known: Known<'_>) -> ResultSet {
+        let mut rows = Vec::new();
+        if let Some(Told::Found(found)) = known.told {
+            let us = found.committed_us;
+            let committed = format!("{}.{:06}", time::text(us / 1_000_000), us % 1_000_000);
+            rows.push(row![
+                found.scn,
+                found.gtid,
+                committed,
+                found.file,
+                found.position,
+                found.bytes
+            ]);
+        }
+        let columns = [
+            ("Scn", long(21)),
+            ("Gtid", text(90)),
+            ("Committed", text(26)),
+            ("Log_name", text(255)),
+            ("Pos", long(21)),
+            ("Size", long(21)),
+        ];
+        self.table(&columns, rows)
     }
 
     fn end(&self, status: Option<&Status>) -> ResultSet {

@@ -48,6 +48,9 @@ impl Parser<'_> {
         if self.word("slave") {
             return self.source(true);
         }
+        if self.words(&["binlog", "transaction"]) {
+            return self.constant().map(Shown::Transaction);
+        }
         if self.words(&["binlog", "events"]) {
             return self.events().map(Shown::Events);
         }

@@ -163,6 +163,8 @@ pub(in crate::replica) enum Shown {
     Charsets,
     /// COLLATION.
     Collations,
+    /// BINLOG TRANSACTION, which is our own: by its GTID, its number or a time.
+    Transaction(String),
     /// GRANTS of an account; without a name the client's own.
     Grants(Option<String>),
     /// CREATE USER.

@@ -1,100 +1,162 @@
-//! Changes of rows as JSON: what they cost a node, beside `mysqlbinlog -vv` on the same backlog.
+//! Changes of rows as JSON: what they cost a node, beside Debezium's engine on the same backlog.
 
-use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use kingbus_tests::backlog::{self, Size};
-use kingbus_tests::kingbus::Cluster;
-use kingbus_tests::programs;
+use kingbus_tests::debezium::Debezium;
+use kingbus_tests::dump::{Dump, Event};
+use kingbus_tests::failover::median;
+use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
+use mysql::prelude::Queryable;
 
 use super::Arguments;
 use super::figures::{Figures, cpu_s_per_gb, rate};
 
-/// Readers at once, each with a filter of its own.
-const READERS: usize = 16;
+const TABLES: usize = 16;
 
-/// The filter of the one that gets all rows.
-const EVERYTHING: &str = "*.*";
+/// Commits whose way to both readers is timed.
+const COMMITS: usize = 1_000;
 
-/// What no table is called.
-const NOTHING: &str = "no.table";
-
-/// One reader of everything, one whose filter matches nothing, and many of which one gets all there is.
+/// One reader of everything, one of each table, one of nothing; then the way of a commit.
 pub fn changes(arguments: &Arguments, figures: &mut Figures) {
     println!("changes of rows as JSON");
-    let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
-    let (bytes, rows) = (backlog.source.binlog_bytes(), backlog.transactions() as f64);
     let scratch = Scratch::new("changes");
+    let source = Server::start(&scratch, "source", &["--binlog-row-metadata=FULL"]);
+    let debezium = Debezium::prepare(&scratch, &source);
+    // A million rows for each GiB that other backlogs have.
+    let rounds = (arguments.backlog_bytes() >> 20) as usize * 1_000 / (200 * TABLES);
+    fill(&source, rounds);
+    let (rows, bytes) = (rounds * 200 * TABLES, source.binlog_bytes());
     let mut cluster = Cluster::start(&scratch, 1);
-    cluster.follow_plainly(backlog.source.port(), "earliest");
-    cluster.wait_executed(&backlog.source.executed(), seconds(600));
+    cluster.follow_plainly(source.port(), "earliest");
+    cluster.wait_executed(&source.executed(), seconds(600));
+    let node = &mut cluster.nodes[0];
+    read(node, &[String::new()]);
     for _ in 0..arguments.runs() {
-        let began = Instant::now();
-        decode_with_mysqlbinlog(backlog.source.port());
-        figures.add(
-            "mysqlbinlog_vv_rows_per_s",
-            "rows/s",
-            rows / began.elapsed().as_secs_f64(),
-        );
-        let mut read = |tables: &[&str]| {
-            let node = &mut cluster.nodes[0];
-            let (before, began) = (node.process().cpu(), Instant::now());
-            let admin = format!("http://127.0.0.1:{}", node.admin());
-            let started = tables.iter().map(|tables| {
-                let mut command = Command::new(&node.program);
-                command
-                    .args(["changes", "--after", "earliest", "--until", "latest"])
-                    .args(["--tables", tables])
-                    .env("KINGBUS_ADMIN", &admin)
-                    .stdout(Stdio::null());
-                command.spawn().expect("kingbus runs")
-            });
-            for mut one in started.collect::<Vec<_>>() {
-                assert!(
-                    one.wait().expect("it ends").success(),
-                    "the changes are read"
-                );
-            }
-            (began.elapsed(), node.process().cpu() - before)
+        let mut add = |of: &str, [took, cpu]: [Duration; 2]| {
+            figures.add(
+                &format!("{of}_rows_per_s"),
+                "1/s",
+                rows as f64 / took.as_secs_f64(),
+            );
+            figures.add(
+                &format!("{of}_rows_per_cpu_s"),
+                "1/s",
+                rows as f64 / cpu.as_secs_f64(),
+            );
+            figures.add(&format!("{of}_cpu_s_per_gb"), "s", cpu_s_per_gb(bytes, cpu));
         };
-        let (took, one) = read(&[EVERYTHING]);
-        figures.add("changes_rows_per_s", "rows/s", rows / took.as_secs_f64());
-        figures.add("changes_rows_per_cpu_s", "rows", rows / one.as_secs_f64());
-        figures.add("changes_cpu_s_per_gb", "s", cpu_s_per_gb(bytes, one));
-        let (took, _) = read(&[NOTHING]);
-        figures.add("changes_of_nothing", "MB/s", rate(bytes, took));
-        let mut tables = [NOTHING; READERS];
-        tables[0] = EVERYTHING;
-        let (_, many) = read(&tables);
+        add(
+            "debezium",
+            debezium.measure(rows).map(Duration::from_secs_f64),
+        );
+        add("changes", read(node, &[String::new()]));
+        add(
+            "changes_as_debezium",
+            read(node, &["format=debezium".to_owned()]),
+        );
+        let each: Vec<String> = (0..TABLES)
+            .map(|nth| format!("tables=shop.t{nth}"))
+            .collect();
+        add("changes_16_tables", read(node, &each));
+        let [_, cpu] = read(node, &each[..1]);
         figures.add(
-            "changes_16_readers_cost",
-            "times one",
-            many.as_secs_f64() / one.as_secs_f64(),
+            "changes_1_table_cpu_s_per_gb",
+            "s",
+            cpu_s_per_gb(bytes, cpu),
+        );
+        let [took, _] = read(node, &["tables=no.table".to_owned()]);
+        figures.add("changes_of_nothing_mbs", "MB/s", rate(bytes, took));
+        let mut dump = Dump::start(node.port(), 1, "");
+        let taken = dump.take((rounds * 101 * TABLES) as u64, bytes - bytes / 100);
+        figures.add(
+            "changes_plain_dump_mbs",
+            "MB/s",
+            rate(taken, dump.asked.elapsed()),
         );
     }
+    figures.add("changes_behind_a_replica_ms", "ms", later_ms(&source, node));
 }
 
-fn decode_with_mysqlbinlog(port: u16) {
-    let ended = Command::new(programs::mysql_tool("mysqlbinlog"))
-        .args([
-            "--no-defaults",
-            "--read-from-remote-server",
-            "--host=127.0.0.1",
-        ])
-        .args([&format!("--port={port}"), "--user=repl", "--password=repl"])
-        .args([
-            "-vv",
-            "--base64-output=decode-rows",
-            "--to-last-log",
-            "binlog.000001",
-        ])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    assert!(
-        ended.expect("mysqlbinlog runs").success(),
-        "it reads the binlog"
+/// Rows of eight usual columns: half of them in transactions of one row, half in those of a hundred.
+fn fill(source: &Server, rounds: usize) {
+    const COLUMNS: &str = "(id BIGINT PRIMARY KEY AUTO_INCREMENT, customer INT, amount DECIMAL(12,2), \
+        state ENUM('new','paid'), made DATETIME(6), weight DOUBLE, email VARCHAR(80), note VARCHAR(200))";
+    const ROW: &str =
+        "NULL, RAND() * 1e6, RAND() * 1e3, 'new', NOW(6), RAND(), UUID(), REPEAT('a note ', 12)";
+    let tables: Vec<String> = (0..TABLES).map(|nth| format!("shop.t{nth}")).collect();
+    let each =
+        |statement: &dyn Fn(&String) -> String| tables.iter().map(statement).collect::<String>();
+    let one = each(&|table| format!("INSERT INTO {table} VALUES ({ROW});"));
+    let hundred =
+        each(&|table| format!("INSERT INTO {table} SELECT {ROW} FROM {table} LIMIT 100;"));
+    source.run(&[
+        "CREATE DATABASE shop",
+        &each(&|table| format!("CREATE TABLE {table} {COLUMNS};")),
+        &format!(
+            "CREATE PROCEDURE shop.fill() BEGIN DECLARE n INT DEFAULT 0; \
+             WHILE n < 100 DO {one} SET n = n + 1; END WHILE; {hundred} END"
+        ),
+    ]);
+    source.run(&vec!["CALL shop.fill()"; rounds]);
+}
+
+fn ask(port: u16, query: &str) -> BufReader<TcpStream> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
+    write!(
+        stream,
+        "GET /v1/changes?{query} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n"
+    )
+    .expect("sent");
+    let (mut answer, mut first) = (BufReader::with_capacity(256 << 10, stream), String::new());
+    answer.read_line(&mut first).expect("an answer");
+    assert!(first.contains("200"), "{first}");
+    answer
+}
+
+/// The time and the node's processor time for these readers of all that there is.
+fn read(node: &mut Node, queries: &[String]) -> [Duration; 2] {
+    let (cpu, began, port) = (node.process().cpu(), Instant::now(), node.admin());
+    thread::scope(|scope| {
+        for query in queries {
+            let query = format!("after=earliest&until=latest&{query}");
+            scope.spawn(move || io::copy(&mut ask(port, &query), &mut io::sink()).expect("lines"));
+        }
+    });
+    [began.elapsed(), node.process().cpu() - cpu]
+}
+
+/// How much later than a replica a reader has a commit, at the median.
+fn later_ms(source: &Server, node: &Node) -> f64 {
+    let (lines, mut dump) = (
+        ask(node.admin(), "after=latest").lines(),
+        Dump::start(node.port(), 2, &source.executed()),
     );
+    let began = Instant::now();
+    let now_ms = move |_| began.elapsed().as_secs_f64() * 1e3;
+    let lines = lines
+        .map_while(Result::ok)
+        .filter(|line| line.contains("\"last\""))
+        .map(drop);
+    let commits = std::iter::repeat_with(move || while dump.read() != Event::Xid {});
+    let reader = thread::spawn(move || lines.take(COMMITS).map(now_ms).collect::<Vec<_>>());
+    let replica = thread::spawn(move || commits.take(COMMITS).map(now_ms).collect::<Vec<_>>());
+    let mut sql = source.connect();
+    for _ in 0..COMMITS {
+        sql.query_drop("INSERT INTO shop.t0 () VALUES ()")
+            .expect("a commit");
+        thread::sleep(Duration::from_millis(5));
+    }
+    let [reader, replica] = [reader, replica].map(|times| times.join().expect("it has read all"));
+    median(
+        reader
+            .iter()
+            .zip(replica)
+            .map(|(reader, replica)| reader - replica),
+    )
 }

@@ -40,6 +40,7 @@ pub fn targets(figures: &Figures) -> Vec<Target> {
     all.readers();
     all.latencies();
     all.times();
+    all.changes();
     all.memory();
     all.targets
 }
@@ -51,6 +52,23 @@ impl Measured<'_> {
 
     fn ratio(&self, name: &str, to: &str) -> Option<f64> {
         Some(self.median(name)? / self.median(to)?)
+    }
+
+    fn changes(&mut self) {
+        let is = self.ratio("changes_rows_per_cpu_s", "debezium_rows_per_cpu_s");
+        self.at_least("rows a CPU-second / Debezium's", is, Some(20.0));
+        let is = self.ratio("changes_16_tables_cpu_s_per_gb", "changes_cpu_s_per_gb");
+        self.at_most(
+            "16 readers of a table each / one of all, CPU",
+            is,
+            Some(4.0),
+        );
+        let is = self.ratio("changes_of_nothing_mbs", "changes_plain_dump_mbs");
+        self.at_least("a filter that matches nothing / a dump", is, Some(0.5));
+        let is = self.median("changes_behind_a_replica_ms");
+        self.at_most("a reader of rows behind a replica, ms", is, Some(1.0));
+        let is = self.median("source_kill_to_commit_s");
+        self.at_most("source killed, median, s", is, Some(10.0));
     }
 
     fn at_least(&mut self, name: &str, is: Option<f64>, wanted: Option<f64>) {

@@ -172,6 +172,7 @@ impl From<Applied> for applied::Applied {
             speaks: Version::FIRST,
             skipped: GtidSet::new(),
             ancestors: Vec::new(),
+            schemas: None,
             generations: Vec::new(),
         }
     }

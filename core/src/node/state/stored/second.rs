@@ -11,6 +11,7 @@ use crate::encryption::Encryption;
 use crate::gtid::{Gtid, GtidSet, Uuid};
 use crate::node::limits::Limits;
 use crate::node::state::consumers::{ConsumerChange, Consumers};
+use crate::node::state::schemas::{KeptSchemas, NewSchemas};
 use crate::node::state::succession::{self, Policy, Server, Switch, Targets};
 use crate::node::state::{applied, base, catalog, index};
 use crate::source::LastTransaction;
@@ -38,6 +39,7 @@ pub struct Applied {
     ancestors: Vec<DiskId>,
     generations: Vec<u64>,
     consumers: Consumers,
+    schemas: Option<KeptSchemas>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -133,6 +135,11 @@ pub enum Command {
         number: u64,
         change: ConsumerChange,
     },
+    Schemas {
+        by: u64,
+        number: u64,
+        new: Option<NewSchemas>,
+    },
 }
 
 impl From<&applied::Applied> for Applied {
@@ -160,6 +167,7 @@ impl From<&applied::Applied> for Applied {
             ancestors: of.ancestors.clone(),
             generations: of.generations.clone(),
             consumers: of.catalog.consumers.clone(),
+            schemas: of.schemas,
             compression: source.map(|source| source.compression.clone()),
             encryption: source.map(|source| source.encryption.clone()),
         }
@@ -176,6 +184,7 @@ impl From<Applied> for applied::Applied {
         applied.ancestors = is.ancestors;
         applied.generations = is.generations;
         applied.catalog.consumers = is.consumers;
+        applied.schemas = is.schemas;
         applied.catalog.paused = is.paused;
         applied.catalog.accounts = is.accounts;
         applied.catalog.limits = is.limits;
@@ -349,6 +358,7 @@ impl From<Command> for catalog::Command {
             Command::Speak(version) => catalog::Command::Speak(version),
             Command::Refuse(refusal) => catalog::Command::Refuse(refusal.into()),
             Command::Skip(gtids) => catalog::Command::Skip(gtids),
+            Command::Schemas { by, number, new } => catalog::Command::Schemas { by, number, new },
             Command::Identify(identity) => catalog::Command::Identify(identity.into()),
             Command::Follow { by, number, follow } => {
                 catalog::Command::Follow { by, number, follow }

@@ -144,7 +144,8 @@ impl Writing {
                 AdminEffect::Done { .. }
                 | AdminEffect::Status { .. }
                 | AdminEffect::Files { .. }
-                | AdminEffect::Found { .. },
+                | AdminEffect::Found { .. }
+                | AdminEffect::Schemas { .. },
             )
             | Effect::Serving(_)
             | Effect::Members(_)

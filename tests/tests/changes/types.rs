@@ -1,30 +1,14 @@
-//! Changes of rows over HTTP, beside what the server itself says of its rows.
+//! Values of every type, beside what the server itself says of them.
 
 use std::collections::BTreeMap;
 
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::stage::Stage;
-use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::wait::seconds;
+use mysql::prelude::Queryable;
 use serde_json::Value;
 
-/// `kingbus changes`, as JSON.
-fn changes(stage: &Stage, node: usize, more: &[&str]) -> Vec<Value> {
-    let arguments = [&["changes", "--until", "latest"], more].concat();
-    let (text, done) = stage.cluster.nodes[node].command(&arguments, None);
-    assert!(done, "{arguments:?}: {text}");
-    let lines = text.lines();
-    lines
-        .map(|line| serde_json::from_str(line).unwrap_or_else(|_| panic!("no JSON: {line}")))
-        .collect()
-}
-
-/// Lines about rows, without what only says how far the stream is.
-fn rows(lines: &[Value]) -> Vec<&Value> {
-    lines
-        .iter()
-        .filter(|line| !line["table"].is_null() && line["op"] != "ddl")
-        .collect()
-}
+use crate::{changes, rows};
 
 /// A column: its type, and its values as SQL.
 const COLUMNS: &[(&str, &[&str])] = &[
@@ -104,6 +88,10 @@ const COLUMNS: &[(&str, &[&str])] = &[
         ],
     ),
     ("YEAR", &["1901", "2155", "0"]),
+    // A year has a bit among the signs.
+    ("INT", &["-1", "0", "1"]),
+    ("INT UNSIGNED", &["4294967295", "0", "1"]),
+    ("FLOAT", &["-1.5", "0.25", "1e10"]),
     ("CHAR(100)", &["'żółw 🐢'", "''", "'a\"b\\\\c\\n'"]),
     (
         "VARCHAR(20) CHARACTER SET latin1",
@@ -119,7 +107,7 @@ const COLUMNS: &[(&str, &[&str])] = &[
         "TEXT CHARACTER SET gb18030",
         &["'你好'", "''", "REPEAT('x', 5000)"],
     ),
-    ("LONGTEXT", &["REPEAT('long ', 20000)", "''", "NULL"]),
+    ("LONGTEXT", &["REPEAT('long ', 14000)", "''", "NULL"]),
     (
         "ENUM('new','päid','it''s, \"sent\"')",
         &["'new'", "3", "'päid'"],
@@ -129,6 +117,16 @@ const COLUMNS: &[(&str, &[&str])] = &[
 
 /// The same for values that are compared in another way: how SQL says them.
 const OTHERS: &[(&str, &str, &[&str])] = &[
+    (
+        "VECTOR(2)",
+        "VECTOR_TO_STRING({})",
+        &["STRING_TO_VECTOR('[1.5, -2.25]')", "NULL", "NULL"],
+    ),
+    (
+        "POINT",
+        "TO_BASE64({})",
+        &["POINT(1.5, 2.5)", "ST_SRID(POINT(3.5, 4.5), 4326)", "NULL"],
+    ),
     ("BIT(1)", "{}+0", &["b'1'", "b'0'", "NULL"]),
     ("BIT(64)", "{}+0", &["18446744073709551615", "1", "256"]),
     (
@@ -205,17 +203,15 @@ fn assert_same_value(name: &str, line: &Value, server: Option<&str>) {
     assert!(same, "{name}: {line}, and the server says {server:?}");
 }
 
-#[test]
-fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
-    let stage = Stage::new(
-        "changes",
-        3,
-        &[
-            "--binlog-row-metadata=FULL",
-            "--sql-mode=",
-            "--default-time-zone=+00:00",
-        ],
-    );
+/// How the source is started for [`fill`].
+pub const FLAGS: &[&str] = &[
+    "--binlog-row-metadata=FULL",
+    "--sql-mode=",
+    "--default-time-zone=+00:00",
+];
+
+/// Makes `types_.t`, with three rows.
+pub fn fill(stage: &Stage) {
     let types = COLUMNS.iter().map(|(kind, _)| *kind);
     let types = types.chain(OTHERS.iter().map(|(kind, ..)| *kind));
     let columns = types
@@ -238,6 +234,14 @@ fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
         &values(0),
         &values(1),
         &values(2),
+    ]);
+}
+
+#[test]
+fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
+    let stage = Stage::new("changes", 3, FLAGS);
+    fill(&stage);
+    stage.source.run(&[
         "CREATE TABLE types_.other (a INT, b VARCHAR(9), PRIMARY KEY (b, a))",
         "BEGIN; INSERT INTO types_.other VALUES (1, 'x'), (2, 'y'); \
          UPDATE types_.other SET a = 9 WHERE a = 2; DELETE FROM types_.other WHERE a = 1; COMMIT",
@@ -327,6 +331,15 @@ fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
             let (found, done) =
                 stage.cluster.nodes[node].command(&["find", &format!("scn:{scn}")], None);
             assert!(done && found == text, "{found}");
+            let mut sql = connect(stage.cluster.nodes[node].port());
+            for which in [scn.to_string(), format!("'{gtid}'")] {
+                let row = sql.query_first(format!("SHOW BINLOG TRANSACTION {which}"));
+                let row: mysql::Row = row.expect("an answer").expect("a row");
+                assert_eq!(
+                    (row.get("Scn"), row.get("Gtid")),
+                    (Some(*scn), Some(gtid.to_owned()))
+                );
+            }
         }
     }
 
@@ -336,6 +349,7 @@ fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
         (["--after", "yesterday"], "GTID set"),
         (["--tables", "shop"], "DATABASE.TABLE"),
         (["--until", "soon"], "latest"),
+        (["--format", "avro"], "maxwell"),
     ] {
         let (text, done) =
             stage.cluster.nodes[0].command(&[&["changes"], &arguments[..]].concat(), None);
@@ -350,211 +364,30 @@ fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
     assert_eq!(rows(&filtered).len(), 4 + 2);
 }
 
-/// Reads what there is behind a place, at any node; how far it came.
-fn read_on(stage: &Stage, node: usize, scn: &mut u64, cache: &mut BTreeMap<u64, String>) -> bool {
-    let (after, tables) = (scn.to_string(), "load_.rows_");
-    let arguments = [
-        "changes", "--until", "latest", "--after", &after, "--tables", tables,
-    ];
-    let (text, _) = stage.cluster.nodes[node].command(&arguments, None);
-    let mut read = Vec::new();
-    for line in text
-        .lines()
-        .filter_map(|line| serde_json::from_str::<Value>(line).ok())
-    {
-        read.push(line.clone());
-        let ends = line["last"] == true || line["op"] == "heartbeat";
-        if !ends {
-            continue;
-        }
-        // A transaction counts when it is whole.
-        for line in std::mem::take(&mut read) {
-            let id = |row: &Value| row["number"].as_u64().expect("a number");
-            match line["op"].as_str() {
-                Some("insert" | "update") => {
-                    let row = &line["after"];
-                    cache.insert(id(row), row["state"].to_string());
-                }
-                Some("delete") => {
-                    cache.remove(&id(&line["before"]));
-                }
-                _ => {}
-            }
-            *scn = line["scn"].as_u64().expect("a number");
-        }
-    }
-    text.contains("heartbeat")
+fn connect(port: u16) -> mysql::Conn {
+    let url = format!("mysql://{REPL}:{REPL}@127.0.0.1:{port}/?prefer_socket=false");
+    mysql::Conn::new(&*url).expect("a connection")
 }
 
 #[test]
-fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
-    let mut stage = Stage::new("consumer", 3, &["--binlog-row-metadata=FULL"]);
-    stage.source.run(&[
-        "CREATE DATABASE load_",
-        "CREATE TABLE load_.rows_ (number BIGINT UNSIGNED PRIMARY KEY, state VARCHAR(20))",
-    ]);
-    let (mut scn, mut cache) = (0, BTreeMap::new());
-    for round in 0..12_u64 {
-        let from = round * 100;
-        let numbers: Vec<String> = (from..from + 100)
-            .map(|n| format!("({n}, 'new')"))
-            .collect();
+fn every_character_set_comes_out_as_the_server_converts_it() {
+    let stage = Stage::new("charsets", 1, FLAGS);
+    let all = "SELECT character_set_name FROM information_schema.character_sets WHERE character_set_name <> 'binary'";
+    stage.source.run(&["CREATE DATABASE texts"]);
+    let charsets: Vec<String> = stage.source.rows(all);
+    for charset in &charsets {
+        // What a character set lacks becomes `?`.
         stage.source.run(&[
-            &format!("INSERT INTO load_.rows_ VALUES {}", numbers.join(", ")),
-            &format!(
-                "UPDATE load_.rows_ SET state = 'round {round}' WHERE number % 7 = {}",
-                round % 7
-            ),
-            &format!("DELETE FROM load_.rows_ WHERE number % 13 = {round}"),
+            &format!("CREATE TABLE texts.`{charset}` (t TEXT CHARACTER SET {charset})"),
+            &format!("INSERT INTO texts.`{charset}` VALUES ('a äöß łč ğ αβ אב عر ไท Աբ აბ 日本 你 한 🐢')"),
         ]);
-        // It reads at one node after the other, as one of them dies.
-        let victim = (round / 2) as usize % 3;
-        if round % 2 == 0 {
-            stage.cluster.nodes[victim].kill();
-        }
-        read_on(
-            &stage,
-            (victim + 1 + round as usize % 2) % 3,
-            &mut scn,
-            &mut cache,
-        );
-        if round % 2 == 1 {
-            stage.cluster.nodes[victim].start();
-        }
     }
-    stage.cluster.wait_serving();
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(60));
-    wait::until("it has read all", seconds(30), || {
-        read_on(&stage, 0, &mut scn, &mut cache).then_some(())
-    });
-    let rows: Vec<(u64, String)> = stage.source.rows("SELECT number, state FROM load_.rows_");
-    let rows: BTreeMap<u64, String> = rows
-        .into_iter()
-        .map(|(number, state)| (number, format!("\"{state}\"")))
-        .collect();
-    assert_eq!(cache, rows);
-
-    // Where it is, all nodes know.
-    let node = &stage.cluster.nodes[1];
-    let (text, done) = node.command(&["consumers", "set", "cache", &scn.to_string()], None);
-    assert!(done, "{text}");
-    stage
-        .source
-        .run(&["DELETE FROM load_.rows_ WHERE number = 1199"]);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
-    let rest = changes(&stage, 2, &["--consumer", "cache"]);
-    assert_eq!(rows_of(&rest), ["delete"]);
-    let (text, done) = stage.cluster.nodes[0].command(&["consumers", "list"], None);
-    assert!(done && text.contains("cache"), "{text}");
-    let (text, done) = node.command(&["consumers", "remove", "cache"], None);
-    assert!(done, "{text}");
-    let (text, done) = node.command(&["changes", "--consumer", "cache"], None);
-    assert!(!done && text.contains("PUT /v1/consumers/cache"), "{text}");
-}
-
-/// What happened to rows.
-fn rows_of(lines: &[Value]) -> Vec<&str> {
-    rows(lines)
-        .into_iter()
-        .filter_map(|line| line["op"].as_str())
-        .collect()
-}
-
-#[test]
-fn database_gets_back_to_where_it_was_before_a_mistake() {
-    let stage = Stage::new("point", 1, &[]);
-    stage.source.run(&[
-        "CREATE DATABASE shop",
-        "CREATE TABLE shop.orders (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(99))",
-        "INSERT INTO shop.orders (v) VALUES ('in the backup')",
-    ]);
-    let backup = stage.scratch.path().join("backup.sql");
-    stage.source.back_up(&backup);
-    for n in 0..50 {
-        stage.source.run(&[&format!(
-            "INSERT INTO shop.orders (v) VALUES ('behind it {n}')"
-        )]);
+    let lines = changes(&stage, 0, &["--after", "earliest"]);
+    assert_eq!(rows(&lines).len(), charsets.len());
+    for (line, charset) in rows(&lines).iter().zip(charsets) {
+        let said: Option<String> = stage
+            .source
+            .row(&format!("SELECT t FROM texts.`{charset}`"));
+        assert_eq!(line["after"]["t"].as_str(), said.as_deref(), "{charset}");
     }
-    let expected: Vec<(u64, String)> = stage.source.rows("SELECT * FROM shop.orders");
-    stage
-        .source
-        .run(&["DROP TABLE shop.orders", "CREATE TABLE shop.later (a INT)"]);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
-
-    // docs/point-in-time.md, step by step.
-    let all = changes(&stage, 0, &["--after", "earliest", "--tables", "shop.*"]);
-    let mistake = all.iter().find(|line| {
-        line["text"]
-            .as_str()
-            .is_some_and(|text| text.starts_with("DROP TABLE"))
-    });
-    let gtid = mistake.expect("it is in the binlog")["gtid"]
-        .as_str()
-        .expect("text")
-        .to_owned();
-    let (text, done) = stage.cluster.nodes[0].command(&["restore-point", &gtid], None);
-    assert!(done, "{text}");
-    let restored = Server::start(&stage.scratch, "restored", &[]);
-    restored.run_file(&backup);
-    let port = stage.cluster.nodes[0].port().to_string();
-    let text = text.replace("'NODE'", "'127.0.0.1'").replace("3307", &port);
-    let text = text.replace("PASSWORD='PASSWORD'", &format!("PASSWORD='{REPL}'"));
-    let text = text.replace("USER='repl'", &format!("USER='{REPL}'"));
-    let code: Vec<&str> = text
-        .lines()
-        .filter(|line| !line.starts_with("--"))
-        .collect();
-    let code = code.join("\n");
-    let mut statements = code.split(';').map(str::trim).filter(|one| !one.is_empty());
-    let mut next = || statements.next().expect("a statement");
-    restored.run(&[next(), next()]);
-    assert_eq!(next(), "SHOW REPLICA STATUS");
-    wait::until("the applier stops", seconds(60), || {
-        let state = "SELECT SERVICE_STATE FROM performance_schema.replication_applier_status";
-        (restored.row::<String>(state)? == "OFF").then_some(())
-    });
-    restored.run(&[next(), next()]);
-    assert_eq!(
-        restored.rows::<(u64, String)>("SELECT * FROM shop.orders"),
-        expected
-    );
-}
-
-#[test]
-fn program_of_the_page_keeps_a_cache_up_to_date() {
-    let stage = Stage::new("python", 1, &["--binlog-row-metadata=FULL"]);
-    stage.source.run(&[
-        "CREATE DATABASE shop",
-        "CREATE TABLE shop.orders (id INT PRIMARY KEY, state TEXT)",
-        "INSERT INTO shop.orders VALUES (1, 'new'), (2, 'new'), (3, 'new')",
-        "UPDATE shop.orders SET state = 'paid' WHERE id = 2",
-        "UPDATE shop.orders SET id = 4 WHERE id = 1",
-        "DELETE FROM shop.orders WHERE id = 3",
-    ]);
-    let executed = stage.source.executed();
-    stage.cluster.wait_executed(&executed, seconds(30));
-    let page = include_str!("../../docs/changes.md");
-    let (_, program) = page.split_once("```python\n").expect("there is one");
-    let (program, _) = program.split_once("```").expect("it ends");
-    let port = stage.cluster.nodes[0].admin();
-    let program = program.replace("127.0.0.1:9306", &format!("127.0.0.1:{port}"));
-    std::fs::write(stage.scratch.path().join("admin.token"), "any\n").expect("written");
-    let output = std::process::Command::new("python3")
-        .args(["-c", &program])
-        .current_dir(stage.scratch.path())
-        .output()
-        .expect("python3 runs");
-    let text = String::from_utf8_lossy(&output.stdout);
-    let said: Value = serde_json::from_str(&text)
-        .unwrap_or_else(|_| panic!("{text}{}", String::from_utf8_lossy(&output.stderr)));
-    let orders =
-        serde_json::json!({"2": {"id": 2, "state": "paid"}, "4": {"id": 4, "state": "new"}});
-    assert_eq!(said["orders"], orders, "{text}");
-    assert!(said["scn"].as_u64() > Some(0), "{text}");
 }

@@ -1,0 +1,125 @@
+//! Values that Debezium and Maxwell write in another way than we do. They are made from our text, so that
+//! each stored form has one decoder. Debezium's are those of its defaults, with
+//! `decimal.handling.mode=string`: a line has no schema that could name a scale.
+
+use super::geometry;
+use super::line::Format;
+use super::table::{Column, Kind};
+use super::text::{put_base64, put_signed, put_text};
+
+const DAY_US: i64 = 86_400_000_000;
+
+/// Replaces our text of a value, which is `out[from..]`. None: the value is malformed.
+pub(super) fn convert(
+    format: Format,
+    out: &mut Vec<u8>,
+    from: usize,
+    column: &Column,
+    bytes: &[u8],
+) -> Option<()> {
+    match format {
+        Format::Kingbus => Some(()),
+        Format::Debezium => debezium(out, from, column, bytes),
+        Format::Maxwell => maxwell(out, from, column, bytes),
+    }
+}
+
+fn debezium(out: &mut Vec<u8>, from: usize, column: &Column, bytes: &[u8]) -> Option<()> {
+    match column.kind {
+        Kind::Date => since_1970(out, from, DAY_US),
+        Kind::DateTime(..=3) | Kind::OldDateTime => since_1970(out, from, 1_000),
+        Kind::DateTime(_) => since_1970(out, from, 1),
+        Kind::Timestamp(_) | Kind::OldTimestamp if out[from + 1] == b'0' => {
+            since_1970(out, from, 1)
+        }
+        Kind::Timestamp(_) | Kind::OldTimestamp => {
+            out[from + "\"1970-01-01".len()] = b'T';
+            out.insert(out.len() - 1, b'Z');
+        }
+        Kind::Time(_) | Kind::OldTime => {
+            let sign = if out[from + 1] == b'-' { -1 } else { 1 };
+            let ([hour, minute, second, ..], micros) = take_numbers(out, from);
+            put_signed(
+                out,
+                sign * (((hour * 60 + minute) * 60 + second) * 1_000_000 + micros),
+            );
+        }
+        Kind::Bit(1) => {
+            out.truncate(from);
+            out.extend_from_slice(if bytes == [0] { b"false" } else { b"true" });
+        }
+        Kind::Bit(_) => {
+            out.truncate(from);
+            put_base64(out, &bytes.iter().rev().copied().collect::<Vec<u8>>());
+        }
+        Kind::Json(_) => {
+            let document = out.split_off(from);
+            put_text(out, &String::from_utf8_lossy(&document));
+        }
+        Kind::Geometry(_) => {
+            out.truncate(from);
+            geometry::put_parts(out, bytes, column.is_point)?;
+        }
+        _ => {}
+    }
+    Some(())
+}
+
+fn maxwell(out: &mut Vec<u8>, from: usize, column: &Column, bytes: &[u8]) -> Option<()> {
+    match column.kind {
+        Kind::Decimal(_) => {
+            out.pop();
+            out.remove(from);
+        }
+        // No member of a SET has a comma.
+        Kind::Set(_) if !column.values.is_empty() => {
+            let members = String::from_utf8_lossy(&out.split_off(from)).replace(',', "\",\"");
+            out.push(b'[');
+            if members != "\"\"" {
+                out.extend_from_slice(members.as_bytes());
+            }
+            out.push(b']');
+        }
+        Kind::Geometry(_) => {
+            out.truncate(from);
+            geometry::put_well_known_text(out, bytes)?;
+        }
+        _ => {}
+    }
+    Some(())
+}
+
+/// A date with or without a time becomes units of so many microseconds; null if its month or day is zero.
+fn since_1970(out: &mut Vec<u8>, from: usize, unit_us: i64) {
+    let ([year, month, day, hour, minute, second], micros) = take_numbers(out, from);
+    if month == 0 || day == 0 {
+        return out.extend_from_slice(b"null");
+    }
+    // Years begin in March, so that the leap day is their last.
+    let (year, month) = (year - i64::from(month <= 2), (month + 9) % 12);
+    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
+    let days = 365 * year + leap_days + (153 * month + 2) / 5 + day - 719_469;
+    let us = days * DAY_US + ((hour * 60 + minute) * 60 + second) * 1_000_000 + micros;
+    put_signed(out, us.div_euclid(unit_us));
+}
+
+/// Takes a date or a time off the end: its numbers, and its fraction in microseconds.
+fn take_numbers(out: &mut Vec<u8>, from: usize) -> ([i64; 6], i64) {
+    let number = |digits: &[u8]| {
+        digits
+            .iter()
+            .fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'))
+    };
+    let mut parts = out[from..out.len() - 1].split(|byte| *byte == b'.');
+    let (whole, fraction) = (
+        parts.next().unwrap_or_default(),
+        parts.next().unwrap_or_default(),
+    );
+    let mut whole = whole
+        .split(|byte| !byte.is_ascii_digit())
+        .filter(|digits| !digits.is_empty());
+    let numbers = [(); 6].map(|()| whole.next().map_or(0, number));
+    let micros = number(fraction) * 10_i64.pow(6 - fraction.len() as u32);
+    out.truncate(from);
+    (numbers, micros)
+}

@@ -1,0 +1,108 @@
+//! A program that reads changes of rows, and keeps the number of each transaction that it has whole, gets the
+//! rows of the store: all of them, once, in order (docs/changes.md).
+
+use kingbus_core::node::clock::Scn;
+use kingbus_core::node::status::FoundTransaction;
+use serde::Deserialize;
+
+use super::one_history::Stored;
+use super::{OneHistory, Violation};
+
+/// What it has.
+#[derive(Debug, Default)]
+pub struct Consumed {
+    /// Its last transaction.
+    pub scn: Scn,
+    /// Rows of the next one.
+    rows: usize,
+    /// The beginning of a line.
+    rest: Vec<u8>,
+}
+
+#[derive(Deserialize)]
+struct Line<'a> {
+    scn: Scn,
+    gtid: Option<&'a str>,
+    op: &'a str,
+    #[serde(default)]
+    last: bool,
+}
+
+impl Consumed {
+    /// A new process, which has nothing but this number.
+    pub fn behind(scn: Scn) -> Consumed {
+        Consumed {
+            scn,
+            ..Consumed::default()
+        }
+    }
+
+    /// More of its lines arrive.
+    pub fn feed(&mut self, bytes: &[u8], history: &OneHistory) -> Result<(), Violation> {
+        let all = [&std::mem::take(&mut self.rest), bytes].concat();
+        for text in all.split_inclusive(|byte| *byte == b'\n') {
+            match text.ends_with(b"\n") {
+                true => self.line(text, history).map_err(wrong)?,
+                false => self.rest = text.to_vec(),
+            }
+        }
+        Ok(())
+    }
+
+    fn line(&mut self, text: &[u8], history: &OneHistory) -> Result<(), String> {
+        let line: Line<'_> = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+        let (had, number) = (self.scn.number(), line.scn.number());
+        let is_heartbeat = line.op == "heartbeat";
+        let passed = had + 1..number + u64::from(is_heartbeat);
+        if passed.start > passed.end {
+            return Err(format!("{} of transaction {number} behind {had}", line.op));
+        }
+        for passed in passed {
+            if stored(history, passed)?.recipe.rows() > 0 {
+                return Err(format!("the rows of transaction {passed} are left out"));
+            }
+        }
+        self.rows += usize::from(line.op == "insert");
+        if line.last {
+            let due = stored(history, number)?.recipe;
+            if (line.gtid, self.rows) != (Some(&*due.gtid.to_string()), due.rows()) {
+                return Err(format!(
+                    "{number} is {:?} with {} rows, and not {due:?}",
+                    line.gtid, self.rows
+                ));
+            }
+        }
+        if line.last || is_heartbeat {
+            *self = Consumed::behind(line.scn);
+        }
+        Ok(())
+    }
+
+    /// A node has looked for its last transaction.
+    pub fn found(&self, found: &FoundTransaction, history: &OneHistory) -> Result<(), Violation> {
+        let due = stored(history, self.scn.number()).map_err(wrong)?;
+        let is = (found.scn.number(), found.gtid, found.bytes);
+        if is == (self.scn.number(), due.recipe.gtid, due.bytes.len() as u64) {
+            return Ok(());
+        }
+        Err(wrong(format!(
+            "transaction {} is {}, and is found as {is:?}",
+            self.scn, due.recipe.gtid
+        )))
+    }
+
+    /// Its last transaction, if that is in the store.
+    pub fn last<'a>(&self, history: &'a OneHistory) -> Option<&'a Stored> {
+        stored(history, self.scn.number()).ok()
+    }
+}
+
+fn stored(history: &OneHistory, number: u64) -> Result<&Stored, String> {
+    let at = number.checked_sub(history.purged().count() + 1);
+    let found = at.and_then(|at| history.transactions().get(at as usize));
+    found.ok_or_else(|| format!("the store has no transaction {number}"))
+}
+
+fn wrong(text: String) -> Violation {
+    Violation::new("a_consumer_gets_every_row", text)
+}

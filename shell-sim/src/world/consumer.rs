@@ -1,0 +1,236 @@
+//! A program that reads changes of rows at one node after the other, and is killed now and then.
+
+use bytes::Bytes;
+use kingbus_core::gtid::GtidSet;
+use kingbus_core::node::clock::Scn;
+use kingbus_core::node::port::{AdminInput, Input, ReplicaEffect, ReplicaInput, Sought};
+use kingbus_core::node::status::{FoundTransaction, Status};
+use kingbus_core::rows::place::{self, NoPlace};
+use kingbus_core::rows::{Changes, Wanted};
+use kingbus_core::types::ReplicaId;
+
+use super::{Event, World};
+use crate::operator::FIND_TOKENS;
+use crate::oracles::{Consumed, Violation};
+use crate::rng::Rng;
+
+/// Pieces of its stream behind which it dies.
+const KILLED_PPM: u64 = 30_000;
+
+/// It leaves a node that is silent for so long.
+const PATIENCE_US: u64 = 3_000_000;
+
+/// The program.
+pub(super) struct Consumer {
+    has: Consumed,
+    /// The number of its last request, for its search and its dump.
+    asked: u64,
+    request: Option<Request>,
+    /// It was refused, and reads the tables anew.
+    reloads: bool,
+    rng: Rng,
+}
+
+struct Request {
+    node: usize,
+    life: u64,
+    heard_us: u64,
+    executed: GtidSet,
+    changes: Changes,
+}
+
+impl Consumer {
+    pub(super) fn new(seed: u64) -> Consumer {
+        Consumer {
+            has: Consumed::default(),
+            asked: FIND_TOKENS,
+            request: None,
+            reloads: false,
+            rng: Rng::new(seed, "consumer", 0),
+        }
+    }
+}
+
+impl World {
+    /// Without a stream, it may ask the node that has this status.
+    pub(super) fn consumer_looks(&mut self, node: usize, life: u64, status: &Status) {
+        if self.schedule.settings.consumer == 0 {
+            return;
+        }
+        let is_dead = |at: &Request| {
+            !self.hosts[at.node].is(at.life) || at.heard_us + PATIENCE_US < self.now_us
+        };
+        if self.consumer.request.as_ref().is_some_and(is_dead) {
+            self.consumer_leaves();
+        }
+        let consumer = &mut self.consumer;
+        if consumer.request.is_some() || !status.serving || consumer.rng.chance(500_000) {
+            return;
+        }
+        if std::mem::take(&mut consumer.reloads) {
+            consumer.has = Consumed::behind(status.scn);
+        }
+        let executed = match place::behind(status, consumer.has.scn) {
+            Ok(executed) => executed,
+            Err(NoPlace::Purged(_)) => {
+                consumer.has = Consumed::behind(Scn(status.first_scn.0 - 1));
+                Some(status.purged.clone())
+            }
+            Err(NoPlace::Ahead(_) | NoPlace::Diverged(_)) => return,
+        };
+        consumer.asked += 1;
+        let changes = Changes::new(Wanted {
+            tolerant: true,
+            ..Wanted::default()
+        });
+        consumer.request = Some(Request {
+            node,
+            life,
+            heard_us: self.now_us,
+            executed: GtidSet::new(),
+            changes,
+        });
+        if let Some(executed) = executed {
+            return self.consumer_dumps(executed);
+        }
+        let sought = match consumer.has.last(&self.oracles.history) {
+            Some(last) if consumer.rng.chance(300_000) => Sought::Gtid(last.recipe.gtid),
+            Some(_) | None => Sought::Scn(consumer.has.scn),
+        };
+        let token = consumer.asked;
+        self.consumer_says(Input::Admin(AdminInput::Find { token, sought }));
+    }
+
+    /// The answer to a search; None: it was refused.
+    pub(super) fn consumer_found(
+        &mut self,
+        token: u64,
+        found: Option<FoundTransaction>,
+    ) -> Result<(), Violation> {
+        if token != self.consumer.asked {
+            return Ok(());
+        }
+        let has = &self.consumer.has;
+        found
+            .iter()
+            .try_for_each(|found| has.found(found, &self.oracles.history))?;
+        match found.and_then(|found| place::behind_found(has.scn, found).ok()) {
+            Some(executed) => {
+                self.probes.hit("consumer_resumed");
+                self.consumer_dumps(executed);
+            }
+            None => self.consumer_leaves(),
+        }
+        Ok(())
+    }
+
+    fn consumer_dumps(&mut self, executed: GtidSet) {
+        if let Some(request) = &mut self.consumer.request {
+            request.executed.clone_from(&executed);
+        }
+        let (replica, request) = (
+            ReplicaId(self.consumer.asked),
+            place::request("consumer", executed, false),
+        );
+        self.consumer_says(Input::Replica(ReplicaInput::Dump { replica, request }));
+    }
+
+    /// Takes an effect that is for one of its dumps; gives others back.
+    pub(super) fn for_consumer(
+        &mut self,
+        node: usize,
+        life: u64,
+        effect: ReplicaEffect,
+    ) -> Result<Option<ReplicaEffect>, Violation> {
+        let (ReplicaEffect::Send { replica, .. }
+        | ReplicaEffect::Refuse { replica, .. }
+        | ReplicaEffect::Eof { replica }
+        | ReplicaEffect::Close { replica }) = effect;
+        let request = self.consumer.request.as_ref();
+        let Some(request) = request.filter(|_| replica.0 == self.consumer.asked) else {
+            return Ok((replica.0 < FIND_TOKENS).then_some(effect));
+        };
+        match effect {
+            ReplicaEffect::Send {
+                head, body: None, ..
+            } => self.consumer_reads([head, Bytes::new()])?,
+            ReplicaEffect::Send {
+                head,
+                body: Some(slice),
+                ..
+            } => match self.read_body(node, life, slice.span, "replica") {
+                Some(body) => {
+                    self.consumer_reads([head, body.slice(slice.from as usize..slice.to as usize)])?
+                }
+                None => self.consumer_leaves(),
+            },
+            ReplicaEffect::Refuse { text, .. } => {
+                self.oracles.refuses(node, &request.executed, &text)?;
+                self.consumer.reloads = true;
+                self.consumer_leaves();
+            }
+            ReplicaEffect::Eof { .. } | ReplicaEffect::Close { .. } => self.consumer_leaves(),
+        }
+        Ok(None)
+    }
+
+    fn consumer_reads(&mut self, pieces: [Bytes; 2]) -> Result<(), Violation> {
+        let consumer = &mut self.consumer;
+        let request = consumer.request.as_mut().expect("it reads");
+        request.heard_us = self.now_us;
+        let mut lines = Vec::new();
+        for mut events in pieces.iter().map(|piece| &piece[..]) {
+            while !events.is_empty() || request.changes.has_more() {
+                let mut out = Vec::new();
+                events = &events[request
+                    .changes
+                    .take(events, &mut out)
+                    .expect("it is tolerant")..];
+                lines.append(&mut out);
+            }
+        }
+        request.changes.put_heartbeat(&mut lines);
+        let dies = self.healed_us.is_none() && consumer.rng.chance(KILLED_PPM);
+        if dies {
+            lines.truncate(consumer.rng.below(lines.len() as u64 + 1) as usize);
+        }
+        consumer.has.feed(&lines, &self.oracles.history)?;
+        let (replica, bytes) = (
+            ReplicaId(consumer.asked),
+            (pieces[0].len() + pieces[1].len()) as u64,
+        );
+        match dies {
+            true => self.consumer_leaves(),
+            false => self.consumer_says(Input::Replica(ReplicaInput::Drained { replica, bytes })),
+        }
+        Ok(())
+    }
+
+    fn consumer_leaves(&mut self) {
+        let replica = ReplicaId(self.consumer.asked);
+        self.consumer_says(Input::Replica(ReplicaInput::Closed { replica }));
+        self.consumer.request = None;
+        self.consumer.has = Consumed::behind(self.consumer.has.scn);
+    }
+
+    fn consumer_says(&mut self, input: Input) {
+        if let Some(Request { node, life, .. }) = self.consumer.request {
+            let input = Box::new(input);
+            self.after(
+                self.schedule.settings.client_us_max,
+                Event::Input { node, life, input },
+            );
+        }
+    }
+
+    /// What it lacks of the store.
+    pub(super) fn consumer_lacks(&self) -> Option<String> {
+        let history = &self.oracles.history;
+        let (has, all) = (
+            self.consumer.has.scn.number(),
+            history.purged().count() + history.transactions().len() as u64,
+        );
+        let lacks = self.schedule.settings.consumer > 0 && has < all;
+        lacks.then(|| format!("the consumer has {has} of {all} transactions"))
+    }
+}

@@ -1,0 +1,58 @@
+//! `admin.readers`: tokens that only read changes of rows.
+
+use kingbus_core::rows::Filter;
+
+use super::Reading;
+use crate::config::sections::ReaderEntry;
+use crate::config::{ChangeReader, ConfigError};
+use crate::secret::Secret;
+
+impl Reading<'_> {
+    /// `admin` is the token that allows everything, if it is known yet.
+    pub(super) fn readers(
+        &self,
+        entries: Vec<ReaderEntry>,
+        admin: Option<&Secret>,
+    ) -> Result<Vec<ChangeReader>, ConfigError> {
+        let mut all: Vec<ChangeReader> = Vec::new();
+        for ReaderEntry {
+            name,
+            token,
+            token_file,
+            tables,
+        } in entries
+        {
+            let wrong = |text: &str| self.error("admin.readers", format!("`{name}`: {text}"));
+            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+            if name.is_empty() || !name.bytes().all(is_plain) {
+                return Err(wrong("a name has letters, digits, `-`, `_` and `.`"));
+            }
+            let token = self.secret("admin.readers.token", token, token_file, "")?;
+            let token = token
+                .map(|token| token.meant)
+                .filter(|token| !token.reveal().is_empty());
+            let token = token
+                .ok_or_else(|| wrong("give it a token or a token_file: `openssl rand -hex 32`"))?;
+            if all
+                .iter()
+                .map(|other| &other.token)
+                .chain(admin)
+                .any(|other| *other == token)
+            {
+                return Err(wrong("its token is that of another reader, or admin.token"));
+            }
+            let tables = tables
+                .parse::<Filter>()
+                .map_err(|error| wrong(&error.to_string()))?;
+            if tables.is_all() {
+                return Err(wrong("`tables` is empty; \"*.*\" allows all"));
+            }
+            all.push(ChangeReader {
+                name,
+                token,
+                tables,
+            });
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,268 @@
+//! Changes of rows over HTTP, beside what the server itself says of its rows.
+
+mod formats;
+mod readers;
+mod schema;
+mod types;
+
+use std::collections::BTreeMap;
+
+use kingbus_tests::check::wait_same_executed;
+use kingbus_tests::mysqld::{REPL, Server};
+use kingbus_tests::stage::Stage;
+use kingbus_tests::wait::{self, seconds};
+use serde_json::Value;
+
+/// `kingbus changes`, as JSON.
+fn changes(stage: &Stage, node: usize, more: &[&str]) -> Vec<Value> {
+    stage
+        .cluster
+        .wait_executed(&stage.source.executed(), seconds(60));
+    let arguments = [&["changes", "--until", "latest"], more].concat();
+    let (text, done) = stage.cluster.nodes[node].command(&arguments, None);
+    assert!(done, "{arguments:?}: {text}");
+    let lines = text.lines();
+    lines
+        .map(|line| serde_json::from_str(line).unwrap_or_else(|_| panic!("no JSON: {line}")))
+        .collect()
+}
+
+/// Lines about rows, without what only says how far the stream is.
+fn rows(lines: &[Value]) -> Vec<&Value> {
+    lines
+        .iter()
+        .filter(|line| !line["table"].is_null() && line["op"] != "ddl")
+        .collect()
+}
+
+/// Reads what there is behind a place, at any node, and dies after so much of it.
+fn read_on(
+    stage: &Stage,
+    (node, percent): (usize, usize),
+    scn: &mut u64,
+    cache: &mut BTreeMap<u64, String>,
+) -> bool {
+    let (after, tables) = (scn.to_string(), "load_.rows_");
+    let arguments = [
+        "changes", "--until", "latest", "--after", &after, "--tables", tables,
+    ];
+    let (text, _) = stage.cluster.nodes[node].command(&arguments, None);
+    let mut read = Vec::new();
+    for line in text[..text.len() * percent / 100]
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+    {
+        read.push(line.clone());
+        let ends = line["last"] == true || line["op"] == "heartbeat";
+        if !ends {
+            continue;
+        }
+        // A transaction counts when it is whole.
+        for line in std::mem::take(&mut read) {
+            let id = |row: &Value| row["number"].as_u64().expect("a number");
+            match line["op"].as_str() {
+                Some("insert" | "update") => {
+                    let row = &line["after"];
+                    cache.insert(id(row), row["state"].to_string());
+                }
+                Some("delete") => {
+                    cache.remove(&id(&line["before"]));
+                }
+                _ => {}
+            }
+            *scn = line["scn"].as_u64().expect("a number");
+        }
+    }
+    text.contains("heartbeat")
+}
+
+#[test]
+fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
+    let mut stage = Stage::new("consumer", 3, &["--binlog-row-metadata=FULL"]);
+    stage
+        .replica
+        .run(&["SET GLOBAL binlog_row_metadata = FULL"]);
+    stage.source.run(&[
+        "CREATE DATABASE load_",
+        "CREATE TABLE load_.rows_ (number BIGINT UNSIGNED PRIMARY KEY, state VARCHAR(20))",
+    ]);
+    let (mut scn, mut cache) = (0, BTreeMap::new());
+    for round in 0..12_u64 {
+        if round == 6 {
+            wait_same_executed(&stage.source, &stage.replica, seconds(60));
+            stage.source.kill();
+            stage.replica.run(&["STOP REPLICA", "RESET REPLICA ALL"]);
+            std::mem::swap(&mut stage.source, &mut stage.replica);
+            stage.cluster.follow(stage.source.port(), "earliest");
+        }
+        let from = round * 100;
+        let numbers: Vec<String> = (from..from + 100)
+            .map(|n| format!("({n}, 'new')"))
+            .collect();
+        stage.source.run(&[
+            &format!("INSERT INTO load_.rows_ VALUES {}", numbers.join(", ")),
+            &format!(
+                "UPDATE load_.rows_ SET state = 'round {round}' WHERE number % 7 = {}",
+                round % 7
+            ),
+            &format!("DELETE FROM load_.rows_ WHERE number % 13 = {round}"),
+        ]);
+        // It reads at one node after the other, as one of them dies.
+        let victim = (round / 2) as usize % 3;
+        if round % 2 == 0 {
+            stage.cluster.nodes[victim].kill();
+        }
+        read_on(
+            &stage,
+            (
+                (victim + 1 + round as usize % 2) % 3,
+                30 + round as usize * 37 % 70,
+            ),
+            &mut scn,
+            &mut cache,
+        );
+        if round % 2 == 1 {
+            stage.cluster.nodes[victim].start();
+        }
+    }
+    stage.cluster.wait_serving();
+    stage
+        .cluster
+        .wait_executed(&stage.source.executed(), seconds(60));
+    wait::until("it has read all", seconds(30), || {
+        read_on(&stage, (0, 100), &mut scn, &mut cache).then_some(())
+    });
+    let rows: Vec<(u64, String)> = stage.source.rows("SELECT number, state FROM load_.rows_");
+    let rows: BTreeMap<u64, String> = rows
+        .into_iter()
+        .map(|(number, state)| (number, format!("\"{state}\"")))
+        .collect();
+    assert_eq!(cache, rows);
+    assert_eq!(
+        scn >> 48,
+        1,
+        "the second source has a generation of its own"
+    );
+
+    // Where it is, all nodes know.
+    let node = &stage.cluster.nodes[1];
+    let (text, done) = node.command(&["consumers", "set", "cache", &scn.to_string()], None);
+    assert!(done, "{text}");
+    stage
+        .source
+        .run(&["DELETE FROM load_.rows_ WHERE number = 1199"]);
+    stage
+        .cluster
+        .wait_executed(&stage.source.executed(), seconds(30));
+    let rest = changes(&stage, 2, &["--consumer", "cache"]);
+    assert_eq!(rows_of(&rest), ["delete"]);
+    let (text, done) = stage.cluster.nodes[0].command(&["consumers", "list"], None);
+    assert!(done && text.contains("cache"), "{text}");
+    let (text, done) = node.command(&["consumers", "remove", "cache"], None);
+    assert!(done, "{text}");
+    let (text, done) = node.command(&["changes", "--consumer", "cache"], None);
+    assert!(!done && text.contains("PUT /v1/consumers/cache"), "{text}");
+}
+
+/// What happened to rows.
+fn rows_of(lines: &[Value]) -> Vec<&str> {
+    rows(lines)
+        .into_iter()
+        .filter_map(|line| line["op"].as_str())
+        .collect()
+}
+
+#[test]
+fn database_gets_back_to_where_it_was_before_a_mistake() {
+    let stage = Stage::new("point", 1, &[]);
+    stage.source.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.orders (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(99))",
+        "INSERT INTO shop.orders (v) VALUES ('in the backup')",
+    ]);
+    let backup = stage.scratch.path().join("backup.sql");
+    stage.source.back_up(&backup);
+    for n in 0..50 {
+        stage.source.run(&[&format!(
+            "INSERT INTO shop.orders (v) VALUES ('behind it {n}')"
+        )]);
+    }
+    let expected: Vec<(u64, String)> = stage.source.rows("SELECT * FROM shop.orders");
+    stage
+        .source
+        .run(&["DROP TABLE shop.orders", "CREATE TABLE shop.later (a INT)"]);
+    stage
+        .cluster
+        .wait_executed(&stage.source.executed(), seconds(30));
+
+    // docs/point-in-time.md, step by step.
+    let all = changes(&stage, 0, &["--after", "earliest", "--tables", "shop.*"]);
+    let mistake = all.iter().find(|line| {
+        line["text"]
+            .as_str()
+            .is_some_and(|text| text.starts_with("DROP TABLE"))
+    });
+    let gtid = mistake.expect("it is in the binlog")["gtid"]
+        .as_str()
+        .expect("text")
+        .to_owned();
+    let (text, done) = stage.cluster.nodes[0].command(&["restore-point", &gtid], None);
+    assert!(done, "{text}");
+    let restored = Server::start(&stage.scratch, "restored", &[]);
+    restored.run_file(&backup);
+    let port = stage.cluster.nodes[0].port().to_string();
+    let text = text.replace("'NODE'", "'127.0.0.1'").replace("3307", &port);
+    let text = text.replace("PASSWORD='PASSWORD'", &format!("PASSWORD='{REPL}'"));
+    let text = text.replace("USER='repl'", &format!("USER='{REPL}'"));
+    let code: Vec<&str> = text
+        .lines()
+        .filter(|line| !line.starts_with("--"))
+        .collect();
+    let code = code.join("\n");
+    let mut statements = code.split(';').map(str::trim).filter(|one| !one.is_empty());
+    let mut next = || statements.next().expect("a statement");
+    restored.run(&[next(), next()]);
+    assert_eq!(next(), "SHOW REPLICA STATUS");
+    wait::until("the applier stops", seconds(60), || {
+        let state = "SELECT SERVICE_STATE FROM performance_schema.replication_applier_status";
+        (restored.row::<String>(state)? == "OFF").then_some(())
+    });
+    restored.run(&[next(), next()]);
+    assert_eq!(
+        restored.rows::<(u64, String)>("SELECT * FROM shop.orders"),
+        expected
+    );
+}
+
+#[test]
+fn program_of_the_page_keeps_a_cache_up_to_date() {
+    let stage = Stage::new("python", 1, &["--binlog-row-metadata=FULL"]);
+    stage.source.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.orders (id INT PRIMARY KEY, state TEXT)",
+        "INSERT INTO shop.orders VALUES (1, 'new'), (2, 'new'), (3, 'new')",
+        "UPDATE shop.orders SET state = 'paid' WHERE id = 2",
+        "UPDATE shop.orders SET id = 4 WHERE id = 1",
+        "DELETE FROM shop.orders WHERE id = 3",
+    ]);
+    let executed = stage.source.executed();
+    stage.cluster.wait_executed(&executed, seconds(30));
+    let page = include_str!("../../../docs/changes.md");
+    let (_, program) = page.split_once("```python\n").expect("there is one");
+    let (program, _) = program.split_once("```").expect("it ends");
+    let port = stage.cluster.nodes[0].admin();
+    let program = program.replace("127.0.0.1:9306", &format!("127.0.0.1:{port}"));
+    std::fs::write(stage.scratch.path().join("admin.token"), "any\n").expect("written");
+    let output = std::process::Command::new("python3")
+        .args(["-c", &program])
+        .current_dir(stage.scratch.path())
+        .output()
+        .expect("python3 runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let said: Value = serde_json::from_str(&text)
+        .unwrap_or_else(|_| panic!("{text}{}", String::from_utf8_lossy(&output.stderr)));
+    let orders =
+        serde_json::json!({"2": {"id": 2, "state": "paid"}, "4": {"id": 4, "state": "new"}});
+    assert_eq!(said["orders"], orders, "{text}");
+    assert!(said["scn"].as_u64() > Some(0), "{text}");
+}
