@@ -63,6 +63,7 @@ bugs! {
     // The clock.
     ClockForgetsPurged = "clock-forgets-purged": "Purged transactions do not count for the clock.",
     ConsumerRepeats = "consumer-repeats": "A reader of changes gets its last transaction again.",
+    SearchIgnoresPurge = "search-ignores-purge": "A search counts on over rows that were purged meanwhile.",
 
     // Another source.
     PromotedBehind = "promoted-behind":

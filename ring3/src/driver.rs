@@ -168,7 +168,9 @@ impl Driver {
             Effect::Admin(AdminEffect::Status { status, .. }) => {
                 world.status(self.node, self.life, &status)
             }
-            Effect::Admin(AdminEffect::Files { .. } | AdminEffect::Found { .. } | AdminEffect::Schemas { .. }) => {
+            Effect::Admin(
+                AdminEffect::Files { .. } | AdminEffect::Found { .. } | AdminEffect::Schemas { .. },
+            ) => {
                 unreachable!("no operator here asks what is in the store")
             }
             Effect::Admin(AdminEffect::Done { token }) => {

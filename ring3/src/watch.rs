@@ -100,7 +100,9 @@ impl World {
             }
             Asked::Purge => Note::Purge { node, done },
             Asked::HandOver => Note::HandOver { node, done },
-            Asked::Succession | Asked::Retention | Asked::Find => unreachable!("nobody asks for that here"),
+            Asked::Succession | Asked::Retention | Asked::Find => {
+                unreachable!("nobody asks for that here")
+            }
         };
         self.note(note);
     }

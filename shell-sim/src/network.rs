@@ -98,6 +98,11 @@ impl Network {
         }
     }
 
+    /// Whether nothing passes here.
+    pub fn is_cut(&self, ends: Ends) -> bool {
+        self.links.get(&ends).is_some_and(|link| link.cuts > 0)
+    }
+
     /// Whether everything may pass everywhere.
     pub fn is_whole(&self) -> bool {
         self.links.values().all(|link| link.cuts == 0)

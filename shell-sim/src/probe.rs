@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 163] = [
+pub const EXPECTED: [&str; 165] = [
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
     "acknowledgement_lost_with_the_connection",
     "all_voters_replaced",
     "append_rejected",
     "binlog_file_begun",
+    "came_to_rest",
     "change_of_members_refused",
     "checkpoint_made",
     "clients_wait",
@@ -76,6 +77,7 @@ pub const EXPECTED: [&str; 163] = [
     "lone_voter_got_company",
     "long_body_padded",
     "loss_noticed",
+    "majority_goes_on_without_the_rest",
     "majority_lost",
     "member_added",
     "member_demoted",

@@ -24,6 +24,7 @@ struct Line<'a> {
     scn: Scn,
     gtid: Option<&'a str>,
     op: &'a str,
+    keep: Option<usize>,
     #[serde(default)]
     last: bool,
 }
@@ -62,7 +63,9 @@ impl Consumed {
                 return Err(format!("the rows of transaction {passed} are left out"));
             }
         }
-        self.rows += usize::from(line.op == "insert");
+        self.rows = line
+            .keep
+            .unwrap_or(self.rows + usize::from(line.op == "insert"));
         if line.last {
             let due = stored(history, number)?.recipe;
             if (line.gtid, self.rows) != (Some(&*due.gtid.to_string()), due.rows()) {

@@ -18,6 +18,7 @@ mod a_damaged_node_says_so;
 mod a_leader_hands_over_to_another;
 mod a_leader_has_a_majority;
 mod a_leader_is_a_voter;
+mod a_majority_is_available;
 mod a_node_serves_only_while_current;
 mod a_refused_source_is_reported;
 mod a_silent_node_is_found;
@@ -25,6 +26,7 @@ mod a_stuck_leader_hands_over;
 mod a_successor_has_everything;
 mod a_survivor_begins_anew;
 mod acknowledgements_are_said;
+mod an_idle_node_rests;
 mod answers_are_durable;
 mod committed_is_durable_on_a_majority;
 mod damage_is_noticed;
@@ -67,6 +69,7 @@ pub use self::a_crash_is_not_damage::{a_crash_is_not_damage, a_sound_disk_is_tru
 pub use self::a_damaged_node_is_silent::a_damaged_node_is_silent;
 pub use self::a_damaged_node_says_so::a_damaged_node_says_so;
 pub use self::a_leader_hands_over_to_another::hands_over_to_another;
+pub use self::a_majority_is_available::Calm;
 pub use self::a_node_serves_only_while_current::serves_while_current;
 pub use self::a_refused_source_is_reported::{
     IS_ITS_OWN, LACKS, PURGED, Told, a_refusal_stays, a_refused_source_is_reported,
@@ -77,6 +80,7 @@ pub use self::a_successor_has_everything::{a_left_source_is_left, a_successor_ha
 pub use self::a_survivor_begins_anew::a_survivor_begins_anew;
 pub use self::acknowledgements_are_said::acknowledgements_are_said;
 pub use self::all::Oracles;
+pub use self::an_idle_node_rests::{holds_nothing, uses_no_disk};
 pub use self::configurations::{Configurations, text as members_text};
 pub use self::damage_is_noticed::damage_is_noticed;
 pub use self::election_safety::ElectionSafety;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use kingbus_core::node::members::Role;
 
-use super::{Fault, Hardware, Schedule, Target, What};
+use super::{Hardware, Schedule, Target, What};
 
 impl What {
     /// The node that loses what was durable.
@@ -27,11 +27,13 @@ impl What {
 }
 
 impl Schedule {
-    /// Nodes that may be damaged: fewer than half of the voters; none where others may come to vote.
+    /// Nodes that may be damaged: fewer than half of the voters. None where one node goes on alone, or where
+    /// members change beside an emptied disk, which nothing mends.
     pub fn damaged_max(&self) -> usize {
-        let changes =
-            |fault: &Fault| matches!(fault.what, What::Members { .. } | What::Recover { .. });
-        if self.nodes == 0 || self.faults.iter().any(changes) {
+        let has = |is: fn(&What) -> bool| self.faults.iter().any(|fault| is(&fault.what));
+        let changes = has(|what| matches!(what, What::Members { .. }));
+        let wipes = has(|what| matches!(what, What::Hardware(Hardware::Wipe { .. })));
+        if self.nodes == 0 || changes && wipes || has(|what| matches!(what, What::Recover { .. })) {
             return 0;
         }
         let members = self.members();

@@ -6,6 +6,7 @@ mod disk;
 mod handover;
 mod links;
 mod members;
+mod outage;
 mod programs;
 mod purge;
 mod replicas;
@@ -60,6 +61,7 @@ impl Schedule {
             faults,
         };
         schedule.generate_upstream();
+        schedule.generate_outage();
         schedule.keep_majority();
         schedule
     }
@@ -129,6 +131,7 @@ fn settings(rng: &mut Rng) -> Settings {
         },
         drain_us_max: *rng.pick(&[100, 1_000, 30_000]),
         consumer: u64::from(rng.chance(150_000)),
+        rests: u64::from(rng.chance(50_000)),
         ..usual
     }
 }

@@ -54,6 +54,8 @@ settings! {
     faults_ms = 10_000,
     /// Time that the healed world has to bring everything everywhere, in milliseconds.
     heal_ms_max = 60_000,
+    /// 1: the run goes on after that, to see whether the nodes come to rest.
+    rests = 0,
     /// Length of a segment file.
     segment_bytes = 256 << 10,
     /// Bodies of so many bytes begin at a block.

@@ -75,12 +75,12 @@ pub struct Recipe {
 }
 
 impl Recipe {
-    /// How many rows its events have.
+    /// How many rows it inserts, and does not take back.
     pub fn rows(&self) -> usize {
         let rows = self.len.div_ceil(self.event_len);
         match self.shape {
             Shape::Rows | Shape::XaPrepare | Shape::TableFromRows | Shape::Unknown => rows,
-            Shape::Savepoint => rows + 1,
+            Shape::Savepoint => 1,
             Shape::Statement
             | Shape::Definition
             | Shape::Empty

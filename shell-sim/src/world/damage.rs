@@ -19,11 +19,8 @@ use crate::trace::Note;
 /// An operator looks after a node that does not trust its disk after so long.
 const RESTART_US: u64 = 2_000_000;
 
-/// A disk that takes this much longer is not well.
-const SLOW_US_MAX: u64 = 100_000;
-
 /// A network that loses more is not well.
-const LOSS_PPM_MAX: u64 = 20_000;
+pub(super) const LOSS_PPM_MAX: u64 = 20_000;
 
 impl World {
     /// The `fdatasync` that was stuck comes back.
@@ -173,15 +170,9 @@ impl World {
         {
             return Ok(());
         }
-        let is_well = |other: &Host| {
-            let disk = &other.disk;
-            let writes = disk.stuck == 0 && !disk.full && disk.slow_us < SLOW_US_MAX;
-            let runs = other.node.is_some() && other.paused == 0 && other.stopped == 0;
-            runs && !other.damaged && !other.wiped && writes
-        };
         let others = self.hosts.iter().enumerate().filter(|(n, _)| *n != node);
         let lossy = self.schedule.settings.loss_ppm > LOSS_PPM_MAX;
-        if lossy || !self.network.is_whole() || !others.map(|(_, other)| other).all(is_well) {
+        if lossy || !self.network.is_whole() || !others.map(|(_, other)| other).all(Host::is_well) {
             return Ok(());
         }
         let since_us = host.syncing_us.max(self.disturbed_us);

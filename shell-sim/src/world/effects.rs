@@ -27,7 +27,10 @@ impl World {
                 Some(effect) => self.replica_effect(node, life, effect),
                 None => Ok(()),
             },
-            Effect::Disk(effect) => self.disk_effect(node, life, effect),
+            Effect::Disk(effect) => {
+                self.disturbs_rest(node, &effect)?;
+                self.disk_effect(node, life, effect)
+            }
             Effect::Admin(effect) => self.admin_effect(node, life, effect),
             Effect::Serving(serving) => {
                 let yes = matches!(serving, Serving::Yes { .. });

@@ -3,7 +3,7 @@
 use kingbus_core::version::Version;
 
 use super::{Event, World};
-use crate::oracles::Violation;
+use crate::oracles::{Calm, Violation};
 
 use crate::schedule::{Fault, IndexLoss, Moment, Sides, Target, What};
 use crate::trace::Note;
@@ -30,6 +30,7 @@ impl World {
         let text = self.schedule.faults[number].to_string();
         self.note(Note::Fault(text));
         self.disturbed_us = self.now_us;
+        self.calm = Calm::default();
         let lasts_us = for_ms * 1_000;
         match what {
             What::Crash { target, moment, .. } => {

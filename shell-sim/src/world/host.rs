@@ -15,6 +15,9 @@ use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
 use crate::source::Link;
 
+/// A disk that takes this much longer is not well.
+const SLOW_US_MAX: u64 = 100_000;
+
 /// A machine.
 pub struct Host {
     /// The node while it runs.
@@ -142,6 +145,13 @@ impl Host {
             tick_us: clock.range(TICK_US - drift_us, TICK_US + drift_us),
             rng: Rng::new(seed, "host", number),
         }
+    }
+
+    /// Whether it runs, and nothing is wrong with its clock or its disk.
+    pub fn is_well(&self) -> bool {
+        let writes = self.disk.stuck == 0 && !self.disk.full && self.disk.slow_us < SLOW_US_MAX;
+        let runs = self.node.is_some() && self.paused == 0 && self.stopped == 0;
+        runs && !self.damaged && !self.wiped && writes
     }
 
     /// Whether it runs and belongs to this start.

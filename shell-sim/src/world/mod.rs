@@ -1,5 +1,6 @@
 //! The world: a heap of events, nodes and models between which they go, oracles that watch.
 
+mod calm;
 mod consumer;
 mod damage;
 mod drill;
@@ -36,7 +37,7 @@ use self::peers::commit_told;
 use self::recorded::Recorded;
 use crate::network::Network;
 use crate::operator::{Naming, Wishes};
-use crate::oracles::{Oracles, Violation, memory_is_bounded};
+use crate::oracles::{Calm, Oracles, Violation, memory_is_bounded};
 use crate::plant::Plant;
 use crate::probe::Probes;
 use crate::replica::Replica;
@@ -89,6 +90,8 @@ pub struct World {
     /// When a fault began or ended last, or a node came or went.
     disturbed_us: u64,
     complete: bool,
+    calm: Calm,
+    rest: Option<calm::Rest>,
     /// Events so far.
     pub steps: u64,
     /// The node, from 0, that is being told something or asked what it does; it panicked if it is the last.
@@ -147,6 +150,8 @@ impl World {
             healed_us: None,
             disturbed_us: 0,
             complete: false,
+            calm: Calm::default(),
+            rest: None,
             steps: 0,
             acting: None,
             trace,
@@ -213,7 +218,7 @@ impl World {
         let late = self.schedule.settings.heal_ms_max * 1_000;
         Ok(match self.healed_us {
             _ if self.complete => Progress::Complete,
-            Some(at_us) if at_us + late < self.now_us => Progress::TooLate,
+            Some(at_us) if at_us + late < self.now_us && self.rest.is_none() => Progress::TooLate,
             Some(_) | None => Progress::Going,
         })
     }

@@ -109,7 +109,10 @@ impl World {
                 self.input(node, life, Input::Admin(AdminInput::Status { token }))?;
             }
         }
-        if self.healed_us.is_some() && self.lacks().is_none() {
+        self.watch_majority()?;
+        if self.healed_us.is_none() || self.lacks().is_some() {
+            self.rest = None;
+        } else if self.has_rested()? {
             self.complete = true;
             self.note(Note::Complete);
         }
@@ -178,8 +181,8 @@ impl World {
         self.probes
             .hit_if(status.findings.iter().any(missed), "silent_node_found");
         let host = &mut self.hosts[node];
-        // Before version 2 nobody says how it is.
-        let speaks = status.speaks >= 2;
+        // Before version 2 nobody says how it is, and nobody tells a node that was removed.
+        let speaks = status.speaks >= 2 && status.role != "outside";
         let is_known = |id: &u64| speaks && status.nodes.iter().any(|member| member.node == *id);
         host.known_us.retain(|id, _| is_known(id));
         for member in status.nodes.iter().filter(|_| speaks) {

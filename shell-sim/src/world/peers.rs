@@ -208,6 +208,8 @@ impl World {
             return Ok(());
         }
         self.hosts[to].heard_us = self.now_us;
+        // On a slow link, a node is heard long after it has stopped.
+        self.hosts[from].silent_us = self.hosts[from].silent_us.map(|_| self.now_us);
         let crc = crate::trace::mark(&frame);
         let (from, life) = (from as u64 + 1, self.hosts[to].life);
         self.note(Note::Arrived {

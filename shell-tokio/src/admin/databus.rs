@@ -36,7 +36,9 @@ pub(super) async fn inbound(
     query: RawQuery,
 ) -> Result<Response, Response> {
     let status = port.status().await?;
-    let total = json!({ "numDataEvents": status.scn.number(), "minScn": status.first_scn, "maxScn": status.scn });
+    let total = json!({
+        "numDataEvents": status.scn.number(), "minScn": status.first_scn, "maxScn": status.scn,
+    });
     Ok(answer(&total, query))
 }
 

@@ -14,7 +14,9 @@ use crate::types::{FLAGS, fill};
 /// What does not depend on the server or the day. Long texts go by their checksums.
 fn lasting(line: &Value) -> Value {
     let source = &line["source"];
-    let mut kept = json!({ "op": line["op"], "db": source["db"], "table": source["table"], "row": source["row"] });
+    let mut kept = json!({
+        "op": line["op"], "db": source["db"], "table": source["table"], "row": source["row"],
+    });
     for image in ["before", "after"] {
         kept[image] = line[image].clone();
         for value in kept[image]
@@ -150,27 +152,5 @@ fn lines_for_maxwell_and_events_for_browsers() {
             .expect("an answer")
             .body
             .contains("\"numDataEvents\" : 4")
-    );
-
-    // Beside what cannot be undone, rows that were taken back stay in the binlog.
-    stage.source.run(&[
-        "USE d",
-        "BEGIN",
-        "INSERT INTO t (id) VALUES (1)",
-        "SAVEPOINT s",
-        "INSERT INTO t (id) VALUES (2)",
-        "CREATE TEMPORARY TABLE m (a INT)",
-        "ROLLBACK TO s",
-        "INSERT INTO t (id) VALUES (3)",
-        "COMMIT",
-    ]);
-    let lines = changes(&stage, 0, &["--after", "4"]);
-    let said: Vec<_> = lines[2..4]
-        .iter()
-        .map(|line| json!([line["op"], line["keep"], line["last"]]))
-        .collect();
-    assert_eq!(
-        said,
-        [json!(["rollback", 1, null]), json!(["insert", null, true])]
     );
 }

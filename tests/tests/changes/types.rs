@@ -372,7 +372,8 @@ fn connect(port: u16) -> mysql::Conn {
 #[test]
 fn every_character_set_comes_out_as_the_server_converts_it() {
     let stage = Stage::new("charsets", 1, FLAGS);
-    let all = "SELECT character_set_name FROM information_schema.character_sets WHERE character_set_name <> 'binary'";
+    let all = "SELECT character_set_name FROM information_schema.character_sets \
+               WHERE character_set_name <> 'binary'";
     stage.source.run(&["CREATE DATABASE texts"]);
     let charsets: Vec<String> = stage.source.rows(all);
     for charset in &charsets {

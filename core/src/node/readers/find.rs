@@ -22,6 +22,7 @@ use crate::node::config::{CURSOR_ROWS_MAX, REQUEST_MS_MAX, REQUESTS_MAX};
 use crate::node::port::{AdminEffect, DiskEffect, Effect};
 use crate::node::state::index::{Checkpoint, ChunkRow, Content, Row};
 use crate::node::status::FoundTransaction;
+use crate::planted::{Bug, planted};
 use crate::types::{Index, Span, Tick};
 
 /// What an operator looks for.
@@ -48,6 +49,8 @@ pub(in crate::node) struct Searches(BTreeMap<u64, Search>);
 struct Search {
     sought: Sought,
     deadline: Tick,
+    /// The first entry of the log when it began. After a purge, rows are missing that it would count.
+    first: Index,
     /// Whether nothing that is stored was committed before the time.
     is_first: bool,
     /// The first entry that can have it.
@@ -116,10 +119,15 @@ impl Node {
         if self.searches.count() >= REQUESTS_MAX {
             return self.refuse_request(token, "too many searches are running; try again later");
         }
+        self.begin_search(token, sought, self.now.after_ms(REQUEST_MS_MAX));
+    }
+
+    fn begin_search(&mut self, token: u64, sought: Sought, deadline: Tick) {
         let (low, high) = (self.applied.first(), self.applied.visible().next());
         let search = Search {
             sought,
-            deadline: self.now.after_ms(REQUEST_MS_MAX),
+            deadline,
+            first: low,
             is_first: false,
             least: low,
             before: self.applied.purged.clone(),
@@ -463,7 +471,11 @@ impl Node {
     }
 
     fn end_search_with(&mut self, token: u64, found: Result<Box<FoundTransaction>, String>) {
-        self.searches.0.remove(&token);
+        let search = self.searches.0.remove(&token).expect("it is running");
+        let is_stale = search.first != self.applied.first() && !planted(Bug::SearchIgnoresPurge);
+        if is_stale && (found.is_ok() || search.deadline >= self.now) {
+            return self.begin_search(token, search.sought, search.deadline);
+        }
         match found {
             Ok(found) => self
                 .out

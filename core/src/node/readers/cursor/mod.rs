@@ -349,6 +349,9 @@ impl Cursor {
 
     /// Nothing more to send: the replica still learns the file, and where in it the stream stands.
     fn end_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+        if !self.rows.is_empty() {
+            self.rows = VecDeque::new();
+        }
         let Some(file) = &view.applied.file else {
             return Step::Wait;
         };

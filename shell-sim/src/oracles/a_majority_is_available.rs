@@ -1,0 +1,55 @@
+//! While faults last: a majority that is well and connected gets a leader, and each of its nodes that has the
+//! log serves replicas.
+
+use super::{Violation, number};
+
+/// Several elections with split votes, by clocks that may be slow.
+const OUTAGE_US_MAX: u64 = 9_000_000;
+
+/// A time in which the same majority was well.
+#[derive(Debug, Default)]
+pub struct Calm {
+    /// Its nodes, each with its life.
+    nodes: Vec<(usize, u64)>,
+    /// When one of them led last, or it began.
+    led_us: u64,
+    /// When each of them served last, or had a reason not to.
+    served_us: Vec<u64>,
+}
+
+impl Calm {
+    /// These nodes are well now; none, if they are no majority.
+    pub fn watch(
+        &mut self,
+        now_us: u64,
+        nodes: Vec<(usize, u64)>,
+        leads: impl Fn(usize) -> bool,
+        refuses: impl Fn(usize) -> bool,
+    ) -> Result<(), Violation> {
+        if nodes != self.nodes || nodes.is_empty() {
+            *self = Calm {
+                served_us: vec![now_us; nodes.len()],
+                nodes,
+                led_us: now_us,
+            };
+        }
+        let wrong = |text| Err(Violation::new("a_majority_is_available", text));
+        if self.nodes.iter().any(|(node, _)| leads(*node)) {
+            self.led_us = now_us;
+        } else if self.led_us + OUTAGE_US_MAX < now_us {
+            return wrong(format!("no leader since {} ms", self.led_us / 1_000));
+        }
+        for ((node, _), served_us) in self.nodes.iter().zip(&mut self.served_us) {
+            if !refuses(*node) {
+                *served_us = now_us;
+            } else if *served_us + OUTAGE_US_MAX < now_us {
+                return wrong(format!(
+                    "node {} does not serve since {} ms",
+                    number(*node),
+                    *served_us / 1_000
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,48 @@
+//! When everything is everywhere and all time-outs have passed, a node leaves its disk alone and holds
+//! nothing.
+
+use kingbus_core::node::bounds::Bound;
+use kingbus_core::node::port::DiskEffect;
+
+use super::{Violation, number};
+
+/// What a node keeps for as long as it has a log, members and clients. Other bounds are of work under way.
+const KEPT: [&str; 8] = [
+    "applied entries in memory",
+    "terms",
+    "reports of members",
+    "members whose distance is known",
+    "candidates and what they were told",
+    "dumps",
+    "header bytes of a dump",
+    "bytes on their way to a replica",
+];
+
+/// An idle node wants something of its disk. Only limits of retention have a leader look at its files.
+pub fn uses_no_disk(node: usize, effect: &DiskEffect, has_limits: bool) -> Result<(), Violation> {
+    match has_limits {
+        true => Ok(()),
+        false => wrong(format!(
+            "node {} wants {:.200}",
+            number(node),
+            format!("{effect:?}")
+        )),
+    }
+}
+
+/// The least that an idle node's queues and buffers held.
+pub fn holds_nothing(node: usize, least: &[Bound]) -> Result<(), Violation> {
+    match least
+        .iter()
+        .find(|bound| bound.used > 0 && !KEPT.contains(&bound.name))
+    {
+        Some(Bound { name, used, .. }) => {
+            wrong(format!("node {} holds {used} {name}", number(node)))
+        }
+        None => Ok(()),
+    }
+}
+
+fn wrong(text: String) -> Result<(), Violation> {
+    Err(Violation::new("an_idle_node_rests", text))
+}

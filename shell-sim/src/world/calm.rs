@@ -1,0 +1,124 @@
+//! Times without news: a majority that is left alone while faults last, and the rest after the end.
+
+use kingbus_core::node::bounds::Bound;
+use kingbus_core::node::port::DiskEffect;
+use kingbus_core::types::NodeId;
+use kingbus_core::version::Version;
+
+use super::World;
+use super::damage::LOSS_PPM_MAX;
+use crate::oracles::{Violation, holds_nothing, uses_no_disk};
+
+/// Requests and forgotten connections have timed out so long after the end.
+const SETTLED_US: u64 = 12_000_000;
+
+/// Idle nodes are watched for so long.
+const IDLE_US: u64 = 2_000_000;
+
+/// The time since everything is everywhere.
+pub(super) struct Rest {
+    since_us: u64,
+    /// For each node, the least that it held when it was idle: heartbeats come and go.
+    least: Vec<Vec<Bound>>,
+}
+
+impl World {
+    pub(super) fn watch_majority(&mut self) -> Result<(), Violation> {
+        let well = self.well_majority().unwrap_or_default();
+        self.probes.hit_if(
+            !well.is_empty() && well.len() < self.hosts.len(),
+            "majority_goes_on_without_the_rest",
+        );
+        let (hosts, oracles) = (&self.hosts, &self.oracles);
+        let refuses = |node: usize| {
+            let is_member = oracles
+                .members
+                .last()
+                .get(NodeId(node as u64 + 1))
+                .is_some();
+            let is_current = oracles
+                .state
+                .last()
+                .is_some_and(|(last, _)| last.0 <= hosts[node].applied + 20);
+            is_member && is_current && !oracles.history.files.is_empty() && !hosts[node].serves
+        };
+        let well = well
+            .into_iter()
+            .map(|node| (node, hosts[node].life))
+            .collect();
+        self.calm
+            .watch(self.now_us, well, |node| hosts[node].leads, refuses)
+    }
+
+    /// The nodes that take part, if all of them are well, and a majority for all that they know.
+    fn well_majority(&self) -> Option<Vec<usize>> {
+        let (all, members) = (0..self.hosts.len(), &self.oracles.members);
+        let takes_part = |node: &usize| {
+            let host = &self.hosts[*node];
+            let is_heard = all
+                .clone()
+                .any(|to| to != *node && !self.network.is_cut((*node, to)));
+            host.node.is_some()
+                && host.paused == 0
+                && !host.damaged
+                && !host.wiped
+                && (is_heard || all.len() == 1)
+        };
+        let nodes: Vec<usize> = all.clone().filter(takes_part).collect();
+        let ids: Vec<NodeId> = nodes.iter().map(|node| NodeId(*node as u64 + 1)).collect();
+        let is_well = |node: &usize| {
+            let (host, known) = (&self.hosts[*node], members.of(*node));
+            let is_reached = nodes.iter().all(|to| !self.network.is_cut((*node, *to)));
+            let reads = host.knows == Version::LAST || self.oracles.history.speaks_first();
+            host.is_well() && is_reached && reads && (known.is_empty() || known.is_quorum(&ids))
+        };
+        let settings = &self.schedule.settings;
+        let carries =
+            settings.loss_ppm <= LOSS_PPM_MAX && settings.link_kib_s == 0 && settings.tail_ppm == 0;
+        let is_majority = members.have_begun() && members.last().is_quorum(&ids);
+        (carries && is_majority && nodes.iter().all(is_well)).then_some(nodes)
+    }
+
+    /// Everything is everywhere. Whether the run may end.
+    pub(super) fn has_rested(&mut self) -> Result<bool, Violation> {
+        if self.schedule.settings.rests == 0 {
+            return Ok(true);
+        }
+        let (since_us, least) = (self.now_us, vec![Vec::new(); self.hosts.len()]);
+        let rest = self.rest.get_or_insert(Rest { since_us, least });
+        let Some(idle_us) = self.now_us.checked_sub(rest.since_us + SETTLED_US) else {
+            return Ok(false);
+        };
+        for (node, (host, least)) in self.hosts.iter().zip(&mut rest.least).enumerate() {
+            let is_member = self
+                .oracles
+                .members
+                .last()
+                .get(NodeId(node as u64 + 1))
+                .is_some();
+            let Some(running) = host.node.as_ref().filter(|_| is_member && !host.given_up) else {
+                continue;
+            };
+            let mut now = running.bounds().to_vec();
+            now.iter_mut()
+                .zip(&*least)
+                .for_each(|(now, least)| now.used = now.used.min(least.used));
+            *least = now;
+            if idle_us >= IDLE_US {
+                self.probes.hit("came_to_rest");
+                holds_nothing(node, least)?;
+            }
+        }
+        Ok(idle_us >= IDLE_US)
+    }
+
+    pub(super) fn disturbs_rest(&self, node: usize, effect: &DiskEffect) -> Result<(), Violation> {
+        let settings = &self.schedule.settings;
+        match &self.rest {
+            Some(rest) if rest.since_us + SETTLED_US < self.now_us => {
+                uses_no_disk(node, effect, settings.retain_bytes + settings.retain_s > 0)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
