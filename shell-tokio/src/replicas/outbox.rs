@@ -47,8 +47,9 @@ pub(super) fn bound_queue(stream: &ToClient, clients: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets others go first if so many bytes were written to a client at once.
+/// Counts the bytes that were written to a client at once, and lets others go first if they were many.
 pub(super) fn after_write(written: usize) {
+    SENT_BYTES.fetch_add(written as u64, Ordering::Relaxed);
     if written >= LONG_WRITE_BYTES {
         let_others_go_first();
     }
@@ -181,7 +182,6 @@ impl Outbox {
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        SENT_BYTES.fetch_add(written as u64, Ordering::Relaxed);
         let of_gathered = written.min(gathered.len());
         self.written += of_gathered;
         if self.written == self.filled {

@@ -127,11 +127,14 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use kingbus_core::types::{SegmentId, Span};
     use tokio::io::AsyncReadExt;
 
     use super::super::outbox::tests::connection;
     use super::*;
+    use crate::counters::SENT_BYTES;
     use crate::os::TcpStream;
 
     const EVENT_LEN: usize = 250;
@@ -164,6 +167,7 @@ mod tests {
         let shared = Shared::default();
         let (slice, events) = events(7, EVENT_LEN, 1000);
         for first in [1, 200, 200, 3] {
+            let counted = SENT_BYTES.load(Ordering::Relaxed);
             let (mut stream, mut client) = connection().await;
             let mut out = Outbox::of_one_among(1);
             let sending = shared.send((slice, &events), first, 10_000, &mut stream, &mut out);
@@ -172,6 +176,7 @@ mod tests {
             assert_eq!((sent.packets, sent.event_bytes()), (1000, events.len()));
             assert!(out.is_empty());
             assert_eq!(lock(&shared.thread).kept.len(), 1);
+            assert!(SENT_BYTES.load(Ordering::Relaxed) >= counted + sent.bytes as u64);
         }
     }
 
