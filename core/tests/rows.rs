@@ -364,3 +364,30 @@ fn a_clock_is_no_event_of_a_source() {
     );
     assert_eq!(event.len(), HEADER_LEN + 8 + CHECKSUM_LEN);
 }
+
+#[test]
+fn each_line_for_debezium_has_the_position_of_its_own_event() {
+    for file in [
+        "mysql-9.7/ddl.binlog",
+        "mysql-9.7/transaction-payload.binlog",
+    ] {
+        let (events, format) = (events(file), Format::Debezium);
+        let mut lines = told(
+            &events,
+            Wanted {
+                format,
+                ..Wanted::default()
+            },
+        );
+        lines.retain(|line| line["source"].is_object());
+        let position = |line: &Value| line["source"]["pos"].as_u64().expect("a position") as usize;
+        assert!(lines.len() > 1);
+        for pair in lines
+            .windows(2)
+            .filter(|pair| pair[0]["scn"] != pair[1]["scn"])
+        {
+            assert!(position(&pair[0]) < position(&pair[1]), "{pair:?}");
+            assert!(bounds(&events).contains(&(position(&pair[1]) - MAGIC_LEN)));
+        }
+    }
+}

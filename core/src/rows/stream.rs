@@ -243,6 +243,10 @@ impl Changes {
         let head = Header::parse(event).expect("an event has a header");
         let end = event.len().saturating_sub(checksum.trailer_len());
         let body = event.get(HEADER_LEN..end).unwrap_or_default();
+        // Events in a compressed transaction have no position of their own.
+        if let Some(position) = head.next_position.checked_sub(head.len) {
+            self.lines.place = (position, 0);
+        }
         let mut read = Ok(());
         match head.kind {
             kind::IGNORABLE => {
@@ -340,7 +344,6 @@ impl Changes {
                 let malformed = || format!("malformed rows of {}.{}", table.database, table.name);
                 let mut rows = Rows::parse(head.kind, body, table).ok_or_else(malformed)?;
                 let (mut before, mut after) = (Vec::new(), Vec::new());
-                self.lines.place = (head.next_position.saturating_sub(head.len), 0);
                 while !rows.is_empty() {
                     rows.next(table, &mut before, &mut after)
                         .ok_or_else(malformed)?;
