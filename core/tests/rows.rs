@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kingbus_core::event::{CHECKSUM_LEN, HEADER_LEN, Header, flags, kind, make_clock};
+use kingbus_core::event::{HEADER_LEN, Header, flags, kind, make_clock};
 use kingbus_core::node::clock::Scn;
 use kingbus_core::rows::{Changes, Filter, Format, Unreadable, Wanted};
 use kingbus_core::schema::{History, Statement};
@@ -205,7 +205,7 @@ fn only_wanted_tables_are_told_and_the_clock_counts_all() {
     );
     assert!(!others.iter().any(is_it));
     // The store says where it stands.
-    let clock = make_clock(1_000, true);
+    let clock = make_clock(1_000);
     let later = lines_of([&clock[..], &file], "").expect("lines");
     let moved = |line: &Value| line["scn"].as_u64().expect("a number") + 1_000;
     let expected: Vec<u64> = all.iter().map(moved).collect();
@@ -347,7 +347,7 @@ fn history_names_columns_until_a_transaction_is_passed_over() {
             .last()
             .expect("it has rows"),
     );
-    let unnamed = told(&[made, &make_clock(1_000, true), filled].concat(), wanted);
+    let unnamed = told(&[made, &make_clock(1_000), filled].concat(), wanted);
     assert_eq!(
         of(&unnamed, "insert")[0]["after"]["@1"],
         first["after"]["id"]
@@ -356,13 +356,13 @@ fn history_names_columns_until_a_transaction_is_passed_over() {
 
 #[test]
 fn a_clock_is_no_event_of_a_source() {
-    let event = make_clock(7, true);
+    let event = make_clock(7);
     let head = Header::parse(&event).expect("a header");
     assert_eq!(
         (head.kind, head.flags & flags::ARTIFICIAL),
         (kind::IGNORABLE, flags::ARTIFICIAL)
     );
-    assert_eq!(event.len(), HEADER_LEN + 8 + CHECKSUM_LEN);
+    assert_eq!(event.len(), HEADER_LEN + 8);
 }
 
 #[test]

@@ -250,7 +250,7 @@ impl Changes {
         let mut read = Ok(());
         match head.kind {
             kind::IGNORABLE => {
-                if let Some(scn) = clock(event, checksum) {
+                if let Some(scn) = clock(event) {
                     self.end(out);
                     self.lines.transaction.scn = scn;
                     self.tables.passed_over(self.number());

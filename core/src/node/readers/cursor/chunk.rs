@@ -151,11 +151,7 @@ impl Cursor {
         if self.told.replace(scn) == Some(scn) {
             return Bytes::new();
         }
-        let announced = self
-            .announced
-            .as_ref()
-            .expect("a file comes before its events");
-        make_clock(scn.0, announced.checksum).into()
+        make_clock(scn.0).into()
     }
 
     /// Transactions of a chunk before this place in its body.
