@@ -263,7 +263,8 @@ impl Applied {
         match command {
             Command::SetSource { definition, .. } => {
                 let before = std::mem::replace(&mut self.catalog.source, definition.clone());
-                self.catalog.succession.source_is(before.as_ref());
+                let named = definition.as_ref().map(|source| source.server());
+                self.catalog.succession.source_is(before.as_ref(), named);
                 self.catalog.paused = false;
                 // An operator vouches for a source that was refused. It goes on like one that is new.
                 if self.catalog.refusal.take().is_some() {

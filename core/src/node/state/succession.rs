@@ -173,10 +173,18 @@ impl Succession {
         self.candidates.retain(others);
     }
 
-    /// Another source is followed. The one before stays a candidate, the last of all unless it was one: it
-    /// may come back.
-    pub(super) fn source_is(&mut self, before: Option<&SourceDefinition>) {
-        if self.switch.take().is_none() {
+    /// A source is named, which ends a switch. The one before stays a candidate, the last of all unless it
+    /// was one: it may come back. If it is named again itself, it is to take writes as before.
+    pub(super) fn source_is(&mut self, before: Option<&SourceDefinition>, named: Option<Server>) {
+        let Some(switch) = self.switch.take() else {
+            return;
+        };
+        if named == before.map(SourceDefinition::server) {
+            self.switch = switch.retires.then_some(Switch {
+                left: false,
+                stays: true,
+                ..switch
+            });
             return;
         }
         let before = before.filter(|before| self.candidate(&before.server()).is_none());
