@@ -14,6 +14,8 @@ use crate::source::Source;
 /// The files of the store, in their order.
 #[derive(Debug, Default)]
 pub struct ServedFiles {
+    /// Whether the source was refused since the last file began. If it is named again, it is like a new one.
+    pub(super) was_refused: bool,
     all: Vec<ServedFile>,
     /// Files that a source wrote anew under their old names.
     pub replaced: u64,
@@ -81,7 +83,9 @@ impl ServedFiles {
         let last = self.all.last();
         let last = last.and_then(|last| source.file_named(&raised_back(&last.name, last.raise)));
         match first {
-            Some((at, file)) if Some(at) > last && self.ends_in_one_of(source) => {
+            // Its files are new to the store.
+            _ if !self.ends_in_one_of(source) => false,
+            Some((at, file)) if Some(at) > last => {
                 let own = executed.of_uuid(source.uuid());
                 !own.minus(&file.previous).is_empty()
             }
@@ -165,9 +169,10 @@ impl ServedFiles {
             return Err(format!("the source has no file {own} ({})", chunk.file));
         };
         let behind = last.map_or(0, |file| number(&file.name).expect("a number"));
+        let is_new = std::mem::take(&mut self.was_refused);
         let (now, kept) = (
             number(&own).expect("a number"),
-            of_source.map_or(0, |file| file.raise),
+            of_source.filter(|_| !is_new).map_or(0, |file| file.raise),
         );
         let raise = match now + kept > behind {
             true => kept,

@@ -149,9 +149,9 @@ impl OneHistory {
                 self.vouched
                     .extend(number.and_then(|number| sources.of_number(number)));
             }
+            Command::Refuse(_) => self.files.was_refused = true,
             Command::Identify(_)
             | Command::Purge { .. }
-            | Command::Refuse(_)
             | Command::Follow { .. }
             | Command::Account { .. }
             | Command::Succeed { .. }

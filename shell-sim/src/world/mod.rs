@@ -42,7 +42,7 @@ use crate::plant::Plant;
 use crate::probe::Probes;
 use crate::replica::Replica;
 use crate::rng::Rng;
-use crate::schedule::{CLUSTER, Schedule};
+use crate::schedule::{CLUSTER, Schedule, Settings};
 use crate::source::Sources;
 use crate::trace::{Note, Trace};
 
@@ -87,6 +87,8 @@ pub struct World {
     /// When the last leader was elected.
     led_since_us: u64,
     healed_us: Option<u64>,
+    /// When a node last got further transactions.
+    advanced_us: u64,
     /// When a fault began or ended last, or a node came or went.
     disturbed_us: u64,
     complete: bool,
@@ -148,6 +150,7 @@ impl World {
             oracles,
             led_since_us: 0,
             healed_us: None,
+            advanced_us: 0,
             disturbed_us: 0,
             complete: false,
             calm: Calm::default(),
@@ -215,12 +218,21 @@ impl World {
             return Ok(Progress::Going);
         }
         self.take(event)?;
-        let late = self.schedule.settings.heal_ms_max * 1_000;
         Ok(match self.healed_us {
             _ if self.complete => Progress::Complete,
-            Some(at_us) if at_us + late < self.now_us && self.rest.is_none() => Progress::TooLate,
+            Some(at_us) if self.is_late(at_us) => Progress::TooLate,
             Some(_) | None => Progress::Going,
         })
+    }
+
+    /// Where a rate is limited, a backlog may take any time as long as it shrinks.
+    fn is_late(&self, healed_us: u64) -> bool {
+        let settings = &self.schedule.settings;
+        let is_over = |since_us: u64| since_us + settings.heal_ms_max * 1_000 < self.now_us;
+        let is_limited = || {
+            settings.link_kib_s > 0 || settings.learner_kib_s < Settings::default().learner_kib_s
+        };
+        is_over(healed_us) && self.rest.is_none() && (is_over(self.advanced_us) || !is_limited())
     }
 
     fn take(&mut self, event: Event) -> Result<(), Violation> {

@@ -19,6 +19,9 @@ const FAR_BEHIND: u64 = 100;
 impl World {
     pub(super) fn operate(&mut self) -> Result<(), Violation> {
         self.after(PATIENCE_US, Event::Operator);
+        if self.rest.is_some() {
+            return Ok(());
+        }
         self.name_standby()?;
         self.set_age()?;
         if self.naming.is_done() {
@@ -146,6 +149,9 @@ impl World {
         self.says_why(node, status)?;
         self.probe_status(node, status);
         self.consumer_looks(node, life, status);
+        if status.executed.count() > self.hosts[node].executed.count() {
+            self.advanced_us = self.now_us;
+        }
         self.hosts[node].executed = status.executed.clone();
         self.hosts[node].applied = status.applied;
         let replaced = self.oracles.history.files.replaced > 0;

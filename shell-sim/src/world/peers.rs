@@ -64,7 +64,11 @@ impl World {
                 self.oracles.answers(node, index, message.term)?;
             }
             MessageType::MsgSnapshot => self.probes.hit("snapshot_sent"),
-            MessageType::MsgTimeoutNow => self.probes.hit("leader_handed_over"),
+            MessageType::MsgTimeoutNow => {
+                self.probes.hit("leader_handed_over");
+                // To a node that is nearer to the source, which takes a while to show.
+                self.rest = None;
+            }
             _ => {}
         }
         self.paces(node, &envelope)?;

@@ -127,9 +127,10 @@ impl World {
         self.input(node, life, Input::Source(obeyed))
     }
 
-    /// It names the standby, mostly with the first source; now and then it fails.
+    /// It names the standby, mostly with the first source; while faults last, it fails now and then.
     fn name_server_answers(&mut self) -> Result<Outcome, String> {
         let numbers: &[u64] = match self.commits.below(8) {
+            _ if self.healed_us.is_some() => &[STANDBY, 1],
             0 => return Err("no answer in time".to_owned()),
             1 => &[STANDBY],
             _ => &[STANDBY, 1],
