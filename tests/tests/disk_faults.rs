@@ -215,8 +215,18 @@ fn one_full_node_of_three_frees_itself() {
     (0..3).for_each(|n| write(n * 1_000));
     cluster.wait_executed(&source.executed(), seconds(60));
 
-    // Something else fills the disk of one node, which does without the last space then.
+    wait::until("the node with the small disk leads", seconds(120), || {
+        let leader = cluster.leader();
+        if leader != 0 {
+            cluster.nodes[leader].kill();
+            cluster.leader_other_than(leader);
+            cluster.nodes[leader].start();
+        }
+        (leader == 0).then_some(())
+    });
+    // Something else fills its disk. It hands over, and does without the last space.
     disk::fill(&seen.join("other"), 24 << 20);
+    cluster.leader_other_than(0);
     (3..6).for_each(|n| write(n * 1_000));
     wait::until("the others have all", seconds(60), || {
         let all = Some(source.executed());

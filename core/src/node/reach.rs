@@ -123,7 +123,7 @@ impl Node {
     /// The source took so long to answer another voter.
     pub(super) fn source_answered_voter(&mut self, voter: NodeId, ms: u64) {
         let is_nearer = ms * NEARER < self.reach.own_ms && self.reach.far_times >= FAR_TIMES;
-        let is_free = self.raft.raft.lead_transferee.is_none();
+        let is_free = self.raft.raft.lead_transferee.is_none() && !self.does_without(voter);
         if self.is_leader() && is_nearer && is_free && self.members().is_voter(voter) {
             self.raft.transfer_leader(voter.0);
         }

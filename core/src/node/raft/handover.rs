@@ -79,10 +79,9 @@ impl Node {
             .front()
             .is_some_and(|oldest| oldest.since.after_ms(DISK_STUCK_MS) < self.now);
         let stuck = stuck && !planted(Bug::StuckLeaderStays);
-        if !stuck || !self.is_leader() {
-            return;
+        if self.is_leader() && (stuck || self.leaves_for_space()) {
+            self.hand_over();
         }
-        self.hand_over();
     }
 
     /// Asks the follower that has most to lead, unless one was asked just now.
@@ -95,7 +94,7 @@ impl Node {
         }
     }
 
-    /// Of the followers that were heard of lately and stay voters, the one with the longest log.
+    /// Of the followers that were heard of lately and stay voters, the one with space and the longest log.
     fn best_follower(&self) -> Option<NodeId> {
         let own = self.config.id.0;
         let progress = self.raft.raft.prs().iter();
@@ -103,7 +102,9 @@ impl Node {
             let voter = self.members().is_voter(NodeId(**id));
             **id != own && voter && progress.recent_active
         });
-        let best = active.max_by_key(|(id, progress)| (progress.matched, **id));
+        let best = active.max_by_key(|(id, progress)| {
+            (!self.does_without(NodeId(**id)), progress.matched, **id)
+        });
         best.map(|(id, _)| NodeId(*id))
     }
 }

@@ -1,6 +1,6 @@
 //! Disks that fill: binlog waits while there is still room for a purge, which writes before it deletes.
 //!
-//! One full disk is no reason to wait: the others go on, and a leader whose disk is stuck hands over. But
+//! One full disk is no reason to wait: the others go on, and a leader whose disk fills hands over. But
 //! where those with space left are no majority, nothing could be committed soon, and so nothing purged.
 
 use std::collections::BTreeSet;
@@ -52,9 +52,26 @@ impl Node {
     /// Whether this node takes no entries, since its disk is at its end and the others can do without it. The
     /// leader purges what this node lacks, too: a snapshot takes one segment, and frees all others.
     pub(in crate::node) fn saves_space(&self) -> bool {
+        self.disk_is_at_end() && !self.is_leader() && !self.is_short_of_space()
+    }
+
+    /// Whether this leader has to become a follower to save its last space, and the others can go on.
+    pub(in crate::node) fn leaves_for_space(&self) -> bool {
+        let able = self
+            .raft
+            .raft
+            .prs()
+            .iter()
+            .filter(|(_, progress)| progress.recent_active);
+        let able = able
+            .map(|(id, _)| NodeId(*id))
+            .filter(|id| !self.disk.nearly_full.contains(id));
+        self.disk_is_at_end() && self.members().is_quorum(&able.collect::<Vec<_>>())
+    }
+
+    fn disk_is_at_end(&self) -> bool {
         let reserved = self.config.segment_bytes.saturating_mul(SEGMENTS_RESERVED);
-        let is_at_end = self.disk.free_bytes.is_some_and(|free| free < reserved);
-        is_at_end && !self.is_leader() && !self.is_short_of_space()
+        self.disk.free_bytes.is_some_and(|free| free < reserved)
     }
 
     /// Whether the others do not wait for a node whose disk is nearly full.
