@@ -67,10 +67,9 @@ impl Node {
             ));
         }
         match self.standing(&to, Tick(0)) {
-            Standing::Unknown(text) => Err(format!("{to} cannot take over: {text}")),
-            Standing::Diverged(set) => Err(format!(
-                "{to} cannot take over: it has transactions that the store lacks, and lacks others: {set}. \
-                 Give it a new copy of the data"
+            Standing::Unknown(_) | Standing::Diverged(_) | Standing::Lost(_) => Err(format!(
+                "{to} cannot take over: {}",
+                self.standing_text(&to)
             )),
             Standing::Lacks(set) if set.intersects(&self.applied.purged) => Err(format!(
                 "{to} cannot take over: it lacks {}, which the store has purged",

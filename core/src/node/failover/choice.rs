@@ -29,6 +29,8 @@ pub(super) enum Standing {
     Lacks(GtidSet),
     /// It lacks some, and has these that the store lacks: it went another way.
     Diverged(GtidSet),
+    /// It lacks these of its own. It would not take them back, and may give their GTIDs to others.
+    Lost(GtidSet),
     /// It does not answer: why.
     Unknown(String),
 }
@@ -46,8 +48,10 @@ impl Node {
                 let mut lacks = executed.minus(&facts.executed);
                 lacks.subtract(&facts.owned);
                 let more = facts.executed.minus(executed);
+                let own = lacks.of_uuid(facts.server_uuid);
                 match facts.read_only {
                     _ if !lacks.is_empty() && !more.is_empty() => Standing::Diverged(more),
+                    _ if !own.is_empty() => Standing::Lost(own),
                     _ if !lacks.is_empty() => Standing::Lacks(lacks),
                     true => Standing::ReadOnly,
                     false => Standing::Writable,
@@ -76,6 +80,9 @@ impl Node {
             Standing::Diverged(set) => format!(
                 "it has transactions that the store lacks, and lacks others: {set}. Give it a new copy of \
                  the data"
+            ),
+            Standing::Lost(set) => format!(
+                "it has lost transactions of its own: {set}. Give it a new copy of the data"
             ),
             Standing::Unknown(text) => text,
         }
@@ -111,6 +118,7 @@ impl Node {
             Standing::ReadOnly
             | Standing::Lacks(_)
             | Standing::Diverged(_)
+            | Standing::Lost(_)
             | Standing::Unknown(_) => None,
         }
     }

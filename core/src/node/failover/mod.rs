@@ -351,6 +351,10 @@ impl Node {
                 let text = format!("{} has transactions that the store lacks: {set}", switch.to);
                 self.give_up(&text);
             }
+            Standing::Lost(set) => self.give_up(&format!(
+                "{} has lost transactions of its own: {set}",
+                switch.to
+            )),
             Standing::ReadOnly | Standing::Lacks(_) | Standing::Unknown(_) => {}
         }
     }

@@ -52,7 +52,10 @@ impl Node {
     fn is_ready(&self, server: &Server) -> bool {
         match self.standing(server, Tick(0)) {
             Standing::Writable | Standing::ReadOnly => true,
-            Standing::Lacks(_) | Standing::Diverged(_) | Standing::Unknown(_) => false,
+            Standing::Lacks(_)
+            | Standing::Diverged(_)
+            | Standing::Lost(_)
+            | Standing::Unknown(_) => false,
         }
     }
 
@@ -83,6 +86,7 @@ impl Node {
                 Standing::Writable
                 | Standing::ReadOnly
                 | Standing::Lacks(_)
+                | Standing::Lost(_)
                 | Standing::Unknown(_) => None,
             }
         })

@@ -9,6 +9,10 @@ pub(super) fn settings(seed: u64, settings: &mut Settings) {
     settings.standby = u64::from(rng.chance(150_000));
     settings.failover_ms = *rng.pick(&[1_000, 1_000, 3_000]);
     settings.standby *= *rng.pick(&[1, 1, 2]);
+    if settings.standby > 0 {
+        // A switch that cannot succeed is given up after a minute, and tried again half a minute later.
+        settings.heal_ms_max += 90_000;
+    }
 }
 
 /// Sources that die for longer than that, and some that are only started again.
