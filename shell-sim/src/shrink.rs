@@ -83,7 +83,10 @@ struct Shrinking {
 impl Shrinking {
     /// Keeps a smaller schedule, if it fails in the same way.
     fn attempt(&mut self, schedule: Schedule) -> bool {
-        if self.best.runs >= RUNS_MAX || schedule == self.best.schedule {
+        if self.best.runs >= RUNS_MAX
+            || schedule == self.best.schedule
+            || !schedule.keeps_majority()
+        {
             return false;
         }
         self.best.runs += 1;
