@@ -103,6 +103,13 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
     let leader = stage.cluster.leader();
     let follower = &stage.cluster.nodes[(leader + 1) % 3];
     let port = follower.admin();
+    source.run(&["GRANT REFERENCES ON *.* TO repl"]);
+    let (text, is_read) = follower.command(&["schema", "read"], None);
+    assert!(is_read, "{text}");
+    stage.cluster.wait_executed(&source.executed(), seconds(20));
+    wait::until("the follower has the history", seconds(20), || {
+        follower.command(&["schema", "show"], None).1.then_some(())
+    });
     let described = get(port, "/v1/openapi.json");
     let paths = described["paths"].as_object().expect("paths").iter();
     let mut asked = 0;

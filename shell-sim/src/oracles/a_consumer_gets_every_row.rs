@@ -1,5 +1,5 @@
 //! A program that reads changes of rows, and keeps the number of each transaction that it has whole, gets the
-//! rows of the store: all of them, once, in order (docs/changes.md).
+//! rows of the store: all of them, once, in order (docs/internals/changes.md).
 
 use kingbus_core::node::clock::Scn;
 use kingbus_core::node::status::FoundTransaction;

@@ -1,5 +1,5 @@
 //! While faults last: a majority that is well and connected gets a leader, and each of its nodes that has the
-//! log serves replicas.
+//! log serves replicas (docs/internals/raft.md).
 
 use super::{Violation, number};
 

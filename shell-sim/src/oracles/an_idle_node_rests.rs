@@ -1,5 +1,5 @@
 //! When everything is everywhere and all time-outs have passed, a node leaves its disk alone and holds
-//! nothing.
+//! nothing. Promise 7 needs that: what stays behind adds up.
 
 use kingbus_core::node::bounds::Bound;
 use kingbus_core::node::port::DiskEffect;

@@ -1,4 +1,4 @@
-//! Learners that lack much are sent it at a limited rate (docs/members.md), by the leader's own clock.
+//! Learners that lack much are sent it at a limited rate (docs/internals/members.md), by the leader's clock.
 
 use kingbus_core::types::TICK_MS;
 

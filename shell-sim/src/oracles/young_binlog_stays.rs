@@ -1,4 +1,4 @@
-//! Retention by time (docs/retention.md): a file stays for the time that was set, even if one clock is wrong.
+//! A file stays for the time that was set, even if one clock is wrong (docs/internals/purge.md).
 
 use kingbus_core::event::Header;
 

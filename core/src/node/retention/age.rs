@@ -76,7 +76,7 @@ impl Node {
         // time, so a single node never hears another one.
         let identity = self.applied.catalog.identity.as_ref();
         let is_only_clock =
-            self.is_only_voter() && identity.is_some_and(|of| of.version.starts_with("5."));
+            self.is_only_voter() && identity.is_none_or(|of| of.version.starts_with("5."));
         let is_confirmed =
             clocks.len() > 1 || last.is_some() || is_only_clock || planted(Bug::OneClockBelieved);
         is_confirmed.then(|| last.map_or(most, |last| last.min(most)))
