@@ -22,6 +22,8 @@ const BACKLOG_BYTES: u64 = 256 << 20;
 const LOAD_SECONDS: u64 = 4;
 /// So many of one node.
 const READERS: [u64; 4] = [1, 16, 64, 256];
+/// A line that is measured alone is measured so often in each round.
+const LINE_TIMES: usize = 3;
 
 /// Nodes that all run one program.
 pub struct Of {
@@ -128,13 +130,20 @@ pub fn fanouts(arguments: &Arguments, figures: &mut Figures, size: Size, way: Wa
             (way.start)(port, 1, "").take(count, backlog.bytes_of(count));
         }
         let mut in_turn = |line: &str, read: &dyn Fn(u16, &Process) -> Reading| {
-            for Of {
-                program, cluster, ..
-            } in &mut all
-            {
-                let node = &mut cluster.nodes[0];
-                let name = format!("{program}fanout_{what}_{line}");
-                read(node.port(), node.process()).add(figures, &name);
+            let times = match &arguments.line {
+                None => 1,
+                Some(wanted) if wanted == line => LINE_TIMES,
+                Some(_) => 0,
+            };
+            for _ in 0..times {
+                for Of {
+                    program, cluster, ..
+                } in &mut all
+                {
+                    let node = &mut cluster.nodes[0];
+                    let name = format!("{program}fanout_{what}_{line}");
+                    read(node.port(), node.process()).add(figures, &name);
+                }
             }
         };
         for readers in READERS {
