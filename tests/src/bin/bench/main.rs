@@ -64,8 +64,9 @@ struct Arguments {
     /// How often each program has its turn with --against; with --quick once.
     #[arg(long, value_name = "N", default_value_t = 12)]
     rounds: usize,
-    /// Of turn-fanout only this line, three times a round: for one whose error is too large.
-    #[arg(long, value_parser = ["1", "16", "64", "256", "spread_16", "beside_stalled_16"])]
+    /// With --against only this line, whose error is too large: of turn-fanout, such as 64 or spread_16, or
+    /// of turn-latency, such as 2000 or 200_backlog.
+    #[arg(long, requires = "against")]
     line: Option<String>,
     /// The size of backlogs; with --quick 32.
     #[arg(long, value_name = "MIB", default_value_t = 1024)]

@@ -82,6 +82,13 @@ pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
             cluster.follow(source.port(), "earliest");
             cluster.wait_source("streaming", seconds(30));
             for load in latency::loads(LOAD_SECONDS, &mut round) {
+                if arguments
+                    .line
+                    .as_ref()
+                    .is_some_and(|line| *line != load.name())
+                {
+                    continue;
+                }
                 let measured = latency::through_nodes(cluster, &source, load, backlog);
                 let [direct, ours] = measured.medians();
                 // Whoever takes the processor from the source seems to add less.
@@ -97,8 +104,10 @@ pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
             // Two followers of one identity are the same to a source.
             cluster.admin("DELETE", "/source", "").expect("an answer");
         }
-        for load in latency::loads(LOAD_SECONDS, &mut round) {
-            latency::of_plain(&scratch, &source, load, BACKLOG_BYTES, figures);
+        if arguments.line.is_none() {
+            for load in latency::loads(LOAD_SECONDS, &mut round) {
+                latency::of_plain(&scratch, &source, load, BACKLOG_BYTES, figures);
+            }
         }
         all.rotate_left(1);
     }
