@@ -151,6 +151,7 @@ fn every_input() -> Vec<Input> {
         heartbeat_v2: true,
         checksum: true,
         clock: false,
+        over_holes: false,
     };
     let envelope = Envelope {
         from: NodeId(2),

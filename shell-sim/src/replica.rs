@@ -152,6 +152,7 @@ impl Replica {
             heartbeat_v2: self.number % 2 == 1,
             checksum: self.checksum(),
             clock: false,
+            over_holes: false,
         }
     }
 

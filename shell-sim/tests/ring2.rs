@@ -9,7 +9,7 @@ use kingbus::disk::Files;
 use kingbus::opening::{Trouble, log_folder, open};
 use kingbus_core::gtid::Uuid;
 use kingbus_core::types::SegmentId;
-use kingbus_sim::ring2::plan::Plan;
+use kingbus_sim::ring2::plan::{ArchivePlan, Plan};
 use kingbus_sim::ring2::{Outcome, run};
 
 fn play(plan: Plan) -> Outcome {
@@ -39,10 +39,10 @@ fn everything_gets_everywhere_where_nothing_fails() {
 
 /// Plays the seeds; each of these must have happened, so many times.
 #[track_caller]
-fn soak(seeds: std::ops::Range<u64>, happened: &[(&str, usize)]) {
+fn soak(plans: impl Iterator<Item = Plan>, happened: &[(&str, usize)]) {
     let mut lines = Vec::new();
-    for seed in seeds {
-        let outcome = play(Plan::new(seed));
+    for plan in plans {
+        let (seed, outcome) = (plan.seed, play(plan));
         holds(seed, &outcome);
         lines.extend(outcome.lines);
     }
@@ -55,7 +55,7 @@ fn soak(seeds: std::ops::Range<u64>, happened: &[(&str, usize)]) {
 #[test]
 fn seeds_0_to_10_hold() {
     soak(
-        0..10,
+        (0..10).map(Plan::new),
         &[
             ("fault: crash of [1, 2, 3]", 1),
             ("index lost", 3),
@@ -70,7 +70,7 @@ fn seeds_0_to_10_hold() {
 #[test]
 fn seeds_10_to_20_hold() {
     soak(
-        10..20,
+        (10..20).map(Plan::new),
         &[
             ("fault: crash of the source", 1),
             ("fault: hold", 1),
@@ -80,6 +80,42 @@ fn seeds_10_to_20_hold() {
             ("leaves node", 50),
         ],
     );
+}
+
+#[test]
+fn archive_and_nodes_have_everything_whatever_the_storage_does() {
+    let happened = [
+        ("answers 503", 5),
+        ("loses an answer", 5),
+        ("storage: hangs", 1),
+        ("ends in the middle of a body", 2),
+        ("stores other bytes", 1),
+        ("joins parts", 2),
+        ("storage: deletes", 2),
+        ("refuses to delete", 1),
+        ("has purged to", 10),
+        ("begins anew", 10),
+    ];
+    soak(
+        (0..16).map(|seed| Plan::new(seed).with_archive()),
+        &happened,
+    );
+}
+
+#[test]
+fn nodes_that_need_not_wait_for_a_dead_archive_are_caught() {
+    let found = [true, false].map(|is_required| {
+        let mut plan = Plan::new(1).calm().with_archive();
+        (plan.settings.transaction_bytes_max, plan.settings.commit_us) = (60_000, 30_000);
+        plan.segment_bytes = 256 << 10;
+        plan.archive = Some(ArchivePlan {
+            fault_ppm: 1_000_000,
+            is_required,
+            ..ArchivePlan::default()
+        });
+        play(plan).violation.map(|found| found.oracle)
+    });
+    assert_eq!(found, [None, Some("archive_and_nodes_have_everything")]);
 }
 
 /// The oracles see what they are for: disks that say too early that they are done.

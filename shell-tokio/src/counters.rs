@@ -23,6 +23,15 @@ pub(crate) static INDEX_BYTES: AtomicU64 = AtomicU64::new(0);
 /// Closed binlog files that are not archived yet.
 pub(crate) static ARCHIVE_WAITING: AtomicUsize = AtomicUsize::new(0);
 
+/// For how many seconds the first of them waits.
+pub(crate) static ARCHIVE_WAITING_S: AtomicU64 = AtomicU64::new(0);
+
+/// Files that are being read from the archive.
+pub(crate) static ARCHIVE_READERS: AtomicUsize = AtomicUsize::new(0);
+
+/// Bytes of binlog that were read from it.
+pub(crate) static ARCHIVE_READ_BYTES: AtomicU64 = AtomicU64::new(0);
+
 /// Bytes of binlog that this node archived.
 pub(crate) static ARCHIVED_BYTES: AtomicU64 = AtomicU64::new(0);
 

@@ -67,6 +67,11 @@ impl Inbox {
         self.send(Input::Admin(input)).await
     }
 
+    /// Whether the node takes nothing any more.
+    pub fn is_gone(&self) -> bool {
+        self.0.is_closed()
+    }
+
     async fn send(&self, input: Input) -> Result<(), NodeGone> {
         self.0.send(input).await.map_err(|_| NodeGone)
     }

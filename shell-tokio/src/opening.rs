@@ -122,6 +122,29 @@ fn recover(
     cluster: Uuid,
     known: Known,
 ) -> Result<Recovered, Trouble> {
+    let mut sink = Sink {
+        index,
+        ops: Vec::new(),
+        failed: None,
+    };
+    let recovery = read_log(files, segments, cluster, known.checkpoint, &mut |ops| {
+        sink.take(ops)
+    })?;
+    sink.put();
+    if let Some(error) = sink.failed {
+        return Err(index_failed(index, &error));
+    }
+    Ok(recovery.finish(known.row.as_ref())?)
+}
+
+/// Reads the segments from a checkpoint on, or all of them. What belongs into the index goes to `each`.
+pub(crate) fn read_log(
+    files: &Files,
+    segments: &BTreeMap<SegmentId, u64>,
+    cluster: Uuid,
+    checkpoint: Option<Checkpoint>,
+    each: &mut dyn FnMut(Vec<IndexOp>),
+) -> Result<Recovery, Damage> {
     let ids: Vec<SegmentId> = segments.keys().copied().collect();
     let beginning = beginning(cluster, &ids, &mut |segment, offset, len| {
         let file = files.get(segment);
@@ -132,7 +155,7 @@ fn recover(
         cluster,
         CHECKPOINT_BYTES_DEFAULT,
         beginning,
-        known.checkpoint,
+        checkpoint,
         Version::LAST,
     );
     let first = recovery.from_segment();
@@ -146,17 +169,11 @@ fn recover(
                 files.path(first).display()
             ),
             later: false,
-        }
-        .into());
+        });
     }
     if recovery.makes_index() && !segments.is_empty() {
         info!("making the index from {} segments", segments.len());
     }
-    let mut sink = Sink {
-        index,
-        ops: Vec::new(),
-        failed: None,
-    };
     let last = segments.last_key_value().map(|(id, _)| *id);
     for (&segment, &len) in segments {
         if !recovery.wants(segment) {
@@ -170,15 +187,9 @@ fn recover(
         };
         let file = files.get(segment).map_err(damage)?;
         let mut read = |offset, len| read_at(&file, offset, len).map_err(|e| e.to_string());
-        recovery.segment(segment, len, last == Some(segment), &mut read, &mut |ops| {
-            sink.take(ops)
-        })?;
+        recovery.segment(segment, len, last == Some(segment), &mut read, each)?;
     }
-    sink.put();
-    if let Some(error) = sink.failed {
-        return Err(index_failed(index, &error));
-    }
-    Ok(recovery.finish(known.row.as_ref())?)
+    Ok(recovery)
 }
 
 fn index_failed(index: &Index, error: &IndexError) -> Trouble {

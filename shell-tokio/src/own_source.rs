@@ -75,7 +75,7 @@ impl OwnSource {
         let before = self.before.read().ok().flatten();
         let changed = before.map(|before| before != print);
         let (mut looks, mut told) = (0, None);
-        while let Some(status) = self.requests.status().await {
+        while let Some(status) = self.requests.next_status().await {
             let at_end = status.leader.is_some() && status.applied == status.last;
             looks = if at_end { looks + 1 } else { 0 };
             if at_end && (status.role == "leader" || looks >= LOOKS_MIN) {

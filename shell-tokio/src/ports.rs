@@ -16,6 +16,7 @@ use crate::admin::admission::{Admission, Terms};
 use crate::admin::http::{self, Answerer};
 use crate::admin::predecessor;
 use crate::admin::requests::Requests;
+use crate::archive::Archive;
 use crate::config::Config;
 use crate::disk::Reader;
 use crate::driver::Inbox;
@@ -70,6 +71,7 @@ impl Ports {
         let config = changes.borrow_and_update().clone();
         let accounts = Arc::<StoredAccounts>::default();
         let stored = accounts.clone();
+        let archive = Archive::new(changes.clone());
         let access = move |config: &Config| {
             let access = Access::new(&config.replicas, &authority, stored.clone());
             let terms = Terms::new(config, &authority);
@@ -98,6 +100,7 @@ impl Ports {
             inbox.clone(),
             keys.clone(),
             replicas_port,
+            archive,
         );
         port.serving.set(Serving::No {
             text: OPENING.to_owned(),

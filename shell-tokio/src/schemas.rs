@@ -93,12 +93,12 @@ impl Historian {
             return Ok(history);
         }
         let until = Scn::new(status.scn.generation(), history.until);
-        let mut executed = after_scn(requests, &status, until)
+        let mut executed = after_scn(self.dumps.archive(), requests, &status, until)
             .await
             .map_err(|(_, text)| text)?;
         executed.union(&status.purged);
         let request = place::request("schema history", executed, true);
-        let mut dump = self.dumps.begin(request).await.ok_or(SILENT)?;
+        let mut dump = self.dumps.begin(request).ok_or(SILENT)?;
         let mut changes = Changes::for_history(history, doubts);
         while let Piece::Events { head, body, .. } =
             dump.next().await.map_err(|ended| ended.to_string())?

@@ -187,8 +187,7 @@ impl Base<'_> {
         });
         let own_source = own_source.map(|source| tokio::spawn(source.offer()));
         tokio::spawn(journal::write(requests.clone()));
-        tokio::spawn(archive::keep(
-            self.changes.clone(),
+        tokio::spawn(archive::watch(
             self.ports.dumps(),
             requests.clone(),
             self.identity.server_uuid,

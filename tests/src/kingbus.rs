@@ -12,6 +12,7 @@ use crate::http::{self, Response};
 use crate::mysqld::REPL;
 use crate::process::Process;
 use crate::proxy::{Mode, Proxy};
+use crate::s3;
 use crate::scratch::Scratch;
 use crate::wait::seconds;
 use crate::{ports, programs, wait};
@@ -80,6 +81,20 @@ impl Node {
     /// Puts a program before kingbus, which must `exec` its last arguments.
     pub fn wrap(&mut self, program: &[&str]) {
         self.wrap = program.iter().map(|&word| word.to_owned()).collect();
+    }
+
+    /// Gives it a section `[archive]` with these lines in the place of any other, and the credentials of [`s3`].
+    pub fn archive(&mut self, section: &str) {
+        let text = fs::read_to_string(self.config()).expect("it was written");
+        let before = text.split("[archive]\n").next().unwrap_or_default();
+        let head = if section.is_empty() {
+            ""
+        } else {
+            "[archive]\n"
+        };
+        fs::write(self.config(), format!("{before}{head}{section}")).expect("it can be written");
+        let [key, secret, region] = s3::CREDENTIALS.map(|(name, value)| format!("{name}={value}"));
+        self.wrap(&["env", &key, &secret, &region]);
     }
 
     /// Records what it is told from its next start on; returns the file.
@@ -188,6 +203,7 @@ impl Node {
         command
             .args(arguments)
             .env("KINGBUS_ADMIN", format!("127.0.0.1:{}", self.admin));
+        command.envs(s3::CREDENTIALS);
         if let Some(password) = password {
             command.env("KINGBUS_SOURCE_PASSWORD", password);
         }
@@ -361,6 +377,19 @@ impl Cluster {
     pub fn admin(&self, method: &str, path: &str, body: &str) -> Option<Response> {
         let leader = &self.nodes[self.leader_now()?];
         http::request(leader.admin, method, path, body).ok()
+    }
+
+    /// Purges all before this file, as soon as nobody needs it, and waits until the running nodes know.
+    pub fn purge(&self, to: &str) {
+        wait::until("it is purged", seconds(120), || {
+            self.admin("POST", "/purge", &json!({ "to": to }).to_string())
+                .filter(|answer| answer.code == 200)?;
+            let mut firsts = self
+                .nodes
+                .iter()
+                .filter_map(|node| node.text("/first_file"));
+            firsts.all(|first| first == to).then_some(())
+        });
     }
 
     /// Waits until the leader says that the source is in this state.

@@ -140,8 +140,8 @@ impl Server {
         self.flags = flags.iter().map(|&flag| flag.to_owned()).collect();
     }
 
-    /// Not in its folder: a socket's path must be short.
-    fn socket(&self) -> PathBuf {
+    /// Its socket. Not in its folder: a socket's path must be short.
+    pub fn socket(&self) -> PathBuf {
         std::env::temp_dir().join(format!("kingbus-{}.sock", self.port))
     }
 

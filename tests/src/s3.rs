@@ -1,6 +1,11 @@
 //! A server that speaks S3, of a registry: moto. It keeps its objects in memory.
 
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
 use crate::process::Process;
 use crate::scratch::{Scratch, cache};
@@ -51,4 +56,67 @@ impl S3 {
     pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
     }
+
+    /// Its port on 127.0.0.1.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Another endpoint, at which some requests fail in each way, and all of them while the flag is set.
+    pub fn unreliable(&self) -> (String, Arc<AtomicBool>) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
+        let (port, is_down) = (self.port, Arc::<AtomicBool>::default());
+        let flag = is_down.clone();
+        thread::spawn(move || {
+            for (nth, client) in listener.incoming().flatten().enumerate() {
+                let fault = match nth % 23 {
+                    _ if is_down.load(Ordering::SeqCst) => Some(Fault::Refuses),
+                    3 => Some(Fault::Refuses),
+                    9 => Some(Fault::LosesAnswer),
+                    17 => Some(Fault::IsSlow),
+                    _ => None,
+                };
+                thread::spawn(move || relay(client, port, fault));
+            }
+        });
+        (endpoint, flag)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    Refuses,
+    LosesAnswer,
+    IsSlow,
+}
+
+/// Every longer answer ends here, in the middle of its body.
+const ANSWER_BYTES_MAX: u64 = 1_500_000;
+
+/// Passes one request on. Moto ends the connection behind its answer.
+fn relay(mut client: TcpStream, port: u16, fault: Option<Fault>) -> io::Result<()> {
+    let (mut from, mut head, mut body) = (BufReader::new(&client), String::new(), Vec::new());
+    while from.read_line(&mut head)? > 2 {}
+    let len = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    from.take(len.unwrap_or(0)).read_to_end(&mut body)?;
+    match fault {
+        Some(Fault::Refuses) => {
+            return client.write_all(
+                b"HTTP/1.1 503 Slow Down\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+            );
+        }
+        Some(Fault::IsSlow) => thread::sleep(seconds(1)),
+        Some(Fault::LosesAnswer) | None => {}
+    }
+    let (mut server, mut answer) = (TcpStream::connect(("127.0.0.1", port))?, Vec::new());
+    server.write_all(&[head.as_bytes(), &body].concat())?;
+    server.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
+    client.write_all(if fault == Some(Fault::LosesAnswer) {
+        &[]
+    } else {
+        &answer
+    })
 }

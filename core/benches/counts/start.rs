@@ -175,6 +175,7 @@ impl Model {
                 heartbeat_v2: true,
                 checksum: true,
                 clock: false,
+                over_holes: false,
             },
         })
     }

@@ -1,9 +1,6 @@
 //! The bytes of one binlog file, out of a dump that begins with it.
 
-use super::{Checksum, HEADER_LEN, Header, Rotate, flags, kind};
-
-/// What a binlog file begins with.
-const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
+use super::{Checksum, HEADER_LEN, Header, MAGIC, Rotate, flags, kind};
 
 /// Leaves out what a source makes up for its replicas, and finds the end of the file.
 #[derive(Debug)]

@@ -6,6 +6,7 @@
 pub mod boundary;
 mod clock;
 mod collation;
+pub(crate) mod crc;
 mod file_cut;
 mod file_mark;
 mod format;
@@ -33,6 +34,9 @@ pub use rotate::{Rotate, make_rotate, rotate_to};
 use std::fmt;
 
 use crate::gtid::GtidError;
+
+/// What a binlog file begins with.
+pub const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
 
 /// Length of an event's checksum.
 pub const CHECKSUM_LEN: usize = 4;

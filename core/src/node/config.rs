@@ -61,6 +61,8 @@ pub struct Conduct {
     pub serves_alone: bool,
     /// Bytes a second that learners are sent together while they lack much.
     pub learner_bytes_s: u64,
+    /// Whether binlog stays until it is archived, whatever the limits say.
+    pub requires_archive: bool,
 }
 
 impl Default for Conduct {
@@ -68,6 +70,7 @@ impl Default for Conduct {
         Conduct {
             serves_alone: false,
             learner_bytes_s: LEARNER_BYTES_S_DEFAULT,
+            requires_archive: false,
         }
     }
 }

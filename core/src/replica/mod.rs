@@ -10,6 +10,7 @@
 mod accounts;
 mod answer;
 mod command;
+pub mod dump_errors;
 mod event_rows;
 mod frame;
 mod handshake;

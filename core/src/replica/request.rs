@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::event::MAGIC;
 use crate::gtid::{GtidSet, Uuid};
 use crate::types::Coordinate;
 
@@ -32,6 +33,31 @@ pub struct DumpRequest {
     /// Whether it is told the number of the last transaction before events that do not follow on it, by an
     /// artificial IGNORABLE event with eight bytes. No client of MySQL's protocol is.
     pub clock: bool,
+    /// Whether it takes the file that it names also if the store lacks parts of it.
+    pub over_holes: bool,
+}
+
+impl DumpRequest {
+    /// Of a reader in this process, for all that the store has from the beginning of a file on.
+    pub fn from_file(client: &str, file: &str) -> DumpRequest {
+        DumpRequest {
+            executed: GtidSet::new(),
+            place: Some(Coordinate {
+                file: file.to_owned(),
+                position: MAGIC.len() as u64,
+            }),
+            by_gtid: false,
+            uuid: None,
+            server_id: 0,
+            client: client.to_owned(),
+            non_block: true,
+            heartbeat_ms: 0,
+            heartbeat_v2: false,
+            checksum: true,
+            clock: false,
+            over_holes: true,
+        }
+    }
 }
 
 /// COM_REGISTER_SLAVE: what a replica tells of itself.

@@ -70,5 +70,6 @@ pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest 
         heartbeat_v2: false,
         checksum: true,
         clock: true,
+        over_holes: false,
     }
 }

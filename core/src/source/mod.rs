@@ -18,7 +18,6 @@ use crate::node::catalog::SourceFacts;
 
 mod assembler;
 mod chunks;
-mod crc;
 mod dump;
 mod history;
 mod login;

@@ -48,6 +48,7 @@ impl Dump {
                 heartbeat_v2: false,
                 checksum: true,
                 clock: false,
+                over_holes: false,
             },
         }));
         while !dump.ended {

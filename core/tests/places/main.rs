@@ -1,5 +1,6 @@
 //! Dumps that begin at a file and a position: what the client gets is the binlog from there on.
 
+mod archived;
 #[path = "../source/binlog.rs"]
 #[allow(dead_code)]
 mod binlog;

@@ -51,6 +51,25 @@ pub(crate) enum Asked {
     LackingFrom(GtidSet, Coordinate),
 }
 
+impl Asked {
+    pub(crate) fn request(self) -> DumpRequest {
+        let (place, by_gtid, executed) = match self {
+            Asked::Place(place) => (Some(place), false, GtidSet::new()),
+            Asked::Lacking(executed) => (None, true, executed),
+            Asked::LackingFrom(executed, place) => (Some(place), true, executed),
+        };
+        let any = DumpRequest::from_file("repl@10.0.0.7:40112", "");
+        DumpRequest {
+            executed,
+            place,
+            by_gtid,
+            server_id: 9,
+            over_holes: false,
+            ..any
+        }
+    }
+}
+
 /// What came of a dump.
 #[derive(Debug, Default)]
 pub(crate) struct Dump {
@@ -219,26 +238,13 @@ impl Store {
     fn play(&self, asked: Asked, ms: Option<u64>) -> Dump {
         let mut node = self.node();
         let mut dump = Dump::default();
-        let (place, by_gtid, executed) = match asked {
-            Asked::Place(place) => (Some(place), false, GtidSet::new()),
-            Asked::Lacking(executed) => (None, true, executed),
-            Asked::LackingFrom(executed, place) => (Some(place), true, executed),
+        let request = DumpRequest {
+            non_block: ms.is_none(),
+            ..asked.request()
         };
         node.step(Input::Replica(ReplicaInput::Dump {
             replica: REPLICA,
-            request: DumpRequest {
-                executed,
-                place,
-                by_gtid,
-                uuid: None,
-                server_id: 9,
-                client: "repl@10.0.0.7:40112".to_owned(),
-                non_block: ms.is_none(),
-                heartbeat_ms: 0,
-                heartbeat_v2: false,
-                checksum: true,
-                clock: false,
-            },
+            request,
         }));
         let mut ticks = ms.unwrap_or(0) / TICK_MS;
         while !dump.ended {
@@ -401,7 +407,7 @@ impl Store {
 
 impl Dump {
     /// Files' headers that come whole are part of the binlog.
-    fn head(&mut self, mut head: &[u8]) {
+    pub(crate) fn head(&mut self, mut head: &[u8]) {
         while !head.is_empty() {
             let (event, rest) = head.split_at(event_len(head));
             head = rest;

@@ -15,6 +15,9 @@ use kingbus_sim::ring2::{Outcome, run};
 struct Arguments {
     #[command(subcommand)]
     command: Command,
+    /// With an archive, in an object store that fails
+    #[arg(long, global = true)]
+    archive: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -52,12 +55,20 @@ fn play(plan: Plan) -> Outcome {
 }
 
 fn main() -> ExitCode {
-    match Arguments::parse().command {
+    let Arguments { command, archive } = Arguments::parse();
+    let plan = |seed| {
+        if archive {
+            Plan::new(seed).with_archive()
+        } else {
+            Plan::new(seed)
+        }
+    };
+    match command {
         Command::Run { seed, calm, log } => {
             if log {
                 kingbus::log_lines::start(&kingbus::config::Log::default());
             }
-            let plan = Plan::new(seed);
+            let plan = plan(seed);
             let outcome = play(if calm { plan.calm() } else { plan });
             for line in &outcome.lines {
                 println!("{line}");
@@ -71,7 +82,7 @@ fn main() -> ExitCode {
             let mut failed = false;
             for seed in first..last {
                 let began = Instant::now();
-                let outcome = play(Plan::new(seed));
+                let outcome = play(plan(seed));
                 let ms = began.elapsed().as_millis();
                 match &outcome.violation {
                     None => println!("seed {seed}: {:016x}, {ms} ms", outcome.hash),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kingbus::config::Config;
+use kingbus::config::{Archive, Config, Key};
 use kingbus::folder::Folder;
 use kingbus::serve;
 use kingbus::service_manager::ServiceManager;
@@ -62,10 +62,24 @@ pub(super) async fn run(world: World, node: usize, data: PathBuf) -> turmoil::Re
     let text = config(node, &data);
     let config = Config::parse(Path::new("kingbus.toml"), &text, &|_| None)?;
     // Shorter than an operator may choose, so that a run has several.
-    let config = Config {
+    let mut config = Config {
         segment_bytes: world.state().plan.segment_bytes,
         ..config
     };
+    if let Some(plan) = world.state().plan.archive {
+        let keys = if plan.encrypts {
+            Key::all_in(&"5e".repeat(32))?
+        } else {
+            Vec::new()
+        };
+        config.archive = Some(Archive {
+            keys,
+            keep_s: plan.keep_s,
+            ..Archive::at("s3://model")?
+        });
+        config.conduct.requires_archive = plan.is_required;
+        (config.limits.bytes, config.limits.held_bytes) = (Some(0), 0);
+    }
     let folder = Folder::open(&config.data)?;
     let (_, config) = watch::channel(Arc::new(config));
     let manager = ServiceManager::default();

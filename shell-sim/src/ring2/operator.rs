@@ -11,6 +11,7 @@ use turmoil::net::TcpStream;
 use super::plan::{NODES, SOURCE_HOST, node_host};
 use super::world::World;
 use super::{node, source};
+use crate::rng::Rng;
 
 /// Pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -28,6 +29,7 @@ pub(super) async fn run(world: World) -> turmoil::Result {
         "start": "earliest",
     });
     let mut named = false;
+    let mut rng = Rng::new(world.state().plan.seed, "ring2 operator", 0);
     loop {
         for number in 1..=NODES {
             if !named && let Ok((200, _)) = ask(number, "PUT /source", &body.to_string()).await {
@@ -42,6 +44,16 @@ pub(super) async fn run(world: World) -> turmoil::Result {
                         world.state().fail("the_status_can_be_read", text);
                     }
                 }
+            }
+        }
+        let purge = world.state().next_purge(&mut rng);
+        if let Some(to) = purge {
+            let (number, body) = (
+                rng.range(1, NODES as u64) as usize,
+                json!({ "to": to }).to_string(),
+            );
+            if let Ok((200, _)) = ask(number, "POST /purge", &body).await {
+                world.note(format!("operator: has purged to {to}"));
             }
         }
         sleep(PAUSE).await;

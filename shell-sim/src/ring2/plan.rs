@@ -40,6 +40,25 @@ pub struct Plan {
     pub heal_ms: u64,
     /// What happens until then, by time in milliseconds.
     pub faults: Vec<(u64, Fault)>,
+    /// None: there is no archive, and nothing is purged.
+    pub archive: Option<ArchivePlan>,
+}
+
+/// What the archive is like.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ArchivePlan {
+    /// Likelihood of each way in which a request can fail, in parts per million.
+    pub fault_ppm: u64,
+    /// Longest time of a request that does not hang, in milliseconds.
+    pub ms_max: u64,
+    /// No object can be replaced or deleted.
+    pub locks: bool,
+    /// The nodes have a key.
+    pub encrypts: bool,
+    /// `archive.keep_for`, in seconds.
+    pub keep_s: Option<u64>,
+    /// `archive.required`.
+    pub is_required: bool,
 }
 
 /// A host, as turmoil calls it.
@@ -192,7 +211,23 @@ impl Plan {
             leave_ppm: *rng.pick(&[0, 1_000, 20_000]),
             heal_ms,
             faults,
+            archive: None,
         }
+    }
+
+    /// The same with an archive. The nodes purge all that they may, and a replica begins anew again and again.
+    pub fn with_archive(mut self) -> Plan {
+        let mut rng = Rng::new(self.seed, "ring2 archive", 0);
+        self.settings.rotate_ppm = self.settings.commit_us * 2;
+        self.archive = Some(ArchivePlan {
+            fault_ppm: *rng.pick(&[0, 10_000, 30_000, 100_000]),
+            ms_max: *rng.pick(&[0, 5, 40]),
+            locks: rng.chance(250_000),
+            encrypts: rng.chance(500_000),
+            keep_s: *rng.pick(&[None, Some(1), Some(4)]),
+            is_required: true,
+        });
+        self
     }
 
     /// The same without faults.

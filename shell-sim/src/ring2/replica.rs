@@ -8,10 +8,10 @@ use tokio::time::{Duration, sleep, timeout};
 use turmoil::net::TcpStream;
 
 use super::node;
-use super::plan::{NODES, node_host};
+use super::plan::{NODES, REPLICAS, node_host};
 use super::wire::{Reading, Writing, split};
 use super::world::{State, World};
-use crate::oracles::ReplicaStream;
+use crate::oracles::{Have, ReplicaStream};
 use crate::rng::Rng;
 
 /// Pause before the next node is tried.
@@ -31,6 +31,7 @@ pub(super) async fn run(world: World, number: usize) -> turmoil::Result {
     let mut node = number;
     loop {
         node = node % NODES + 1;
+        world.state().may_forget(number, &mut rng);
         let follow = follow(&world, number, node, &mut rng);
         let why = match follow.await {
             Ok(why) => why,
@@ -65,7 +66,8 @@ async fn follow(world: &World, number: usize, node: usize, rng: &mut Rng) -> io:
             return Ok(refused);
         }
         let got = world.state().feed(number, node, &mut stream, &payload[1..]);
-        if got && rng.chance(world.state().plan.leave_ppm) {
+        let is_due = number == REPLICAS && world.state().last_reading_is_due();
+        if is_due || got && rng.chance(world.state().plan.leave_ppm) {
             return Ok("it has had enough".to_owned());
         }
     }
@@ -173,9 +175,29 @@ impl State {
         got.is_some()
     }
 
-    /// Promise 5: nothing is purged here, so nobody is refused for what is missing.
+    /// With an archive, the last replica begins anew now and then, and once when all is purged.
+    fn may_forget(&mut self, number: usize, rng: &mut Rng) {
+        if number != REPLICAS || self.plan.archive.is_none() {
+            return;
+        }
+        let is_due = self.last_reading_is_due();
+        self.reads_once_more &= !is_due;
+        if is_due || self.commits_left.is_none() && rng.chance(300_000) {
+            self.note(format!("replica {number}: begins anew"));
+            self.replicas[number - 1].have = Have::default();
+        }
+    }
+
+    /// Promise 5: nobody is refused for what is missing, unless it has expired in the archive.
     fn refused(&mut self, number: usize, why: &str) {
-        if why.contains("missing") {
+        let (expired, have) = (
+            self.storage.objects().expired.clone(),
+            &mut self.replicas[number - 1].have,
+        );
+        let is_final = why.starts_with("#HY000") && !why.contains("same server_uuid");
+        if is_final && !have.executed.contains_set(&expired) {
+            have.executed.union(&expired);
+        } else if is_final {
             self.fail(
                 "honest_purge",
                 format!("replica {number} is refused: {why}"),

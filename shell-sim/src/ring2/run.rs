@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::plan::{
@@ -104,6 +104,7 @@ impl<'a> Stage<'a> {
         }
         let mut sim = builder.build();
         let world = World::new(plan.clone());
+        kingbus::os::OBJECT_STORE.set(Some(Arc::new(world.state().storage.clone())));
         let lives = Rc::new(Cell::new(0));
         let shared = world.clone();
         sim.host(SOURCE_HOST, move || {
@@ -158,6 +159,7 @@ impl<'a> Stage<'a> {
             }
         }
         let state = &mut *self.world.state();
+        state.look_at_storage();
         if let Some(panic) = PANIC.take() {
             state.fail("nothing_panics", panic);
         } else if let Some(error) = ended {

@@ -12,9 +12,10 @@ use tokio::sync::Notify;
 
 use super::impostor;
 use super::plan::{NODES, Plan, REPLICAS, node_host};
+use super::storage::{NOTHING_IS_LOST, Storage};
 use crate::oracles::{OneHistory, Violation};
 use crate::replica::Replica;
-use crate::rng::mix;
+use crate::rng::{Rng, mix};
 use crate::source::Source;
 
 /// A node that was deposed knows it after this time, and asks no source any more.
@@ -59,6 +60,9 @@ pub(super) struct State {
     pub(super) told: Vec<Option<u64>>,
     /// It has, and its host is to end.
     pub(super) stopped: Vec<bool>,
+    pub(super) storage: Storage,
+    /// A replica is still to read all of the archive.
+    pub(super) reads_once_more: bool,
 }
 
 impl World {
@@ -68,6 +72,8 @@ impl World {
         let replica = |number| Replica::new(seed, number, settings, &source);
         let replicas = (1..=REPLICAS as u64).map(replica).collect();
         World(Rc::new(RefCell::new(State {
+            storage: Storage::new(seed, plan.archive.unwrap_or_default()),
+            reads_once_more: plan.archive.is_some(),
             plan,
             source,
             history: OneHistory::default(),
@@ -118,7 +124,37 @@ impl State {
     pub(super) fn healed(&mut self) {
         self.nodes = vec![None; NODES];
         self.commits_left = Some(LAST_COMMITS);
+        self.storage.objects().plan.fault_ppm = 0;
         self.note("everything heals".to_owned());
+    }
+
+    /// Notes what the storage has seen.
+    pub(super) fn look_at_storage(&mut self) {
+        let news = std::mem::take(&mut self.storage.objects().news);
+        for one in news {
+            match one {
+                Ok(line) => self.note(format!("storage: {line}")),
+                Err(text) => self.fail(NOTHING_IS_LOST, text),
+            }
+        }
+    }
+
+    /// One of the last files, whether or not those before it are archived.
+    pub(super) fn next_purge(&self, rng: &mut Rng) -> Option<String> {
+        self.plan.archive?;
+        let file = self.source.files().iter().nth_back(rng.below(4) as usize)?;
+        Some(file.name.clone())
+    }
+
+    /// Whether the nodes have only the last file, and the source has made its last commit.
+    pub(super) fn last_reading_is_due(&self) -> bool {
+        let last = self.source.files().last().map(|file| &file.name);
+        let has_one = |status: &Option<Status>| {
+            status
+                .as_ref()
+                .is_some_and(|one| one.first_file.as_ref() == last)
+        };
+        self.reads_once_more && self.commits_left == Some(0) && self.nodes.iter().all(has_one)
     }
 
     /// The process of a node is gone.
@@ -227,6 +263,13 @@ impl State {
             let text = format!("node {node} has executed {}", status.executed);
             self.fail("one_history", text);
         }
+        let lost = status.purged.minus(&self.storage.objects().archived);
+        if !lost.is_empty() {
+            self.fail(
+                NOTHING_IS_LOST,
+                format!("node {node} has purged what is not archived: {lost}"),
+            );
+        }
         if status.disk.state != "ok" {
             let text = format!("node {node} has a sound disk, and says: {:?}", status.disk);
             return self.fail("no_damage_is_seen_where_there_is_none", text);
@@ -262,6 +305,9 @@ impl State {
             return Some(format!(
                 "{acknowledged} of {all} transactions are acknowledged"
             ));
+        }
+        if self.reads_once_more {
+            return Some("not all closed files are archived and purged".to_owned());
         }
         for replica in &mut self.replicas {
             let next = replica.have.next(&self.history);

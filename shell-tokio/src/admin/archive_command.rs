@@ -1,17 +1,23 @@
 //! `kingbus archive`: reads the archive itself, so that it works when no node does.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::{Args, Subcommand};
+use kingbus_core::archive::{Inventory, Manifest, Oldest, Survey};
 use serde_json::json;
 
 use super::cli::{pretty, say};
+use super::client::note;
+use super::new_file::{NewFile, sha256};
 use super::own_node;
+use super::progress::Progress;
 use super::show::table;
-use crate::archive::{Archive, Entry};
+use crate::archive::{Bucket, Download, Manifests};
 use crate::config::{self, typed};
+
+/// An empty archive is the wrong place, or one that was lost.
+pub(crate) const EMPTY: &str = "nothing is archived there: look at the URL";
 
 /// What is done with it.
 #[derive(Debug, Subcommand)]
@@ -48,18 +54,21 @@ pub(super) struct PlaceArgs {
     /// Where it is, as archive.url [default: that of the configuration]
     #[arg(long, value_name = "URL", env = "KINGBUS_ARCHIVE")]
     url: Option<String>,
+    /// File with its keys, as archive.key_file [default: without --url, that of the configuration]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
     /// Configuration of a node [default: kingbus.toml, here or in /etc/kingbus]
     #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
     config: Option<PathBuf>,
 }
 
 impl PlaceArgs {
-    fn open(&self) -> Result<Archive, String> {
+    fn open(&self) -> Result<Bucket, String> {
         let given = match &self.url {
             Some(url) => config::Archive::at(url).map_err(|text| format!("--url: {text}"))?,
             None => self.configured()?,
         };
-        Archive::open(&given)
+        open(given, self.key_file.as_deref())
     }
 
     fn configured(&self) -> Result<config::Archive, String> {
@@ -75,124 +84,140 @@ impl PlaceArgs {
     }
 }
 
+/// With the keys of `--key-file`, if that is given.
+pub(crate) fn open(mut given: config::Archive, key_file: Option<&Path>) -> Result<Bucket, String> {
+    if let Some(file) = key_file {
+        given.keys = config::Archive::keys_in(file).map_err(|text| format!("--key-file {text}"))?;
+    }
+    Bucket::open(&given)
+}
+
+/// Runs the work of a command.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime
+        .map_err(|error| format!("the runtime cannot be started: {error}"))?
+        .block_on(work)
+}
+
+/// All that is archived, and the flaws that show without reading the files.
+pub(crate) async fn listed(
+    bucket: &Bucket,
+    oldest: Option<&Oldest>,
+) -> Result<(Inventory, Vec<String>), String> {
+    let mut manifests = Manifests::default();
+    manifests.update(bucket, usize::MAX).await?;
+    let (inventory, mut flaws) = (manifests.inventory(), manifests.unreadable());
+    flaws.extend(inventory.gaps(oldest).iter().map(ToString::to_string));
+    Ok((inventory, flaws))
+}
+
 impl ArchiveCommand {
     pub(super) fn run(self) -> Result<(), String> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        let runtime = runtime.map_err(|error| format!("the runtime cannot be started: {error}"))?;
-        runtime.block_on(async {
+        block_on(async {
             match self {
-                ArchiveCommand::List { place, json } => list(&place.open()?.entries().await?, json),
-                ArchiveCommand::Get { place, files, to } => {
-                    let archive = place.open()?;
-                    get(&archive, &some(&archive).await?, &files, &to).await
-                }
-                ArchiveCommand::Verify { place } => {
-                    let archive = place.open()?;
-                    verify(&archive, &some(&archive).await?).await
-                }
+                ArchiveCommand::List { place, json } => list(&place.open()?, json).await,
+                ArchiveCommand::Get { place, files, to } => get(&place.open()?, &files, &to).await,
+                ArchiveCommand::Verify { place } => match verify(&place.open()?, None, None).await?
+                {
+                    (_, wrong) if !wrong.is_empty() => Err(wrong.join("\n")),
+                    (0, _) => Err(EMPTY.to_owned()),
+                    (files, _) => say(&format!("all {files} files are there and right\n")),
+                },
             }
         })
     }
 }
 
-/// What is archived. An empty archive is the wrong place, or one that was lost.
-async fn some(archive: &Archive) -> Result<Vec<Entry>, String> {
-    let entries = archive.entries().await?;
-    match entries.is_empty() {
-        true => Err("nothing is archived there: look at --url or archive.url".to_owned()),
-        false => Ok(entries),
-    }
-}
-
-fn list(entries: &[Entry], json: bool) -> Result<(), String> {
-    if json {
-        return say(&pretty(&json!(entries)));
-    }
-    let rows = entries.iter().map(|entry| {
+async fn list(bucket: &Bucket, json: bool) -> Result<(), String> {
+    let (inventory, flaws) = listed(bucket, None).await?;
+    let rows = inventory.files().iter().map(|file| {
         [
-            entry.name.clone(),
-            entry.bytes.to_string(),
-            entry.last_commit.clone().unwrap_or_default(),
-            entry.gtids.to_string().replace('\n', ""),
+            file.name.clone(),
+            file.bytes.to_string(),
+            file.last_commit.clone().unwrap_or_default(),
+            file.gtids.to_string().replace('\n', ""),
         ]
     });
-    let head = ["FILE", "BYTES", "LAST COMMIT", "GTIDS"];
-    say(&table(head, &rows.collect::<Vec<_>>()))?;
-    gaps(entries)
-        .iter()
-        .try_for_each(|text| say(&format!("{text}\n")))
-}
-
-/// What the archive lacks between its files.
-fn gaps(entries: &[Entry]) -> Vec<String> {
-    let pairs = entries.iter().zip(entries.iter().skip(1));
-    let gaps = pairs.filter_map(|(one, next)| {
-        let missing = one.missing_before(next);
-        let text = || {
-            format!(
-                "between {} and {}, this is missing: {missing}",
-                one.name, next.name
-            )
-        };
-        (!missing.is_empty()).then(text)
-    });
-    gaps.collect()
-}
-
-async fn get(
-    archive: &Archive,
-    entries: &[Entry],
-    files: &[String],
-    to: &Path,
-) -> Result<(), String> {
-    if let Some(missing) = files
-        .iter()
-        .find(|file| !entries.iter().any(|entry| entry.name == **file))
-    {
-        return Err(format!(
-            "{missing} is not archived: see `kingbus archive list`"
-        ));
-    }
-    let wanted = |entry: &&Entry| files.is_empty() || files.contains(&entry.name);
-    fs::create_dir_all(to).map_err(|error| format!("--to {}: {error}", to.display()))?;
-    for entry in entries.iter().filter(wanted) {
-        let path = to.join(&entry.name);
-        if entry.is_in(&path) {
-            say(&format!("{} is there already\n", entry.name))?;
-            continue;
-        }
-        // Whoever finds a file under its name finds all of it.
-        let part = to.join(format!("{}.part", entry.name));
-        let wrong = |error: io::Error| format!("{}: {error}", part.display());
-        let mut file = BufWriter::new(File::create(&part).map_err(wrong)?);
-        let read = archive.read(entry, &mut file).await;
-        if read.is_err() {
-            // It is of no use, and what is wrong is said below.
-            let _ = fs::remove_file(&part);
-        }
-        read?;
-        file.flush().map_err(wrong)?;
-        fs::rename(&part, &path).map_err(wrong)?;
-        say(&format!("{}: {} bytes\n", entry.name, entry.bytes))?;
-    }
+    say(&match json {
+        true => pretty(&json!(inventory.files())),
+        false => table(
+            ["FILE", "BYTES", "LAST COMMIT", "GTIDS"],
+            &rows.collect::<Vec<_>>(),
+        ),
+    })?;
+    flaws.iter().for_each(|text| note(text));
     Ok(())
 }
 
-async fn verify(archive: &Archive, entries: &[Entry]) -> Result<(), String> {
-    let mut wrong = gaps(entries);
-    for entry in entries {
-        match archive.read(entry, &mut io::sink()).await {
-            Ok(()) => say(&format!("{}: right\n", entry.name))?,
+async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String> {
+    let (inventory, flaws) = listed(bucket, None).await?;
+    let named = |name: &String| {
+        inventory.get(name).ok_or(format!(
+            "{name} is not archived: see `kingbus archive list`"
+        ))
+    };
+    let files: Vec<_> = match names {
+        [] if inventory.files().is_empty() => return Err(EMPTY.to_owned()),
+        [] => inventory.files().iter().collect(),
+        names => names.iter().map(named).collect::<Result<_, _>>()?,
+    };
+    let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);
+    for file in files {
+        if sha256(&to.join(&file.name), u64::MAX).is_ok_and(|there| there == file.sha256) {
+            progress.skip(file.bytes);
+            progress.say(&format!("{} is there already", file.name))?;
+            continue;
+        }
+        let (mut download, mut new) = (
+            Download::proving(bucket, file)?,
+            NewFile::create(to, &file.name)?,
+        );
+        while let Some(block) = download.next().await? {
+            progress.add(&file.name, block.len());
+            new.write(&block)?;
+        }
+        progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
+    }
+    // mysqlbinlog goes over a gap without a word.
+    match names.is_empty() && !flaws.is_empty() {
+        true => Err(flaws.join("\n")),
+        false => Ok(()),
+    }
+}
+
+/// Reads all files. Returns how many there are, and what is wrong.
+pub(super) async fn verify(
+    bucket: &Bucket,
+    oldest: Option<&Oldest>,
+    rate: Option<u64>,
+) -> Result<(usize, Vec<String>), String> {
+    let (inventory, mut wrong) = listed(bucket, oldest).await?;
+    let mut progress = Progress::new(inventory.files().iter().map(|file| file.bytes).sum(), rate);
+    for file in inventory.files() {
+        match check(bucket, file, &mut progress).await {
+            Ok(()) => progress.say(&format!("{} in the archive: right", file.name))?,
             Err(text) => wrong.push(text),
         }
     }
-    match wrong.is_empty() {
-        true => say(&format!(
-            "all {} files are there and right\n",
-            entries.len()
-        )),
-        false => Err(wrong.join("\n")),
+    Ok((inventory.files().len(), wrong))
+}
+
+async fn check(
+    bucket: &Bucket,
+    file: &Arc<Manifest>,
+    progress: &mut Progress,
+) -> Result<(), String> {
+    let named = |text| format!("{} in the archive: {text}", file.name);
+    let (mut download, mut survey) = (Download::proving(bucket, file)?, Survey::verifying());
+    while let Some(block) = download.next().await? {
+        progress.add(&file.name, block.len());
+        survey.take(&block).map_err(named)?;
     }
+    survey
+        .finish(&file.gtids)
+        .and_then(|()| survey.follows(&file.before))
+        .map_err(named)
 }

@@ -6,9 +6,7 @@
 //!
 //! A reader that is slow has its own dump wait, and nobody else.
 
-use std::pin::Pin;
 use std::sync::atomic::AtomicUsize;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Extension;
@@ -18,7 +16,6 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
-use hyper::body::Frame;
 use kingbus_core::gtid::GtidSet;
 use kingbus_core::node::clock::Scn;
 use kingbus_core::node::port::Sought;
@@ -32,6 +29,8 @@ use tokio::time::{Instant, sleep};
 use super::connections::Stay;
 use super::http::{Port, error};
 use super::requests::{Requests, SILENT};
+use super::streamed::Streamed;
+use crate::archive::Archive;
 use crate::counted::Counted;
 use crate::moment;
 use crate::replicas::own_dump::{OwnDump, Piece};
@@ -101,10 +100,10 @@ pub(super) async fn changes(
         is_event_stream,
         ..asked.wanted().map_err(wrong)?
     };
+    stay.as_long_as_it_takes();
     let stream = begin(&port, &asked, wanted)
         .await
         .map_err(|(code, text)| error(code, &text))?;
-    stay.as_long_as_it_takes();
     let (to, lines) = mpsc::channel(BUFFERS_MAX);
     tokio::spawn(stream.run(to));
     let kind = if is_event_stream {
@@ -116,7 +115,7 @@ pub(super) async fn changes(
         (header::CONTENT_TYPE, kind),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    Ok((head, Body::new(Lines(lines))).into_response())
+    Ok((head, Body::new(Streamed(lines))).into_response())
 }
 
 /// A reader's stream.
@@ -147,7 +146,7 @@ async fn begin(port: &Port, asked: &WantedChanges, mut wanted: Wanted) -> Result
     let requests = port.node().await.map_err(cannot)?;
     let began = Instant::now();
     let executed = loop {
-        match start(&requests, asked).await {
+        match start(port.dumps.archive(), &requests, asked).await {
             Err((StatusCode::CONFLICT, _)) if began.elapsed() < AHEAD_PATIENCE => {
                 sleep(AHEAD_PATIENCE / 20).await
             }
@@ -158,8 +157,7 @@ async fn begin(port: &Port, asked: &WantedChanges, mut wanted: Wanted) -> Result
     let ends = asked.until.as_deref().map(str::trim) == Some("latest");
     let dump = port
         .dumps
-        .begin(place::request("GET /v1/changes", executed, ends))
-        .await;
+        .begin(place::request("GET /v1/changes", executed, ends));
     Ok(Stream {
         changes: Changes::new(wanted),
         dump: dump.ok_or_else(|| cannot(SILENT))?,
@@ -169,8 +167,12 @@ async fn begin(port: &Port, asked: &WantedChanges, mut wanted: Wanted) -> Result
 }
 
 /// The transactions that the reader has, if this node can serve the rest.
-async fn start(requests: &Requests, asked: &WantedChanges) -> Result<GtidSet, Refusal> {
-    let status = requests.status().await.ok_or_else(|| cannot(SILENT))?;
+async fn start(
+    archive: &Archive,
+    requests: &Requests,
+    asked: &WantedChanges,
+) -> Result<GtidSet, Refusal> {
+    let mut status = requests.status().await.ok_or_else(|| cannot(SILENT))?;
     if let Some(text) = status
         .not_serving_because
         .as_ref()
@@ -181,12 +183,33 @@ async fn start(requests: &Requests, asked: &WantedChanges) -> Result<GtidSet, Re
     let after = asked
         .place(&status)
         .map_err(|text| (StatusCode::BAD_REQUEST, text))?;
-    let executed = executed(requests, &status, &after).await?;
+    // A reader that needs nothing of the archive does not depend on it.
+    match served(archive, requests, &status, &after).await {
+        Err((StatusCode::GONE, _)) => {}
+        Ok(_) if after == "earliest" && !status.purged.is_empty() => {}
+        here => return here,
+    }
+    archive.current(&status).await.map_err(cannot)?;
+    archive.widen(&mut status);
+    served(archive, requests, &status, &after).await
+}
+
+/// The same, if the binlog begins where the status says.
+async fn served(
+    archive: &Archive,
+    requests: &Requests,
+    status: &Status,
+    after: &str,
+) -> Result<GtidSet, Refusal> {
+    let executed = executed(archive, requests, status, after).await?;
     let missing = status.purged.minus(&executed);
     if missing.is_empty() {
         return Ok(executed);
     }
-    let (first, file) = (status.first_scn, status.first_file.unwrap_or_default());
+    let (first, file) = (
+        status.first_scn,
+        status.first_file.as_deref().unwrap_or_default(),
+    );
     let text = format!(
         "what follows is purged: the first transaction that is there has scn {first}, in {file}. \
          Missing: {missing}"
@@ -234,14 +257,19 @@ impl WantedChanges {
 }
 
 /// The transactions that a reader has that wants to begin behind this.
-async fn executed(requests: &Requests, status: &Status, after: &str) -> Result<GtidSet, Refusal> {
+async fn executed(
+    archive: &Archive,
+    requests: &Requests,
+    status: &Status,
+    after: &str,
+) -> Result<GtidSet, Refusal> {
     match after {
         "earliest" => return Ok(status.purged.clone()),
         "latest" => return Ok(status.executed.clone()),
         _ => {}
     }
     if let Ok(scn) = after.parse::<u64>() {
-        return after_scn(requests, status, Scn(scn)).await;
+        return after_scn(archive, requests, status, Scn(scn)).await;
     }
     if let Ok(gtids) = after.parse::<GtidSet>() {
         return Ok(gtids);
@@ -251,7 +279,7 @@ async fn executed(requests: &Requests, status: &Status, after: &str) -> Result<G
             format!("after: neither an scn, `earliest`, `latest`, nor a GTID set; and {error}");
         (StatusCode::BAD_REQUEST, text)
     })?;
-    match requests.find(Sought::Time(us)).await {
+    match archive.find(requests, Sought::Time(us)).await {
         Ok(found) if found.is_first => Ok(GtidSet::new()),
         Ok(found) => Ok(found.before),
         Err(text) if text == Sought::NOTHING_SINCE => Ok(status.executed.clone()),
@@ -261,6 +289,7 @@ async fn executed(requests: &Requests, status: &Status, after: &str) -> Result<G
 
 /// The transactions up to this one.
 pub(crate) async fn after_scn(
+    archive: &Archive,
     requests: &Requests,
     status: &Status,
     scn: Scn,
@@ -272,7 +301,10 @@ pub(crate) async fn after_scn(
     if let Some(executed) = place::behind(status, scn).map_err(refusal)? {
         return Ok(executed);
     }
-    let found = requests.find(Sought::Scn(scn)).await.map_err(cannot)?;
+    let found = archive
+        .find(requests, Sought::Scn(scn))
+        .await
+        .map_err(cannot)?;
     place::behind_found(scn, found).map_err(refusal)
 }
 
@@ -349,35 +381,4 @@ async fn send(out: &mut Vec<u8>, to: &mpsc::Sender<Option<Bytes>>) -> Result<(),
     to.send(Some(lines))
         .await
         .map_err(|_| "nobody reads".to_owned())
-}
-
-/// The body of the answer. None of a buffer: it is cut there.
-struct Lines(mpsc::Receiver<Option<Bytes>>);
-
-/// The end of a stream that should have gone on.
-#[derive(Debug)]
-struct Cut;
-
-impl std::fmt::Display for Cut {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the stream ended too early")
-    }
-}
-
-impl std::error::Error for Cut {}
-
-impl hyper::body::Body for Lines {
-    type Data = Bytes;
-    type Error = Cut;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Cut>>> {
-        self.0.poll_recv(context).map(|lines| match lines {
-            Some(Some(lines)) => Some(Ok(Frame::data(lines))),
-            Some(None) => Some(Err(Cut)),
-            None => None,
-        })
-    }
 }

@@ -11,7 +11,9 @@ use super::candidate_command::{AddArgs, FailoverArgs, ListArgs, RemoveArgs, Swit
 use super::changes_command::ChangesArgs;
 use super::client::Method;
 use super::consumers::ConsumersCommand;
-use super::look_command::{self, FindArgs, LookArgs};
+use super::dump_command::DumpArgs;
+use super::find_command::FindArgs;
+use super::look_command::{self, LookArgs};
 use super::members_command::MembersCommand;
 use super::node_args::NodeArgs;
 use super::own_node;
@@ -23,7 +25,9 @@ use super::status_command::{self, StatusArgs};
 use super::upgrade_command::UpgradeCommand;
 use super::user_command::UserCommand;
 use super::v1::leaders_source;
+use super::verify_command::VerifyArgs;
 use crate::config::{Config, Log, Record, parse_start, typed};
+use crate::import::ImportArgs;
 use crate::init::{ConvertArgs, InitArgs};
 use crate::recover::RecoverArgs;
 use crate::secret::Secret;
@@ -120,6 +124,12 @@ enum Command {
         #[command(subcommand)]
         command: ArchiveCommand,
     },
+    /// Write binlog files as they were on the source, from the nodes and the archive
+    Dump(DumpArgs),
+    /// Begin a store from binlog files or an archive; the node must not run meanwhile
+    Import(ImportArgs),
+    /// Read all binlog of a node and of the archive, and say what is damaged or missing
+    Verify(VerifyArgs),
     /// Try, name, show, pause or leave the source that the cluster follows
     Source {
         #[command(subcommand)]
@@ -291,6 +301,9 @@ impl Cli {
             Command::Schema { command } => command.run(),
             Command::RestorePoint(restore) => restore.run(),
             Command::Archive { command } => command.run(),
+            Command::Dump(dump) => dump.run(),
+            Command::Import(import) => import.run(),
+            Command::Verify(verify) => verify.run(),
             Command::HandOver { node } => {
                 node.client()?.ask(Method::Post(json!({})), "/handover")?;
                 say("done: another node leads\n")

@@ -1,10 +1,11 @@
 //! The command line's way to a running node.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, Error as TlsError};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::config::Config;
 use ureq::http::{HeaderValue, Response, Uri};
@@ -19,6 +20,15 @@ use crate::tls::{self, Authority};
 
 /// A request takes this long at most; changing the source waits for a majority.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The same, if the node may have to read the archive.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Longest answer: a list of all files.
+const ANSWER_BYTES_MAX: u64 = 256 << 20;
+
+/// Read of a file at once.
+const READ_BYTES: usize = 128 << 10;
 
 /// A name that is in each certificate of a cluster's own authority.
 const ANY_NODE: &str = "localhost";
@@ -69,6 +79,8 @@ impl Resolver for At {
 /// What to do with a resource.
 pub(crate) enum Method {
     Get,
+    /// The node may take long to find it.
+    Search,
     /// To be read for as long as it goes on.
     Follow,
     Put(Value),
@@ -148,6 +160,37 @@ impl Client {
         }
     }
 
+    /// The answer as this type.
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        let read = serde_json::from_value(self.ask(Method::Search, path)?);
+        read.map_err(|error| format!("an answer of another version: {error}"))
+    }
+
+    /// Hands on the bytes of a file as they come.
+    pub(crate) fn download(
+        &self,
+        path: &str,
+        mut each: impl FnMut(&[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let answer = self.request(&Method::Follow, path)?;
+        if answer.status().as_u16() != 200 {
+            return self.read(answer).map(|_| ());
+        }
+        let (mut body, mut bytes) = (answer.into_body().into_reader(), vec![0; READ_BYTES]);
+        loop {
+            match body.read(&mut bytes) {
+                Ok(0) => return Ok(()),
+                Ok(len) => each(&bytes[..len])?,
+                Err(error) => {
+                    return Err(format!(
+                        "{} broke off ({error}): its log says why",
+                        self.address
+                    ));
+                }
+            }
+        }
+    }
+
     fn request(&self, method: &Method, path: &str) -> Result<Response<Body>, String> {
         let token = self
             .token
@@ -175,7 +218,12 @@ impl Client {
     }
 
     fn read(&self, mut answer: Response<Body>) -> Result<Value, String> {
-        let text = answer.body_mut().read_to_string();
+        let text = answer
+            .body_mut()
+            .with_config()
+            .limit(ANSWER_BYTES_MAX)
+            .lossy_utf8(true)
+            .read_to_string();
         let text = text.map_err(|error| format!("{}: a broken answer: {error}", self.address))?;
         let value: Value = serde_json::from_str(&text)
             .map_err(|_| format!("{} is not the admin port of a kingbus", self.address))?;
@@ -203,6 +251,15 @@ impl Client {
     ) -> Result<Response<Body>, Error> {
         match method {
             Method::Get => with(token, self.agent.get(url)).call(),
+            Method::Search => {
+                let patient = self
+                    .agent
+                    .get(url)
+                    .config()
+                    .timeout_global(Some(SEARCH_TIMEOUT))
+                    .build();
+                with(token, patient).call()
+            }
             Method::Follow => {
                 let endless = self.agent.get(url).config().timeout_global(None).build();
                 with(token, endless).call()

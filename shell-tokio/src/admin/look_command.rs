@@ -1,4 +1,4 @@
-//! `kingbus binlogs`, `replicas` and `find`: what is in the store, and who reads it.
+//! `kingbus binlogs` and `replicas`: what is in the store, and who reads it.
 
 use clap::Args;
 use kingbus_core::node::status::Status;
@@ -9,8 +9,7 @@ use super::cli::{pretty, say};
 use super::client::{Client, Method, encoded};
 use super::node_args::NodeArgs;
 use super::show::table;
-use super::v1::{Binlog, Place, Replica, all_replicas};
-use crate::moment;
+use super::v1::{Binlog, Replica, all_replicas};
 
 /// Which node, and how it is shown.
 #[derive(Debug, Args)]
@@ -20,16 +19,6 @@ pub(super) struct LookArgs {
     /// As JSON
     #[arg(long)]
     json: bool,
-}
-
-/// What is looked for.
-#[derive(Debug, Args)]
-pub(super) struct FindArgs {
-    #[command(flatten)]
-    look: LookArgs,
-    /// A GTID, scn:NUMBER, or a time such as 2026-12-22T10:00:00Z: then the first transaction from there on
-    #[arg(value_name = "GTID|scn:NUMBER|TIME")]
-    what: String,
 }
 
 impl LookArgs {
@@ -103,46 +92,6 @@ impl LookArgs {
         })
     }
 }
-
-impl FindArgs {
-    pub(super) fn run(&self) -> Result<(), String> {
-        self.look.show(&place_path(&self.what)?, |place: Place| {
-            let earlier = match place.is_first {
-                true => "nothing that was committed earlier is in the store\n",
-                false => "",
-            };
-            let Place {
-                scn,
-                gtid,
-                file,
-                position,
-                bytes,
-                committed,
-                ..
-            } = place;
-            let at = format!("{file}:{position}");
-            format!(
-                "{gtid}\nat        {at}\nlength    {bytes} bytes\ncommitted {committed}\nscn       {scn}\n\
-                 {earlier}"
-            )
-        })
-    }
-}
-
-/// The request for a transaction that is named by its GTID, as `scn:NUMBER`, or by a time.
-pub(super) fn place_path(what: &str) -> Result<String, String> {
-    let what = what.trim();
-    let is_gtid = what.contains(':') && what.len() > GTID_CHARS_MIN;
-    let (field, wanted) = match what.strip_prefix("scn:") {
-        Some(scn) => ("scn", scn.trim().to_owned()),
-        None if is_gtid => ("gtid", what.to_owned()),
-        None => ("time", moment::text(moment::parse(what)?)),
-    };
-    Ok(format!("/v1/transaction?{field}={}", encoded(&wanted)))
-}
-
-/// A UUID has so many characters; times have fewer.
-const GTID_CHARS_MIN: usize = 36;
 
 /// Waits until something that was begun at a node is over. Error: why it failed, and what to do.
 pub(super) fn over(client: &Client, begun: &serde_json::Value) -> Result<String, String> {

@@ -9,8 +9,8 @@ use kingbus_core::node::status::Status;
 
 use super::history::source_lag;
 use crate::counters::{
-    ARCHIVE_WAITING, ARCHIVED_BYTES, CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS,
-    REFUSED, SENT_BYTES,
+    ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVE_WAITING, ARCHIVE_WAITING_S, ARCHIVED_BYTES,
+    CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS, REFUSED, SENT_BYTES,
 };
 use crate::times::{BUCKETS_US, COMMIT, SYNC, Times};
 
@@ -62,16 +62,7 @@ pub(super) fn text(status: &Status) -> String {
     }
     consumers(&mut page, status);
     clients(&mut page);
-    page.one(
-        "archive_files_waiting",
-        "Closed binlog files that are not archived yet; of the leader",
-        ARCHIVE_WAITING.load(Ordering::Relaxed),
-    );
-    page.counter(
-        "archived_bytes_total",
-        "Bytes of binlog that this node archived",
-        ARCHIVED_BYTES.load(Ordering::Relaxed),
-    );
+    archive(&mut page);
     members(&mut page, status);
     page.times("fdatasync_seconds", "Time to make the log durable", &SYNC);
     page.times(
@@ -209,6 +200,34 @@ fn consumers(page: &mut Page, status: &Status) {
         "consumer_silent_seconds",
         "Time since a program said how far it is",
         silent.filter_map(|((labels, _), one)| Some((&labels[..], one.silent_s?))),
+    );
+}
+
+fn archive(page: &mut Page) {
+    page.one(
+        "archive_files_waiting",
+        "Closed binlog files that are not archived yet",
+        ARCHIVE_WAITING.load(Ordering::Relaxed),
+    );
+    page.one(
+        "archive_waiting_seconds",
+        "Age of the first of them",
+        ARCHIVE_WAITING_S.load(Ordering::Relaxed),
+    );
+    page.counter(
+        "archived_bytes_total",
+        "Bytes of binlog that this node archived",
+        ARCHIVED_BYTES.load(Ordering::Relaxed),
+    );
+    page.one(
+        "archive_readers",
+        "Files that this node reads from the archive",
+        ARCHIVE_READERS.load(Ordering::Relaxed),
+    );
+    page.counter(
+        "archive_read_bytes_total",
+        "Bytes of binlog that this node read from the archive",
+        ARCHIVE_READ_BYTES.load(Ordering::Relaxed),
     );
 }
 

@@ -30,6 +30,11 @@ pub(super) struct NodeArgs {
 }
 
 impl NodeArgs {
+    /// The configuration of the node on this machine.
+    pub(super) fn config(&self) -> PathBuf {
+        self.config.clone().unwrap_or_else(own_node::place)
+    }
+
     /// The way to the node. Error: what is wrong with the arguments.
     pub(super) fn client(&self) -> Result<Client, String> {
         let (scheme, named) = match self.admin.as_deref().map(|named| named.split_once("://")) {

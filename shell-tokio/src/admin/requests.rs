@@ -66,7 +66,17 @@ impl Requests {
         }
     }
 
-    /// The node's status. None: the node is gone.
+    /// The node's status, however long that takes. None: the node is gone.
+    pub async fn next_status(&self) -> Option<Box<Status>> {
+        while !self.inbox.is_gone() {
+            if let Some(status) = self.status().await {
+                return Some(status);
+            }
+        }
+        None
+    }
+
+    /// The node's status. None: the node is gone, or hangs.
     pub async fn status(&self) -> Option<Box<Status>> {
         match self.ask(|token| AdminInput::Status { token }).await {
             Some(Answer::Status(status)) => Some(status),

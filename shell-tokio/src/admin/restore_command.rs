@@ -3,8 +3,7 @@
 use clap::Args;
 
 use super::cli::say;
-use super::client::Method;
-use super::look_command::place_path;
+use super::find_command::place_path;
 use super::node_args::NodeArgs;
 use super::v1::Place;
 
@@ -15,18 +14,21 @@ pub(super) struct RestoreArgs {
     node: NodeArgs,
     /// The first transaction that is not to come back: a GTID, scn:NUMBER, or a time such as
     /// 2026-12-22T10:00:00Z
-    #[arg(value_name = "GTID|scn:NUMBER|TIME")]
-    before: String,
+    #[arg(value_name = "GTID|scn:NUMBER|TIME", required_unless_present = "time")]
+    before: Option<String>,
+    /// The same for a time
+    #[arg(long, conflicts_with = "before")]
+    time: Option<String>,
 }
 
 impl RestoreArgs {
     pub(super) fn run(&self) -> Result<(), String> {
-        let place = self
-            .node
-            .client()?
-            .ask(Method::Get, &place_path(&self.before)?)?;
-        let place: Place = serde_json::from_value(place)
-            .map_err(|error| format!("an answer of another version: {error}"))?;
+        let before = self
+            .before
+            .as_deref()
+            .or(self.time.as_deref())
+            .unwrap_or_default();
+        let place: Place = self.node.client()?.get(&place_path(before)?)?;
         if place.is_first {
             return Err(format!(
                 "the store has nothing from before then: its first transaction is {}, committed {}",

@@ -10,7 +10,7 @@ use super::http::{
     Port, delete_source, hand_over, healthz, history, livez, members, metrics, pause, post_members,
     purge, put_source, resume, source, status,
 };
-use super::{changes, consumers, databus, page, retention, schema, succession, users, v1};
+use super::{changes, consumers, databus, files, page, retention, schema, succession, users, v1};
 
 /// One request.
 pub struct Route {
@@ -33,6 +33,9 @@ pub const TEXT: &str = "text";
 
 /// Objects of JSON, one a line.
 pub const LINES: &str = "lines";
+
+/// The bytes of a file.
+pub const BYTES: &str = "bytes";
 
 /// The router of all requests.
 pub(super) fn router() -> Router<Port> {
@@ -209,6 +212,30 @@ pub fn second() -> Vec<Route> {
             v1::binlogs,
             "[Binlog]",
             "The stored binlog files",
+        ),
+        route(
+            "GET /v1/binlogs/{name}",
+            files::bytes,
+            BYTES,
+            "The bytes of a binlog file, from this node or the archive",
+        ),
+        route(
+            "GET /v1/archive",
+            files::archive,
+            "ArchiveStatus",
+            "What is archived, and what waits for that",
+        ),
+        route(
+            "GET /v1/archive/files",
+            files::archived,
+            "[ArchivedFile]",
+            "The archived binlog files",
+        ),
+        route(
+            "GET /v1/archive/files/{name}",
+            files::archived_bytes,
+            BYTES,
+            "The bytes of a binlog file, from the archive",
         ),
         route(
             "GET /v1/transaction",

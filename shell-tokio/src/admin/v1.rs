@@ -1,11 +1,11 @@
 //! Requests of `/v1` beyond those that [`http`](super::http) has. What takes long is begun as an
 //! [`Operation`](super::operations::Operation).
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use kingbus_core::gtid::{Gtid, GtidSet};
 use kingbus_core::node::clock::Scn;
 use kingbus_core::node::health::report::ReplicaReport;
@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tracing::info;
 
+use super::connections::Stay;
 use super::http::{NewPurge, Port, error};
 use super::source_body;
 use crate::init::check;
@@ -162,6 +163,7 @@ pub(super) async fn binlogs(State(port): State<Port>) -> Response {
 
 pub(super) async fn transaction(
     State(port): State<Port>,
+    Extension(stay): Extension<Stay>,
     wanted: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
 ) -> Response {
     let sought = match wanted {
@@ -176,7 +178,9 @@ pub(super) async fn transaction(
         Ok(requests) => requests,
         Err(text) => return error(StatusCode::SERVICE_UNAVAILABLE, &text),
     };
-    match requests.find(sought).await {
+    // An archived file has no index, and is read from its beginning.
+    stay.as_long_as_it_takes();
+    match port.dumps.archive().find(&requests, sought).await {
         Ok(found) => Json(Place {
             scn: found.scn,
             gtid: found.gtid,

@@ -3,11 +3,18 @@
 
 use std::io;
 
-/// A block before it is compressed.
-pub(super) const BLOCK_BYTES: usize = 4 << 20;
+/// A block before it is compressed. The simulator's files are short.
+pub(super) const BLOCK_BYTES: usize = if cfg!(feature = "simulated") {
+    4 << 10
+} else {
+    1 << 20
+};
 
-/// Binlog is half as long with it; higher levels win little and take long.
-const LEVEL: i32 = 3;
+/// Longest block that is read, compressed or not.
+pub(super) const BLOCK_BYTES_MAX: usize = 8 << 20;
+
+/// Higher levels win little with binlog, and take long.
+const LEVEL: i32 = 1;
 
 const SKIPPABLE_MAGIC: u32 = 0x184D_2A5E;
 const TABLE_MAGIC: u32 = 0x8F92_EAB1;
@@ -21,6 +28,18 @@ pub(super) fn pack(block: &[u8]) -> io::Result<Vec<u8>> {
     packer.compress(block)
 }
 
+/// The length of the compressed block that these bytes begin with. None: not all of it is here.
+pub(super) fn packed_len(bytes: &[u8]) -> Option<usize> {
+    zstd::zstd_safe::find_frame_compressed_size(bytes).ok()
+}
+
+/// None: it is damaged.
+pub(super) fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
+    let len = zstd::zstd_safe::get_frame_content_size(packed).ok()??;
+    let block = zstd::bulk::decompress(packed, BLOCK_BYTES_MAX.min(len as usize));
+    block.ok().filter(|block| !block.is_empty())
+}
+
 /// How long each block is, compressed and as it was.
 #[derive(Debug, Default)]
 pub(super) struct Table(Vec<(u32, u32)>);
@@ -29,6 +48,10 @@ impl Table {
     pub(super) fn add(&mut self, packed: usize, block: usize) {
         let len = |len| u32::try_from(len).expect("a block is small");
         self.0.push((len(packed), len(block)));
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

@@ -1,300 +1,307 @@
-//! Archives the files that are closed, on the node that leads. The storage says which ones it has: so another
-//! leader goes on where the last one stopped.
-//!
-//! The log knows how far the archive is, as a consumer: binlog is kept until it is archived, as for a
-//! replica.
+//! Archives the files that are closed, on the node that leads, and deletes those that have expired. The
+//! storage says which files it has, so another leader goes on where the last one stopped.
 
-use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kingbus_core::event::FileCut;
+use kingbus_core::archive::{FORMAT, Manifest, Oldest, Survey};
 use kingbus_core::gtid::{GtidSet, Uuid};
 use kingbus_core::node::clock::Scn;
-use kingbus_core::node::consumers::{Consumer, ConsumerChange};
+use kingbus_core::node::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_core::node::port::Sought;
 use kingbus_core::node::status::{ListedFile, Status};
-use kingbus_core::replica::DumpRequest;
-use kingbus_core::types::Coordinate;
-use tokio::sync::watch;
-use tokio::time::sleep;
-use tracing::{info, warn};
+use kingbus_core::types::Index;
+use object_store::PutMode;
+use sha2::{Digest, Sha256};
+use tokio::time::{Instant, sleep};
+use tracing::info;
 
-use super::{Archive, Entry};
-use crate::admin::requests::Requests;
-use crate::config::{self, Config};
-use crate::counters::{ARCHIVE_WAITING, ARCHIVED_BYTES};
-use crate::moment;
-use crate::os;
-use crate::replicas::own_dump::{Ended, OwnDumps, Piece};
+use super::upload::Upload;
+use super::{Archive, Bucket, Download, Key, Seen, Trouble, hex, locked, noted};
+use crate::admin::requests::{Requests, SILENT};
+use crate::admin::v1::FILES_MAX;
+use crate::counters::ARCHIVED_BYTES;
+use crate::replicas::own_dump::{OwnDumps, OwnFile};
+use crate::{moment, os};
 
-/// Pause between looks for files that were closed.
-const PAUSE: Duration = Duration::from_secs(2);
+/// Pause between two looks whether there is something to do, and after a failure.
+const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE_FAILED: Duration = Duration::from_secs(2);
 
-/// Files looked at.
-const FILES_MAX: usize = 1_000_000;
+/// Pause after the storage refused to delete, as it does under a lock.
+const PAUSE_LOCKED: Duration = Duration::from_secs(3600);
 
-/// Storage may answer with a page.
-const TROUBLE_CHARS_MAX: usize = 500;
-
-/// Its name among the consumers.
-const CONSUMER: &str = "archive";
-
-/// Archives as the configuration says at the moment, until the node is gone.
-pub async fn keep(
-    changes: watch::Receiver<Arc<Config>>,
+pub(super) struct Keeper {
+    archive: Arc<Archive>,
     dumps: OwnDumps,
     requests: Arc<Requests>,
     cluster: Uuid,
-) {
-    let (mut keeper, mut told): (Option<Keeper>, Option<String>) = (None, None);
-    loop {
-        sleep(PAUSE).await;
-        let given = changes.borrow().archive.clone();
-        let is_changed = keeper.as_ref().map(|keeper| &keeper.given) != given.as_ref();
-        if is_changed {
-            keeper = None;
-        }
-        let is_idle = given.is_none() && told.is_none();
-        if is_idle {
-            continue;
-        }
-        let Some(status) = requests.status().await else {
-            return;
-        };
-        let done = match given.filter(|_| status.role == "leader") {
-            None => {
-                keeper = None;
-                ARCHIVE_WAITING.store(0, Ordering::Relaxed);
-                Ok(())
-            }
-            Some(given) => {
-                let round = async {
-                    let keeper = match &mut keeper {
-                        Some(keeper) => keeper,
-                        none => {
-                            let opened =
-                                Keeper::open(given, &dumps, &requests, cluster, &status).await?;
-                            none.insert(opened)
-                        }
-                    };
-                    keeper.go_on(&status).await
-                };
-                round.await
-            }
-        };
-        if done.is_err() {
-            // The storage may be another one when it is back.
-            keeper = None;
-        }
-        let trouble = done.err();
-        let trouble = trouble.map(|text| text.chars().take(TROUBLE_CHARS_MAX).collect());
-        if trouble != told {
-            match &trouble {
-                Some(text) => warn!("the archive is behind: {text}"),
-                None => info!("binlog is archived again"),
-            }
-            requests.archive_trouble(trouble.clone()).await;
-            told = trouble;
-        }
-    }
+    /// Its own connections: those of readers are not to wait for this thread.
+    bucket: Option<Bucket>,
+    /// What the last round that was done began with.
+    done: Option<Situation>,
+    deletes_from: Instant,
 }
 
-/// The archive of a node that leads.
-struct Keeper {
-    given: config::Archive,
-    archive: Archive,
-    dumps: OwnDumps,
-    requests: Arc<Requests>,
-    cluster: Uuid,
-    has: BTreeSet<String>,
-    /// How far the log says that the archive is.
+/// A round has nothing to do unless this changes.
+#[derive(PartialEq)]
+struct Situation {
+    term: u64,
+    files: (Option<String>, String),
+    archived: Option<usize>,
     noted: Option<u64>,
 }
 
-/// A place in the log between two files.
-#[derive(Clone)]
-struct Reached {
-    /// The transactions before it.
-    before: GtidSet,
-    /// The number of the last one.
-    number: u64,
-}
-
 impl Keeper {
-    async fn open(
-        given: config::Archive,
-        dumps: &OwnDumps,
-        requests: &Arc<Requests>,
-        cluster: Uuid,
-        status: &Status,
-    ) -> Result<Keeper, String> {
-        let archive = Archive::open(&given)?;
-        let has = archive.names().await?;
-        let mut known = status.consumers.iter();
-        let known = known.find(|known| known.name == CONSUMER);
-        let noted = known.map(|known| known.scn.number());
-        if has.is_empty() && noted.is_some_and(|noted| noted > 0) {
-            return Err(format!(
-                "{} is empty, and the cluster has archived before: mount it. If it is another archive, run \
-                 `kingbus consumers remove {CONSUMER}`",
-                given.url
-            ));
-        }
-        Ok(Keeper {
-            has,
-            given,
+    pub(super) fn new(dumps: OwnDumps, requests: Arc<Requests>, cluster: Uuid) -> Keeper {
+        let archive = dumps.archive().clone();
+        Keeper {
             archive,
-            dumps: dumps.clone(),
-            requests: requests.clone(),
+            dumps,
+            requests,
             cluster,
-            noted,
+            bucket: None,
+            done: None,
+            deletes_from: Instant::now(),
+        }
+    }
+
+    /// Works until the node is gone.
+    pub(super) async fn run(mut self) {
+        os::work_in_background();
+        while let Some(status) = self.requests.next_status().await {
+            let trouble = match status.role == "leader" && self.archive.given().is_some() {
+                true => self.round(&status).await.err(),
+                false => None,
+            };
+            let pause = if trouble.is_some() {
+                PAUSE_FAILED
+            } else {
+                PAUSE
+            };
+            *locked(&self.archive.trouble) = trouble;
+            sleep(pause).await;
+        }
+    }
+
+    async fn round(&mut self, status: &Status) -> Result<(), String> {
+        let situation = Situation {
+            term: status.term,
+            files: (status.first_file.clone(), status.binlog.file.clone()),
+            archived: self.archive.seen().map(|seen| seen.inventory.files().len()),
+            noted: noted(status),
+        };
+        let is_opened = self.bucket.as_ref().map(Bucket::given) == self.archive.given().as_ref();
+        if is_opened && self.done.as_ref() == Some(&situation) {
+            return Ok(());
+        }
+        self.done = None;
+        if situation.noted.is_none() && status.first_file.is_some() {
+            // Binlog is kept from now on, even if the storage never answers.
+            self.note(Scn(0), Index(status.first)).await?;
+        }
+        let Some(seen) = self.archive.list(status).await? else {
+            return Ok(());
+        };
+        let bucket = match &self.bucket {
+            Some(bucket) if bucket.given() == seen.bucket.given() => bucket.clone(),
+            Some(_) | None => self
+                .bucket
+                .insert(Bucket::open(seen.bucket.given())?)
+                .clone(),
+        };
+        let seen = Seen { bucket, ..seen };
+        self.archive_all(&seen, status).await?;
+        self.expire(&seen, status).await?;
+        self.done = Some(situation);
+        Ok(())
+    }
+
+    async fn archive_all(&self, seen: &Seen, status: &Status) -> Result<(), String> {
+        let Seen {
+            bucket, inventory, ..
+        } = seen;
+        if inventory.is_of_other_history(&status.executed) {
+            return Err(bucket.is_taken("binlog"));
+        }
+        // A node with a key of its own would write what no other one can read.
+        inventory
+            .files()
+            .last()
+            .map_or(Ok(()), |last| bucket.check_key(last))?;
+        let files = self.requests.files(FILES_MAX).await?;
+        let (mut before, mut number) = (
+            status.purged.clone(),
+            status.first_scn.number().saturating_sub(1),
+        );
+
+        for (listed, next) in files.iter().zip(files.iter().skip(1)) {
+            let name = &listed.file.name;
+            number += listed.gtids.count();
+            let known = inventory.get(name);
+            if known.is_some_and(|known| !known.gtids.contains_set(&listed.gtids)) {
+                return Err(bucket.is_taken(name));
+            }
+            if known.is_none()
+                || inventory.get(&next.file.name).is_none()
+                || files.last() == Some(next)
+            {
+                let now = self.requests.status().await.ok_or(SILENT)?;
+                let is_same = now.first == status.first
+                    && self.archive.given().as_ref() == Some(bucket.given());
+                if now.role != "leader" || !is_same {
+                    // That is another situation, and the next round deals with it.
+                    break;
+                }
+                let scn = self.scn(status, number).await?;
+                if known.is_none() {
+                    check_mounted(seen).await?;
+                    self.archive_file(bucket, self.manifest(bucket, listed, &before, scn))
+                        .await?;
+                }
+                self.note(scn, next.file.first).await?;
+            }
+            before.union(&listed.gtids);
+        }
+        self.archive.list(status).await.map(|_| ())
+    }
+
+    /// Of the transaction with this number.
+    async fn scn(&self, status: &Status, number: u64) -> Result<Scn, String> {
+        let meant = Scn::new(status.first_scn.generation(), number);
+        match number < status.first_scn.number() {
+            true => Ok(meant),
+            false => Ok(self.requests.find(Sought::Scn(meant)).await?.scn),
+        }
+    }
+
+    /// Has the log know that all before this entry is archived.
+    async fn note(&self, scn: Scn, entry: Index) -> Result<(), String> {
+        let consumer = Consumer {
+            name: ARCHIVE.to_owned(),
+            scn,
+            entry,
+            said_s: os::unix_time(),
+        };
+        let noted = self.requests.consume(ConsumerChange::Is(consumer)).await;
+        noted.map_err(|text| format!("binlog is not kept for the archive: {text}"))
+    }
+
+    /// What is known of a file before it is read.
+    fn manifest(
+        &self,
+        bucket: &Bucket,
+        listed: &ListedFile,
+        before: &GtidSet,
+        scn: Scn,
+    ) -> Manifest {
+        Manifest {
+            format: FORMAT,
+            cluster: self.cluster,
+            name: listed.file.name.clone(),
+            scn,
+            before: before.clone(),
+            gtids: listed.gtids.clone(),
+            key: bucket.given().keys.first().map(Key::fingerprint),
+            ..Manifest::default()
+        }
+    }
+
+    async fn archive_file(&self, bucket: &Bucket, file: Manifest) -> Result<(), String> {
+        // An earlier leader may have left the bytes, and a lock may forbid to write them again.
+        let is_there = bucket.has(&bucket.path_of(&file)).await?;
+        let file = self
+            .copy(bucket, &file, Some(PutMode::Create).filter(|_| !is_there))
+            .await?;
+        match Download::proving(bucket, &file)?.finish().await {
+            Err(Trouble::Lost(_)) if bucket.has_manifest(&file.name).await? => {
+                return Err(bucket.is_taken(&file.name));
+            }
+            Err(Trouble::Lost(_)) => {
+                self.copy(bucket, &file, Some(PutMode::Overwrite)).await?;
+                Download::proving(bucket, &file)?.finish().await?;
+            }
+            read => read?,
+        }
+        bucket.put_manifest(&file).await?;
+        info!("{} is archived: {} bytes", file.name, file.bytes);
+        ARCHIVED_BYTES.fetch_add(file.bytes, Ordering::Relaxed);
+        *locked(&self.archive.trouble) = None;
+        Ok(())
+    }
+
+    /// Completes the manifest, and with a `mode` uploads the file.
+    async fn copy(
+        &self,
+        bucket: &Bucket,
+        file: &Manifest,
+        mode: Option<PutMode>,
+    ) -> Result<Arc<Manifest>, String> {
+        let mut upload = mode.map(|mode| Upload::new(bucket, file, mode));
+        let read = self.read(file, &mut upload).await;
+        if let (Err(_), Some(upload)) = (&read, upload) {
+            upload.give_up().await;
+        }
+        read.map(Arc::new)
+            .map_err(|text| bucket.failed(&file.name, "archived", text))
+    }
+
+    async fn read(&self, file: &Manifest, upload: &mut Option<Upload>) -> Result<Manifest, String> {
+        let mut own = OwnFile::open(&self.dumps, "the archive", &file.name)?;
+        let (mut survey, mut digest) = (Survey::default(), Sha256::new());
+        while let Some(bytes) = own.next().await? {
+            survey.take(&bytes)?;
+            digest.update(&bytes);
+            if let Some(upload) = upload {
+                upload.take(&bytes).await?;
+            }
+        }
+        survey.finish(&file.gtids)?;
+        if let Some(upload) = upload {
+            upload.finish().await?;
+        }
+        Ok(Manifest {
+            bytes: survey.bytes,
+            sha256: hex(&digest.finalize()),
+            whole: survey.is_whole(),
+            first_commit: survey.commits_us.map(|(first, _)| moment::text(first)),
+            last_commit: survey.commits_us.map(|(_, last)| moment::text(last)),
+            ..file.clone()
         })
     }
 
-    /// Archives what was closed meanwhile.
-    async fn go_on(&mut self, status: &Status) -> Result<(), String> {
-        let files = self.requests.files(FILES_MAX).await?;
-        if files.first().map(|first| &first.file.name) != status.first_file.as_ref() {
-            // There was a purge just now.
-            return Ok(());
-        }
-        let mut at = Reached {
-            before: status.purged.clone(),
-            number: status.first_scn.number().saturating_sub(1),
-        };
-        let is_new = |listed: &&ListedFile| !self.has.contains(&listed.file.name);
-        let closed = &files[..files.len().saturating_sub(1)];
-        let mut waiting = closed.iter().filter(is_new).count();
-        for (nth, listed) in closed.iter().enumerate() {
-            ARCHIVE_WAITING.store(waiting, Ordering::Relaxed);
-            let before = at.clone();
-            at.before.union(&listed.gtids);
-            at.number += listed.gtids.count();
-            let name = &listed.file.name;
-            let is_new = !self.has.contains(name);
-            if is_new {
-                self.check_place().await?;
-                let scn = self.scn(status, at.number).await;
-                let entry = self.archive_file(listed, before, scn).await?;
-                info!("{name} is archived: {} bytes", entry.bytes);
-                ARCHIVED_BYTES.fetch_add(entry.bytes, Ordering::Relaxed);
-                self.has.insert(name.clone());
-                waiting -= 1;
-                let now = self.requests.status().await;
-                if now.is_none_or(|now| now.role != "leader") {
-                    // A backlog takes long, and the next leader goes on with it.
-                    return Ok(());
-                }
-            }
-            let is_last = nth + 1 == closed.len();
-            if (is_new || is_last) && self.noted.is_none_or(|noted| noted < at.number) {
-                let scn = self.scn(status, at.number).await;
-                self.note(scn, &files[nth + 1]).await?;
-            }
-        }
-        ARCHIVE_WAITING.store(0, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Whether it is still the archive that it was: where a disk is not mounted any more, its folder is
-    /// there.
-    async fn check_place(&self) -> Result<(), String> {
-        let Some(last) = self.has.last() else {
+    async fn expire(&mut self, seen: &Seen, status: &Status) -> Result<(), String> {
+        let keep_s = seen.bucket.given().keep_s.unwrap_or(u64::MAX);
+        let expired = seen
+            .inventory
+            .expired(&Oldest::from(status), os::unix_time(), keep_s);
+        let Some(last) = expired
+            .last()
+            .filter(|_| self.deletes_from <= Instant::now())
+        else {
             return Ok(());
         };
-        let archive = Archive::open(&self.given)?;
-        archive.entry(last).await.map(|_| ())
-    }
-
-    /// Of the last transaction up to there.
-    async fn scn(&self, status: &Status, number: u64) -> Scn {
-        let meant = Scn::new(status.first_scn.generation(), number);
-        let found = self.requests.find(Sought::Scn(meant)).await;
-        // What is purged has no other place.
-        found.map_or(meant, |found| found.scn)
-    }
-
-    /// Has the log know that all before `next` is archived.
-    async fn note(&mut self, scn: Scn, next: &ListedFile) -> Result<(), String> {
-        let consumer = Consumer {
-            name: CONSUMER.to_owned(),
-            scn,
-            entry: next.file.first,
-            said_s: os::unix_time(),
-        };
-        let change = ConsumerChange::Is(consumer);
-        let noted = self.requests.consume(change).await;
-        noted.map_err(|text| format!("binlog is not kept for it: {text}"))?;
-        self.noted = Some(scn.number());
-        Ok(())
-    }
-
-    async fn archive_file(
-        &self,
-        listed: &ListedFile,
-        before: Reached,
-        scn: Scn,
-    ) -> Result<Entry, String> {
-        let name = &listed.file.name;
-        let mut entry = Entry::new(self.cluster, name);
-        entry.scn = scn.0;
-        entry.last_commit = listed.last_commit_us.map(moment::text);
-        entry.before = before.before;
-        entry.gtids = listed.gtids.clone();
-        let mut upload = self.archive.begin(name).await;
-        if let Err(text) = self.copy(name, &mut upload, &mut entry).await {
-            upload.give_up().await;
-            return Err(self.archive.failed(name, "archived", text));
-        }
-        entry.whole = entry.bytes == listed.bytes;
-        self.archive.read(&entry, &mut io::sink()).await?;
-        self.archive.put_entry(&entry).await?;
-        Ok(entry)
-    }
-
-    /// Reads the file as a replica would.
-    async fn copy(
-        &self,
-        name: &str,
-        upload: &mut super::Upload,
-        entry: &mut Entry,
-    ) -> Result<(), String> {
-        let request = DumpRequest {
-            executed: GtidSet::new(),
-            place: Some(Coordinate {
-                file: name.to_owned(),
-                position: 4,
-            }),
-            by_gtid: false,
-            uuid: None,
-            server_id: 0,
-            client: "the archive".to_owned(),
-            non_block: true,
-            heartbeat_ms: 0,
-            heartbeat_v2: false,
-            checksum: true,
-            clock: false,
-        };
-        let dump = self.dumps.begin(request).await;
-        let mut dump = dump.ok_or("the node does not answer")?;
-        let mut cut = FileCut::new(name);
-        loop {
-            let (head, body) = match dump.next().await {
-                Ok(Piece::Events { head, body, .. }) => (head, body),
-                Ok(Piece::End) => return Err("the store ends in the middle of it".to_owned()),
-                Err(Ended::Refused(text)) => return Err(text),
-                Err(Ended::Closed) => return Err("this node does not serve any more".to_owned()),
-                Err(Ended::Unreadable) => return Err("the log cannot be read here".to_owned()),
-            };
-            for events in [&*head, body.as_ref().map_or(&[], |body| body.events())] {
-                if cut.take(events, upload.buffer()) {
-                    return upload.finish(entry).await;
-                }
-                upload.go_on().await?;
+        match seen.bucket.delete_up_to(last).await {
+            Ok(()) => info!(
+                "{} and the files before it have expired, and left the archive",
+                last.name
+            ),
+            Err(text) => {
+                info!("files that have expired stay for another hour: {text}");
+                self.deletes_from = Instant::now() + PAUSE_LOCKED;
             }
         }
+        self.archive.list(status).await.map(|_| ())
+    }
+}
+
+/// Whether it is still the archive that was listed: a disk that is not mounted any more leaves its folder.
+async fn check_mounted(seen: &Seen) -> Result<(), String> {
+    match seen.inventory.files().last() {
+        Some(last) if !seen.bucket.has_manifest(&last.name).await? => {
+            Err(seen.bucket.failed(&last.name, "read", "it is gone"))
+        }
+        Some(_) | None => Ok(()),
     }
 }

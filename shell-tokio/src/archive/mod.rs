@@ -1,175 +1,217 @@
-//! The archive: each closed binlog file in object storage, byte for byte.
+//! The archive: each closed binlog file in object storage, byte for byte. See docs/internals/archive.md.
 //!
 //! ```text
-//! leader ──events──> keeper ──the file's bytes──> Upload ──blocks of zstd──> NAME.zst
-//!                      └── read back and found to be right ──────────────> NAME.json
+//! leader      keeper ──> Upload ──> NAME.zst ──> read back ──> NAME.json
+//! each node   Archive: the manifests ──> recall ──> Download ──> Replay ──> client
 //! ```
-//!
-//! A file is archived once its [`Entry`] is there, which is written once. What is in an entry is a function
-//! of the log, so it does not matter which node made it. Two nodes that lead one after the other may write
-//! one `NAME.zst` at the same time: both write the same file.
 
 mod blocks;
-mod entry;
+mod bucket;
+mod download;
 mod keeper;
+mod key;
 mod place;
+mod recall;
 mod upload;
+mod watch;
 
-use std::collections::BTreeSet;
-use std::io::Write;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use futures_util::StreamExt;
-use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
-use sha2::{Digest, Sha256};
+use kingbus_core::archive::{Inventory, Lookup, Oldest};
+use kingbus_core::node::consumers::ARCHIVE;
+use kingbus_core::node::port::Sought;
+use kingbus_core::node::status::{FoundTransaction, Status};
+use tokio::sync::watch::Receiver;
 
-pub use self::entry::Entry;
-pub use self::keeper::keep;
-use self::upload::Upload;
-use crate::config;
+pub use self::bucket::{Bucket, Manifests};
+pub use self::download::Download;
+pub use self::key::Key;
+pub use self::recall::recall;
+pub use self::watch::{Waiting, watch};
+use crate::admin::requests::{Requests, SILENT};
+use crate::config::{self, Config};
 
-/// Ending of the objects with the bytes of a file.
-const PACKED: &str = ".zst";
-
-/// Ending of the objects that say what is in it.
-const ENTRY: &str = ".json";
+/// A node knows and serves so many files, the newest ones. Each takes about 2 kB of its memory.
+const FILES_MAX: usize = 100_000;
 
 /// Whether this can be the place of an archive. Error: what is wrong with it.
 pub fn check_url(text: &str) -> Result<(), String> {
     place::url(text).map(|_| ())
 }
 
-/// An archive that was opened.
+/// In hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Why the archive does not give something.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trouble {
+    /// It may do so later, or at another node.
+    Away(String),
+    /// It is missing or damaged.
+    Lost(String),
+}
+
+impl From<Trouble> for String {
+    fn from(trouble: Trouble) -> String {
+        match trouble {
+            Trouble::Away(text) | Trouble::Lost(text) => text,
+        }
+    }
+}
+
+/// The archive as this node knows it. The default has none.
+#[derive(Default)]
 pub struct Archive {
-    store: Arc<dyn ObjectStore>,
-    prefix: Path,
-    url: String,
+    config: Option<Receiver<Arc<Config>>>,
+    /// Held while the storage is listed.
+    opened: tokio::sync::Mutex<Option<(Bucket, Manifests)>>,
+    seen: Mutex<Option<Seen>>,
+    /// Why the keeper's last round failed.
+    trouble: Mutex<Option<String>>,
+}
+
+/// What a listing showed.
+#[derive(Clone)]
+pub struct Seen {
+    /// The storage.
+    pub bucket: Bucket,
+    /// Its files.
+    pub inventory: Arc<Inventory>,
+    /// Why other manifests cannot be read.
+    pub unreadable: Vec<String>,
+    /// The first file of the nodes at that time.
+    first_file: Option<String>,
+}
+
+impl Seen {
+    /// Whether nothing was purged since.
+    pub fn is_current(&self, status: &Status) -> bool {
+        self.first_file == status.first_file
+    }
 }
 
 impl Archive {
-    /// Nothing is sent yet. Error: what is wrong with the place.
-    pub fn open(given: &config::Archive) -> Result<Archive, String> {
-        let (store, prefix) = place::open(given)?;
-        Ok(Archive {
-            store,
-            prefix,
-            url: given.url.clone(),
-        })
-    }
-
-    fn path(&self, name: &str, ending: &str) -> Path {
-        self.prefix.clone().join(format!("{name}{ending}"))
-    }
-
-    fn failed(&self, name: &str, what: &str, error: impl std::fmt::Display) -> String {
-        format!("{}: {name} cannot be {what}: {error}", self.url)
-    }
-
-    /// The names of the files that it has.
-    async fn names(&self) -> Result<BTreeSet<String>, String> {
-        let mut all = BTreeSet::new();
-        let mut found = self.store.list(Some(&self.prefix));
-        while let Some(object) = found.next().await {
-            let object = object.map_err(|error| format!("{}: {error}", self.url))?;
-            let name = object.location.filename();
-            let name = name.and_then(|name| name.strip_suffix(ENTRY));
-            all.extend(name.map(str::to_owned));
+    /// As the configuration says at each moment.
+    pub fn new(config: Receiver<Arc<Config>>) -> Archive {
+        Archive {
+            config: Some(config),
+            ..Archive::default()
         }
-        Ok(all)
     }
 
-    /// What it has, in the order of the log.
-    pub async fn entries(&self) -> Result<Vec<Entry>, String> {
-        let mut all = Vec::new();
-        for name in self.names().await? {
-            all.push(self.entry(&name).await?);
+    /// None: there is no archive.
+    pub fn given(&self) -> Option<config::Archive> {
+        self.config.as_ref()?.borrow().archive.clone()
+    }
+
+    /// What was listed last; waits for nothing.
+    pub fn seen(&self) -> Option<Seen> {
+        let given = self.given()?;
+        locked(&self.seen)
+            .clone()
+            .filter(|seen| *seen.bucket.given() == given)
+    }
+
+    /// A listing that has all that was purged. None: there is no archive.
+    pub async fn current(&self, status: &Status) -> Result<Option<Seen>, String> {
+        match self.seen().filter(|seen| seen.is_current(status)) {
+            Some(seen) => Ok(Some(seen)),
+            None => self.list(status).await,
         }
-        all.sort_by_key(Entry::place);
-        Ok(all)
     }
 
-    async fn entry(&self, name: &str) -> Result<Entry, String> {
-        let read = async {
-            let got = self.store.get(&self.path(name, ENTRY)).await?;
-            got.bytes().await
+    /// Lists the storage anew. None: there is no archive.
+    pub async fn list(&self, status: &Status) -> Result<Option<Seen>, String> {
+        let mut opened = self.opened.lock().await;
+        let Some(given) = self.given() else {
+            return Ok(None);
         };
-        let bytes = read
-            .await
-            .map_err(|error| self.failed(name, "read", error))?;
-        Entry::parse(&bytes).map_err(|text| self.failed(name, "read", text))
+        let (bucket, manifests) = match &mut *opened {
+            Some(known) if *known.0.given() == given => known,
+            other => other.insert((Bucket::open(&given)?, Manifests::default())),
+        };
+        manifests.update(bucket, FILES_MAX).await?;
+        let inventory = manifests.inventory();
+        if inventory.files().is_empty() && noted(status) > Some(0) {
+            return Err(format!(
+                "{} is empty, and the cluster has archived before: mount it. If it is another archive, run \
+                 `kingbus consumers remove {ARCHIVE}`",
+                given.url
+            ));
+        }
+        let seen = Seen {
+            bucket: bucket.clone(),
+            inventory: Arc::new(inventory),
+            unreadable: manifests.unreadable(),
+            first_file: status.first_file.clone(),
+        };
+        Ok(Some(locked(&self.seen).insert(seen).clone()))
     }
 
-    async fn begin(&self, name: &str) -> Upload {
-        Upload::begin(self.store.clone(), self.path(name, PACKED))
+    /// Has the status begin where archive and nodes begin together.
+    pub fn widen(&self, status: &mut Status) {
+        if let Some(seen) = self.seen() {
+            let Oldest { purged, scn, file } = seen.inventory.widen(&Oldest::from(&*status));
+            (status.purged, status.first_scn, status.first_file) = (purged, scn, file);
+        }
     }
 
-    /// From now on the file is archived. Another node may have said the same.
-    async fn put_entry(&self, entry: &Entry) -> Result<(), String> {
-        let path = self.path(&entry.name, ENTRY);
-        let put = self
-            .store
-            .put_opts(&path, entry.text().into(), PutMode::Create.into());
-        match put.await {
-            Ok(_) => Ok(()),
-            Err(object_store::Error::AlreadyExists { .. }) => {
-                let there = self.entry(&entry.name).await?;
-                there.is_same(entry).then_some(()).ok_or_else(|| {
-                    let text =
-                        "it has another file of this name: give each cluster a folder of its own";
-                    self.failed(&entry.name, "archived", text)
-                })
+    /// Where a transaction is, on the nodes or in the archive. Error: why it is not found.
+    pub async fn find(
+        &self,
+        requests: &Requests,
+        sought: Sought,
+    ) -> Result<FoundTransaction, String> {
+        let here = requests.find(sought).await;
+        let status = requests.status().await.ok_or(SILENT)?;
+        let may_be_older = match (&here, sought) {
+            (Ok(found), _) => found.is_first && !status.purged.is_empty(),
+            (Err(_), Sought::Gtid(gtid)) => status.purged.contains(&gtid),
+            (Err(_), Sought::Scn(scn)) => scn.number() < status.first_scn.number(),
+            (Err(_), Sought::Time(_)) => status.scn.number() < status.first_scn.number(),
+        };
+        if !may_be_older {
+            return here;
+        }
+        let Some(Seen {
+            bucket, inventory, ..
+        }) = self.current(&status).await?
+        else {
+            return here;
+        };
+        let oldest = Oldest::from(&*status);
+        let Some((file, has_earlier)) = inventory.locate(sought, &oldest) else {
+            let is_first = inventory.widen(&oldest).purged == oldest.purged;
+            return here.map(|found| FoundTransaction { is_first, ..found });
+        };
+        let (mut lookup, mut download) = (
+            Lookup::new(sought, file.clone()),
+            Download::new(&bucket, file)?,
+        );
+        while let Some(block) = download.next().await? {
+            if let Some(mut found) = lookup
+                .take(&block)
+                .map_err(|text| format!("{}: {text}", file.name))?
+            {
+                found.is_first &= !has_earlier;
+                return Ok(found);
             }
-            Err(error) => Err(self.failed(&entry.name, "archived", error)),
         }
-    }
-
-    /// Writes the bytes of a file to `to`, and proves that they are those that were archived.
-    pub async fn read(&self, entry: &Entry, to: &mut (dyn Write + Send)) -> Result<(), String> {
-        let name = &entry.name;
-        let failed = |error: &dyn std::fmt::Display| self.failed(name, "read", error);
-        let got = self.store.get(&self.path(name, PACKED)).await;
-        let mut pieces = got.map_err(|error| failed(&error))?.into_stream();
-        let counted = Counted {
-            to,
-            bytes: 0,
-            digest: Sha256::new(),
-        };
-        let unpacked = zstd::stream::write::Decoder::new(counted);
-        let mut unpacked = unpacked.map_err(|error| failed(&error))?;
-        while let Some(piece) = pieces.next().await {
-            let piece = piece.map_err(|error| failed(&error))?;
-            unpacked.write_all(&piece).map_err(|error| failed(&error))?;
-        }
-        unpacked.flush().map_err(|error| failed(&error))?;
-        let Counted { bytes, digest, .. } = unpacked.into_inner();
-        let sha256 = entry::hex(&digest.finalize());
-        match (bytes, &sha256) == (entry.bytes, &entry.sha256) {
-            true => Ok(()),
-            false => Err(failed(&format!(
-                "it is damaged: {bytes} bytes with SHA-256 {sha256}, and not {} with {}",
-                entry.bytes, entry.sha256
-            ))),
-        }
+        Err(format!(
+            "{} in the archive should have it, and does not: run `kingbus verify`",
+            file.name
+        ))
     }
 }
 
-/// Passes bytes on, and counts them.
-struct Counted<'a> {
-    to: &'a mut (dyn Write + Send),
-    bytes: u64,
-    digest: Sha256,
+/// The number of the last transaction that the log knows to be archived.
+fn noted(status: &Status) -> Option<u64> {
+    let archive = status.consumers.iter().find(|known| known.name == ARCHIVE);
+    archive.map(|known| known.scn.number())
 }
 
-impl Write for Counted<'_> {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.to.write_all(bytes)?;
-        self.digest.update(bytes);
-        self.bytes += bytes.len() as u64;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        self.to.flush()
-    }
+fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,10 +1,15 @@
 //! Where an archive is: a folder, or a bucket of S3, Google or Azure.
 
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreScheme, parse_url_opts};
+use object_store::{ObjectStore, ObjectStoreScheme, RetryConfig};
 use url::Url;
 
 use crate::config::Archive;
@@ -40,6 +45,13 @@ const CLOUDS: [(&str, &[&str]); 3] = [
     ),
 ];
 
+/// A request that fails is repeated so often, and for so long. Then the failure is reported.
+const RETRIES_MAX: usize = 4;
+const RETRIES_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Time for one request. A longer download goes on with another one.
+const REQUEST_TIMEOUT: &str = "60s";
+
 /// A folder may be written as a path.
 pub(super) fn url(text: &str) -> Result<Url, String> {
     let url = match text.starts_with('/') {
@@ -65,14 +77,19 @@ fn cloud(url: &Url) -> Option<&'static (&'static str, &'static [&'static str])> 
 }
 
 pub(super) fn open(given: &Archive) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+    #[cfg(feature = "simulated")]
+    if let Some(store) = crate::os::OBJECT_STORE.with_borrow(Clone::clone) {
+        return Ok((store, Path::default()));
+    }
     let url = url(&given.url)?;
     let Some((prefix, credentials)) = cloud(&url) else {
-        return open_folder(&url);
+        let store =
+            LocalFileSystem::new_with_prefix(folder(&url)?).map_err(|error| error.to_string())?;
+        return Ok((Arc::new(store.with_fsync(true)), Path::default()));
     };
     let of_environment = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
-    let mut settings: Vec<_> = of_environment
-        .filter(|(name, _)| name.starts_with(prefix))
-        .collect();
+    let mut settings = vec![(format!("{prefix}timeout"), REQUEST_TIMEOUT.to_owned())];
+    settings.extend(of_environment.filter(|(name, _)| name.starts_with(prefix)));
     let has = |name: &str| settings.iter().any(|(known, _)| known == name);
     if !given.instance_role && !credentials.iter().any(|name| has(name)) {
         let names = credentials.join(", ").to_ascii_uppercase();
@@ -90,13 +107,57 @@ pub(super) fn open(given: &Archive) -> Result<(Arc<dyn ObjectStore>, Path), Stri
     if let Some(region) = &given.region {
         settings.push((format!("{prefix}region"), region.clone()));
     }
-    let opened = parse_url_opts(&url, settings);
-    let (store, path) = opened.map_err(|error| format!("{}: {error}", given.url))?;
-    Ok((store.into(), path))
+    if settings
+        .iter()
+        .all(|(name, _)| !name.starts_with("aws_endpoint"))
+    {
+        // S3 wants it under an object lock. Not all other servers know it.
+        settings.insert(
+            0,
+            ("aws_checksum_algorithm".to_owned(), "sha256".to_owned()),
+        );
+    }
+    open_cloud(&url, settings).map_err(|error| format!("{}: {error}", given.url))
+}
+
+fn open_cloud(
+    url: &Url,
+    settings: Vec<(String, String)>,
+) -> object_store::Result<(Arc<dyn ObjectStore>, Path)> {
+    let retry = RetryConfig {
+        max_retries: RETRIES_MAX,
+        retry_timeout: RETRIES_TIMEOUT,
+        ..RetryConfig::default()
+    };
+    // The builders have the same methods, and no trait.
+    macro_rules! built {
+        ($builder:ident) => {{
+            let mut builder = $builder::new().with_url(url.as_str()).with_retry(retry);
+            for (name, value) in settings {
+                if let Ok(key) = name.parse() {
+                    builder = builder.with_config(key, value);
+                }
+            }
+            Arc::new(builder.build()?)
+        }};
+    }
+    let (scheme, path) = ObjectStoreScheme::parse(url)?;
+    let store: Arc<dyn ObjectStore> = match scheme {
+        ObjectStoreScheme::GoogleCloudStorage => built!(GoogleCloudStorageBuilder),
+        ObjectStoreScheme::MicrosoftAzure => built!(MicrosoftAzureBuilder),
+        _ => built!(AmazonS3Builder),
+    };
+    Ok((store, path))
+}
+
+/// Error: it is a folder, and that is gone.
+pub(super) fn check_mounted(given: &Archive) -> Result<(), String> {
+    let url = url(&given.url)?;
+    cloud(&url).map_or_else(|| folder(&url).map(|_| ()), |_| Ok(()))
 }
 
 /// It is not made: where a disk is not mounted, the archive would fill the one below.
-fn open_folder(url: &Url) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+fn folder(url: &Url) -> Result<PathBuf, String> {
     let folder = url
         .to_file_path()
         .map_err(|()| format!("{url} is no path"))?;
@@ -106,22 +167,12 @@ fn open_folder(url: &Url) -> Result<(Arc<dyn ObjectStore>, Path), String> {
             "the folder {folder} of the archive is not there: mount it, or make it"
         ));
     }
-    let store = LocalFileSystem::new_with_prefix(folder).map_err(|error| error.to_string())?;
-    Ok((Arc::new(store.with_fsync(true)), Path::default()))
+    Ok(folder)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn archive(url: &str) -> Archive {
-        Archive {
-            url: url.to_owned(),
-            endpoint: None,
-            region: None,
-            instance_role: false,
-        }
-    }
 
     #[test]
     fn places_are_folders_and_buckets() {
@@ -141,7 +192,7 @@ mod tests {
 
     #[test]
     fn what_is_missing_is_said_before_anything_is_sent() {
-        let text = |url| match open(&archive(url)) {
+        let text = |url| match open(&Archive::at(url).expect("a place")) {
             Ok(_) => panic!("{url} is opened"),
             Err(text) => text,
         };

@@ -1,96 +1,175 @@
 //! A file on its way into the archive. Its memory is bounded, however long it is.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 
-use object_store::ObjectStore;
-use object_store::buffered::BufWriter;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use kingbus_core::archive::Manifest;
 use object_store::path::Path;
-use sha2::{Digest, Sha256};
-use tokio::io::AsyncWriteExt;
+use object_store::{Error, MultipartUpload, ObjectStoreExt, PutMode, PutPayloadMut};
+use tokio::task::JoinSet;
 
+use super::Bucket;
 use super::blocks::{self, BLOCK_BYTES, Table};
-use super::entry::{Entry, hex};
 use crate::os;
 
 /// What is sent with one request. S3 takes 10,000 of them, and so 80 GB of compressed binlog.
-const PART_BYTES: usize = 8 << 20;
+const PART_BYTES: usize = 8 * BLOCK_BYTES;
 
-/// Requests at once.
+/// Blocks that are compressed at once, and requests that run at once.
+const BLOCKS_MAX: usize = 2;
 const PARTS_MAX: usize = 2;
 
 pub(super) struct Upload {
-    to: BufWriter,
+    bucket: Bucket,
+    name: String,
+    path: Path,
+    mode: PutMode,
     /// What is not compressed yet.
     block: Vec<u8>,
+    /// Blocks that are being compressed, each with its length.
+    packing: VecDeque<(usize, BoxFuture<'static, Option<Vec<u8>>>)>,
     table: Table,
-    bytes: u64,
-    digest: Sha256,
+    /// What is not sent yet.
+    part: PutPayloadMut,
+    /// Once there is more than one part.
+    parts: Option<Box<dyn MultipartUpload>>,
+    sending: JoinSet<object_store::Result<()>>,
 }
 
 impl Upload {
-    pub(super) fn begin(store: Arc<dyn ObjectStore>, path: Path) -> Upload {
-        let to = BufWriter::with_capacity(store, path, PART_BYTES);
+    /// Only an object of one part is put by `mode`; a longer one replaces what is there.
+    pub(super) fn new(bucket: &Bucket, file: &Manifest, mode: PutMode) -> Upload {
         Upload {
-            to: to.with_max_concurrency(PARTS_MAX),
+            bucket: bucket.clone(),
+            name: file.name.clone(),
+            path: bucket.path_of(file),
+            mode,
             block: Vec::new(),
+            packing: VecDeque::new(),
             table: Table::default(),
-            bytes: 0,
-            digest: Sha256::new(),
+            part: PutPayloadMut::new(),
+            parts: None,
+            sending: JoinSet::new(),
         }
     }
 
-    /// Where the next bytes of the file are put, before [`Upload::go_on`].
-    pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
-        &mut self.block
-    }
-
-    /// Sends what is long enough.
-    pub(super) async fn go_on(&mut self) -> Result<(), String> {
-        match self.block.len() >= BLOCK_BYTES {
-            true => self.send_block().await,
-            false => Ok(()),
+    /// The next bytes of the file.
+    pub(super) async fn take(&mut self, mut bytes: &[u8]) -> Result<(), String> {
+        while !bytes.is_empty() {
+            let room = BLOCK_BYTES - self.block.len();
+            let (now, later) = bytes.split_at(bytes.len().min(room));
+            self.block.reserve_exact(room);
+            self.block.extend_from_slice(now);
+            bytes = later;
+            if self.block.len() == BLOCK_BYTES {
+                self.pack();
+                self.packed(BLOCKS_MAX - 1).await?;
+            }
         }
-    }
-
-    async fn send_block(&mut self) -> Result<(), String> {
-        let block = std::mem::take(&mut self.block);
-        let len = block.len();
-        self.bytes += len as u64;
-        let mut digest = std::mem::take(&mut self.digest);
-        let packed = os::blocking(move || {
-            digest.update(&block);
-            (blocks::pack(&block), digest)
-        });
-        let (packed, digest) = packed.await.ok_or("a block was not compressed")?;
-        self.digest = digest;
-        let packed = packed.map_err(|error| error.to_string())?;
-        self.table.add(packed.len(), len);
-        self.put(packed).await
-    }
-
-    async fn put(&mut self, bytes: Vec<u8>) -> Result<(), String> {
-        let put = self.to.put(bytes.into()).await;
-        put.map_err(|error| error.to_string())
-    }
-
-    /// The file is there; says of `entry` how long it is, and its checksum.
-    pub(super) async fn finish(&mut self, entry: &mut Entry) -> Result<(), String> {
-        if !self.block.is_empty() {
-            self.send_block().await?;
-        }
-        let table = self.table.encode();
-        self.put(table).await?;
-        self.to
-            .shutdown()
-            .await
-            .map_err(|error| error.to_string())?;
-        entry.bytes = self.bytes;
-        entry.sha256 = hex(&std::mem::take(&mut self.digest).finalize());
         Ok(())
     }
 
-    /// Nothing is left of it, as far as the storage can still be told.
+    /// The object is there then.
+    pub(super) async fn finish(&mut self) -> Result<(), String> {
+        if !self.block.is_empty() {
+            self.pack();
+        }
+        self.packed(0).await?;
+        if self.bucket.given().keys.is_empty() {
+            self.put(self.table.encode())
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        match self.complete().await {
+            // The caller reads back what is there.
+            Ok(()) | Err(Error::AlreadyExists { .. }) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// No part is left behind, as far as the storage can still be told.
     pub(super) async fn give_up(mut self) {
-        let _ = self.to.abort().await;
+        self.sending.shutdown().await;
+        if let Some(parts) = &mut self.parts {
+            // The error that led here is the one to tell.
+            let _ = parts.abort().await;
+        }
+    }
+
+    fn pack(&mut self) {
+        let (block, bucket, name) = (
+            std::mem::take(&mut self.block),
+            self.bucket.clone(),
+            self.name.clone(),
+        );
+        let (len, number) = (block.len(), self.table.count() + self.packing.len());
+        let packed = os::blocking(move || {
+            let packed = blocks::pack(&block).ok()?;
+            Some(match bucket.given().keys.first() {
+                Some(key) => key.seal((&name, number), &packed),
+                // Without the room that a block might have needed.
+                None => packed.into_boxed_slice().into(),
+            })
+        });
+        self.packing
+            .push_back((len, packed.map(Option::flatten).boxed()));
+    }
+
+    /// Waits until only so many blocks are being compressed.
+    async fn packed(&mut self, left: usize) -> Result<(), String> {
+        while self.packing.len() > left {
+            let (len, packed) = self.packing.pop_front().expect("there is one");
+            let packed = packed.await.ok_or("a block was not compressed")?;
+            self.table.add(packed.len(), len);
+            self.put(packed).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Some servers want all parts but the last one to have the same length.
+    async fn put(&mut self, bytes: Vec<u8>) -> object_store::Result<()> {
+        let mut bytes = bytes::Bytes::from(bytes);
+        while !bytes.is_empty() {
+            if self.part.content_length() == PART_BYTES {
+                self.send(PARTS_MAX - 1).await?;
+            }
+            self.part
+                .push(bytes.split_to(bytes.len().min(PART_BYTES - self.part.content_length())));
+        }
+        Ok(())
+    }
+
+    /// Sends a part, and waits until only so many are on their way.
+    async fn send(&mut self, left: usize) -> object_store::Result<()> {
+        let parts = match &mut self.parts {
+            Some(parts) => parts,
+            none => none.insert(self.bucket.store.put_multipart(&self.path).await?),
+        };
+        self.sending
+            .spawn(parts.put_part(std::mem::take(&mut self.part).freeze()));
+        while self.sending.len() > left {
+            self.sending.join_next().await.expect("there is one")??;
+        }
+        Ok(())
+    }
+
+    async fn complete(&mut self) -> object_store::Result<()> {
+        if self.parts.is_none() {
+            let (all, mode) = (std::mem::take(&mut self.part).freeze(), self.mode.clone());
+            return self
+                .bucket
+                .store
+                .put_opts(&self.path, all, mode.into())
+                .await
+                .map(|_| ());
+        }
+        self.send(0).await?;
+        self.parts
+            .as_mut()
+            .expect("parts were sent")
+            .complete()
+            .await
+            .map(|_| ())
     }
 }

@@ -61,6 +61,10 @@ pub(super) fn parse(
     let conduct = Conduct {
         serves_alone: file.replicas.serve_without_leader,
         learner_bytes_s: at.join_rate(file.join_bytes_per_second)?,
+        requires_archive: file
+            .archive
+            .as_ref()
+            .is_some_and(|archive| archive.required),
     };
     let segment_mib = file.segment_mib.unwrap_or(SEGMENT_BYTES_DEFAULT >> 20);
     if !SEGMENT_MIB_RANGE.contains(&segment_mib) {

@@ -24,6 +24,7 @@ pub use self::file::is_address;
 pub use self::hooks::Hooks;
 pub use self::log::Log;
 pub use self::operators::Operators;
+pub use crate::archive::Key;
 use crate::secret::Secret;
 use crate::{peers, tls};
 

@@ -65,6 +65,16 @@ pub(super) struct ArchiveSection {
     /// Default: `false`
     #[serde(default)]
     pub(super) instance_role: bool,
+    /// File with keys of 64 hexadecimal digits, one a line. The first one encrypts; all of them decrypt.
+    /// Default: nothing is encrypted
+    pub(super) key_file: Option<PathBuf>,
+    /// Files are deleted so long after they were archived, such as `"365d"`.
+    /// Default: for ever
+    pub(super) keep_for: Option<String>,
+    /// The nodes purge only what is archived, even if their disks fill.
+    /// Default: `false`
+    #[serde(default)]
+    pub(super) required: bool,
 }
 
 /// What is run when another server takes the source's place.

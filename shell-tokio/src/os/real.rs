@@ -183,6 +183,14 @@ fn take_turns(turns: Turns) {
     }
 }
 
+/// Has this thread, and those that it starts, run only when others leave a processor, and a thirtieth of the
+/// time otherwise. Linux keeps a nice value for each thread (setpriority(2)).
+pub fn work_in_background() {
+    take_turns((libc::SCHED_BATCH, Duration::ZERO));
+    // Where it is refused, all else is the same.
+    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 15);
+}
+
 /// Has threads that wait for this one's processor run first.
 pub fn let_others_run() {
     std::thread::yield_now();

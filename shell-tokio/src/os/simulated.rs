@@ -6,9 +6,11 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::serve::Listener;
+use object_store::ObjectStore;
 use rand::distr::{Distribution, StandardUniform};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -28,6 +30,11 @@ thread_local! {
         unsynced: BTreeMap::new(),
         durable: Vec::new(),
     });
+}
+
+thread_local! {
+    /// What stands in the place of every bucket.
+    pub static OBJECT_STORE: RefCell<Option<Arc<dyn ObjectStore>>> = const { RefCell::new(None) };
 }
 
 struct State {
@@ -215,6 +222,9 @@ pub fn take_next_turns() {}
 
 /// Nor do long ones.
 pub fn take_usual_turns() {}
+
+/// Nor does one wait for the others.
+pub fn work_in_background() {}
 
 /// Nor do they keep it from each other.
 pub fn let_others_run() {}

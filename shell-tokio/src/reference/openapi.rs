@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::fields::{self, Field};
 use super::requests::{BODY, SOURCES, known, named};
 use crate::admin::admission::OPEN;
-use crate::admin::routes::{self, DONE, LINES, Route, TEXT};
+use crate::admin::routes::{self, BYTES, DONE, LINES, Route, TEXT};
 
 /// The types that are used, by name.
 #[derive(Default)]
@@ -97,6 +97,7 @@ impl Types {
         let schema = match kind {
             TEXT => return json!({ "text/plain": { "schema": { "type": "string" } } }),
             LINES => return json!({ "application/x-ndjson": { "schema": { "type": "string" } } }),
+            BYTES => return json!({ "application/octet-stream": {} }),
             "object" => json!({ "type": "object" }),
             DONE => json!({ "type": "object", "properties": { "done": { "const": true } } }),
             list if list.starts_with('[') => {

@@ -6,7 +6,8 @@ use crate::admin::admission::OPEN;
 use crate::admin::routes::{self, Route};
 
 /// Where the types of bodies and answers are.
-pub const SOURCES: [&str; 17] = [
+pub const SOURCES: [&str; 18] = [
+    include_str!("../admin/files.rs"),
     include_str!("../admin/schema.rs"),
     include_str!("../admin/databus.rs"),
     include_str!("../admin/http.rs"),

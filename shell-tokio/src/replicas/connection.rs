@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
-use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
+use kingbus_core::node::port::ReplicaEffect;
 use kingbus_core::replica::{
     ClientDump, DumpRequest, IDLE_SECONDS_MAX, Input, Output, ServerKey, Session,
 };
@@ -24,6 +24,7 @@ use tracing::{Instrument as _, debug, info, info_span};
 use self::entering::CountsAs;
 use super::access::Access;
 use super::clients::Place;
+use super::feed::Feed;
 use super::halves::{FromClient, ToClient};
 use super::line::{self, Effects, Line, SENT_AT_ONCE_MAX};
 use super::outbox::{self, Outbox};
@@ -32,7 +33,7 @@ use super::strangers::Stranger;
 use super::{Port, Registry};
 use crate::counted::Counted;
 use crate::disk::Reader;
-use crate::driver::Inbox;
+use crate::driver::NodeGone;
 use crate::os::{self, TcpStream};
 
 /// A client without a dump says something in this time.
@@ -73,9 +74,9 @@ pub(super) struct Connection<'a> {
     heard: Instant,
 }
 
-/// A running dump. The node hears of its end, however it ends.
+/// A running dump.
 struct Dump {
-    id: ReplicaId,
+    feed: Feed,
     client: String,
     effects: Effects,
     reader: Reader,
@@ -84,22 +85,16 @@ struct Dump {
     /// Whether it was sent all there was.
     has_all: bool,
     registry: Registry,
-    inbox: Inbox,
-}
-
-impl Drop for Dump {
-    fn drop(&mut self) {
-        self.registry.dumps().remove(&self.id);
-        let (inbox, replica) = (self.inbox.clone(), self.id);
-        // Without a runtime the process is at its end.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { inbox.replica(ReplicaInput::Closed { replica }).await });
-        }
-    }
 }
 
 /// Why a connection ends; said in the log.
 struct Over(String);
+
+impl From<NodeGone> for Over {
+    fn from(NodeGone: NodeGone) -> Over {
+        Over("this node is being stopped".to_owned())
+    }
+}
 
 impl From<io::Error> for Over {
     fn from(error: io::Error) -> Over {
@@ -265,7 +260,7 @@ impl<'a> Connection<'a> {
                 Output::Denied(text) => self.denied(&text).await,
                 Output::Dump(request) => {
                     self.flush(line).await?;
-                    self.begin(line, request).await?;
+                    self.begin(line, request)?;
                 }
                 Output::Ask(question) => {
                     self.flush(line).await?;
@@ -290,21 +285,16 @@ impl<'a> Connection<'a> {
 
     async fn acknowledged(&self, at: Coordinate) -> Result<(), Over> {
         let dump = self.dump.as_ref().expect("only a dump is acknowledged");
-        let acknowledged = ReplicaInput::Acknowledged {
-            replica: dump.id,
-            at,
-        };
-        let told = dump.inbox.replica(acknowledged).await;
-        told.map_err(|_| Over("this node is being stopped".to_owned()))
+        Ok(dump.feed.acknowledged(at).await?)
     }
 
-    async fn begin(&mut self, line: &mut Line, request: DumpRequest) -> Result<(), Over> {
+    fn begin(&mut self, line: &mut Line, request: DumpRequest) -> Result<(), Over> {
         let Some(reader) = self.port.reader.get() else {
             return Err(Over("this node has no log to serve".to_owned()));
         };
         let id = ReplicaId(u64::from(self.place.number()));
         line.block = compressed::block(&line.session);
-        let (registry, inbox) = (self.port.registry.clone(), self.port.inbox.clone());
+        let registry = self.port.registry.clone();
         let (clients, effects) = {
             let mut dumps = registry.dumps();
             let clients = 1 + dumps.len();
@@ -332,22 +322,15 @@ impl<'a> Connection<'a> {
             request.server_id
         );
         self.dump = Some(Dump {
-            id,
+            feed: self.port.feeds.begin(id, request),
             client,
             effects,
             reader: reader.of_client(id.0),
             one_of_few: clients <= FEW,
             has_all: false,
             registry,
-            inbox: inbox.clone(),
         });
-        let asked = inbox
-            .replica(ReplicaInput::Dump {
-                replica: id,
-                request,
-            })
-            .await;
-        asked.map_err(|_| Over("this node is being stopped".to_owned()))
+        Ok(())
     }
 
     /// Does what the node says, and all that is queued behind it.
@@ -416,12 +399,7 @@ impl<'a> Connection<'a> {
         }
         let bytes = std::mem::take(&mut line.drained);
         if let Some(dump) = &self.dump {
-            let drained = ReplicaInput::Drained {
-                replica: dump.id,
-                bytes,
-            };
-            let told = dump.inbox.replica(drained).await;
-            told.map_err(|_| Over("this node is being stopped".to_owned()))?;
+            dump.feed.drained(bytes).await?;
         }
         Ok(())
     }
@@ -483,8 +461,9 @@ mod tests {
             heartbeat_v2: false,
             checksum: false,
             clock: false,
+            over_holes: false,
         };
-        assert!(connection.begin(&mut line, request).await.is_ok());
+        assert!(connection.begin(&mut line, request).is_ok());
         (connection, end)
     }
 

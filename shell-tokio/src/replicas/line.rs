@@ -16,7 +16,7 @@ use kingbus_core::replica::Session;
 use kingbus_core::types::Slice;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, oneshot};
 use tokio::time::timeout;
 
 use super::halves::ToClient;
@@ -55,6 +55,8 @@ pub(super) struct Way {
     waiting: Arc<AtomicUsize>,
     /// What the node's thread may send with, and what was written lately.
     direct: Option<(Arc<Mutex<Line>>, Arc<Cache>)>,
+    /// Gets the next effect in the client's place, if that is a refusal.
+    pub(super) refusals: Option<oneshot::Sender<ReplicaEffect>>,
 }
 
 /// The end of the client's thread.
@@ -77,6 +79,7 @@ pub(super) fn way(direct: Option<(Arc<Mutex<Line>>, Arc<Cache>)>) -> (Way, Effec
         queue: to,
         waiting: waiting.clone(),
         direct,
+        refusals: None,
     };
     (way, Effects { queue, waiting })
 }

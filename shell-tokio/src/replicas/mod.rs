@@ -5,6 +5,7 @@ pub mod access;
 mod clients;
 mod connection;
 mod denials;
+pub mod feed;
 mod halves;
 mod line;
 mod outbox;
@@ -24,7 +25,7 @@ use kingbus_core::auth::make_key;
 use kingbus_core::node::port::{ReplicaEffect, Serving};
 use kingbus_core::replica::{Greeting, Identity, ServerKey};
 use kingbus_core::types::ReplicaId;
-use tokio::sync::{OnceCell, Semaphore, watch};
+use tokio::sync::{OnceCell, Semaphore, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -32,12 +33,14 @@ use tracing::{info, warn};
 use self::access::Access;
 use self::clients::{Clients, Place};
 use self::denials::{Denials, Refused};
+use self::feed::Feeds;
 use self::line::Way;
 use self::own_dump::OwnDumps;
 use self::shared::Shared;
 use self::strangers::{Stranger, Strangers};
 use self::threads::{Accepted, Threads};
 use crate::admin::requests::Requests;
+use crate::archive::Archive;
 use crate::counted::Counted;
 use crate::counters::CLIENTS;
 use crate::disk::Reader;
@@ -63,9 +66,22 @@ impl Registry {
             | ReplicaEffect::Eof { replica }
             | ReplicaEffect::Close { replica } => *replica,
         };
-        if let Some(way) = self.dumps().get(&id) {
-            way.carry_out(effect);
+        if let Some(way) = self.dumps().get_mut(&id) {
+            match (way.refusals.take(), &effect) {
+                // Nobody listens once the client is gone.
+                (Some(diverted), ReplicaEffect::Refuse { .. }) => drop(diverted.send(effect)),
+                _ => way.carry_out(effect),
+            }
         }
+    }
+
+    /// The client's next effect, if that is a refusal; the client does not get it then.
+    fn divert_refusal(&self, replica: ReplicaId) -> oneshot::Receiver<ReplicaEffect> {
+        let (diverted, refusal) = oneshot::channel();
+        if let Some(way) = self.dumps().get_mut(&replica) {
+            way.refusals = Some(diverted);
+        }
+        refusal
     }
 
     /// Whether a client waits for the next commit.
@@ -99,8 +115,7 @@ pub struct Port {
     pub serving: ServingState,
     /// Stored bytes; none before this node serves.
     pub reader: Arc<OnceLock<Reader>>,
-    /// The node.
-    pub inbox: Inbox,
+    feeds: Feeds,
     /// Clients with a dump.
     pub registry: Registry,
     own_dumps: OwnDumps,
@@ -125,10 +140,18 @@ impl Port {
         inbox: Inbox,
         keys: Keys,
         port: u16,
+        archive: Archive,
     ) -> Port {
-        let (reader, registry) = (Arc::default(), Registry::default());
+        let reader = Arc::default();
+        let feeds = Feeds {
+            registry: Registry::default(),
+            inbox,
+            requests: Arc::default(),
+            archive: Arc::new(archive),
+            server_id: identity.server_id,
+        };
         Port {
-            own_dumps: OwnDumps::new(Arc::clone(&reader), registry.clone(), inbox.clone()),
+            own_dumps: OwnDumps::new(Arc::clone(&reader), feeds.clone()),
             identity,
             access,
             places: Arc::new(Semaphore::new(connections_max)),
@@ -136,9 +159,9 @@ impl Port {
             denials: Denials::default(),
             serving: ServingState::not("it begins"),
             reader,
-            inbox,
-            registry,
-            requests: Arc::default(),
+            registry: feeds.registry.clone(),
+            requests: feeds.requests.clone(),
+            feeds,
             keys,
             password_key: OnceCell::new(),
             clients: Clients::new(),
@@ -300,7 +323,15 @@ mod tests {
             tls: Tls::None,
         });
         let (_, access) = watch::channel(access);
-        let port = Port::new(identity, access, connections_max, inbox, keys, 3307);
+        let port = Port::new(
+            identity,
+            access,
+            connections_max,
+            inbox,
+            keys,
+            3307,
+            Archive::default(),
+        );
         port.serving.set(Serving::Yes {
             version: "9.7.4".to_owned(),
             binlog_checksum: "CRC32".to_owned(),

@@ -1,16 +1,22 @@
-//! A dump that this process reads itself: for SHOW BINLOG EVENTS, and for programs that read changes of rows.
+//! A dump that this process reads itself: for SHOW BINLOG EVENTS, changes of rows, and whole files.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
+use kingbus_core::event::FileCut;
+use kingbus_core::node::port::ReplicaEffect;
 use kingbus_core::replica::DumpRequest;
 use kingbus_core::types::{ReplicaId, Slice, Span};
 
-use super::{Registry, line};
+use super::feed::{Feed, Feeds};
+use super::line;
+use crate::admin::requests::SILENT;
+use crate::archive::Archive;
 use crate::disk::{Reader, Stored};
-use crate::driver::Inbox;
+
+/// A file is given out in pieces of this length or more.
+const FILE_PIECE_BYTES: usize = 256 << 10;
 
 /// Numbers of these dumps; those of connections are below.
 const NUMBERS_FROM: u64 = 1 << 32;
@@ -19,17 +25,15 @@ const NUMBERS_FROM: u64 = 1 << 32;
 #[derive(Clone)]
 pub struct OwnDumps {
     reader: Arc<OnceLock<Reader>>,
-    registry: Registry,
-    inbox: Inbox,
+    feeds: Feeds,
     last: Arc<AtomicU64>,
 }
 
 /// One of them, until it is dropped.
 pub struct OwnDump {
-    replica: ReplicaId,
+    feed: Feed,
     effects: line::Effects,
     reader: Reader,
-    all: OwnDumps,
     /// Bytes of what came last. The node hears that they were taken when more is wanted.
     taken: u64,
 }
@@ -38,7 +42,7 @@ pub struct OwnDump {
 pub enum Piece {
     /// Events, one behind the other.
     Events {
-        /// Made by the node.
+        /// Made by the node, or out of the archive.
         head: Bytes,
         /// Out of the log.
         body: Option<Body>,
@@ -90,13 +94,17 @@ impl std::fmt::Display for Ended {
 
 impl OwnDumps {
     /// From this node, once there is a log.
-    pub(super) fn new(reader: Arc<OnceLock<Reader>>, registry: Registry, inbox: Inbox) -> OwnDumps {
+    pub(super) fn new(reader: Arc<OnceLock<Reader>>, feeds: Feeds) -> OwnDumps {
         OwnDumps {
             reader,
-            registry,
-            inbox,
+            feeds,
             last: Arc::new(AtomicU64::new(NUMBERS_FROM)),
         }
+    }
+
+    /// Where dumps get what the nodes have no more.
+    pub fn archive(&self) -> &Arc<Archive> {
+        &self.feeds.archive
     }
 
     /// The body of an entry. None: it cannot be read.
@@ -105,33 +113,25 @@ impl OwnDumps {
     }
 
     /// Begins one. None: there is no node.
-    pub async fn begin(&self, request: DumpRequest) -> Option<OwnDump> {
+    pub fn begin(&self, request: DumpRequest) -> Option<OwnDump> {
         let replica = ReplicaId(self.last.fetch_add(1, Ordering::Relaxed));
         let reader = self.reader.get()?.of_client(replica.0);
         let (way, effects) = line::way(None);
-        self.registry.dumps().insert(replica, way);
-        let dump = OwnDump {
-            replica,
+        self.feeds.registry.dumps().insert(replica, way);
+        Some(OwnDump {
+            feed: self.feeds.begin(replica, request),
             effects,
             reader,
-            all: self.clone(),
             taken: 0,
-        };
-        let asked = ReplicaInput::Dump { replica, request };
-        self.inbox.replica(asked).await.ok()?;
-        Some(dump)
+        })
     }
 }
 
 impl OwnDump {
     /// What comes next; waits for it, and is not to be called again if it is dropped before.
     pub async fn next(&mut self) -> Result<Piece, Ended> {
-        let (replica, bytes) = (self.replica, std::mem::take(&mut self.taken));
-        if bytes > 0 {
-            let drained = ReplicaInput::Drained { replica, bytes };
-            let drained = self.all.inbox.replica(drained).await;
-            drained.map_err(|_| Ended::Closed)?;
-        }
+        let drained = self.feed.drained(std::mem::take(&mut self.taken)).await;
+        drained.map_err(|_| Ended::Closed)?;
         let effect = self.effects.next().await.ok_or(Ended::Closed)?;
         self.effects.begun();
         match effect {
@@ -157,13 +157,38 @@ impl OwnDump {
     }
 }
 
-impl Drop for OwnDump {
-    fn drop(&mut self) {
-        let replica = self.replica;
-        self.all.registry.dumps().remove(&replica);
-        let inbox = self.all.inbox.clone();
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { inbox.replica(ReplicaInput::Closed { replica }).await });
+/// The bytes of one binlog file, as far as the store has it.
+pub struct OwnFile {
+    /// None: the file has ended.
+    dump: Option<OwnDump>,
+    cut: FileCut,
+}
+
+impl OwnFile {
+    /// The status lists it as a reader called `client`.
+    pub fn open(dumps: &OwnDumps, client: &str, name: &str) -> Result<OwnFile, String> {
+        let dump = dumps
+            .begin(DumpRequest::from_file(client, name))
+            .ok_or(SILENT)?;
+        Ok(OwnFile {
+            dump: Some(dump),
+            cut: FileCut::new(name),
+        })
+    }
+
+    /// The next bytes. None: the file has ended.
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
+        let mut out = Vec::new();
+        while let Some(dump) = self.dump.as_mut().filter(|_| out.len() < FILE_PIECE_BYTES) {
+            let has_ended = match dump.next().await.map_err(|ended| ended.to_string())? {
+                Piece::Events { head, body, .. } => {
+                    self.cut.take(&head, &mut out)
+                        || body.is_some_and(|body| self.cut.take(body.events(), &mut out))
+                }
+                Piece::End => true,
+            };
+            self.dump.take_if(|_| has_ended);
         }
+        Ok(Some(out).filter(|out| !out.is_empty()))
     }
 }

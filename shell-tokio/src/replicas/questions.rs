@@ -6,6 +6,7 @@ use kingbus_core::encryption::SslMode;
 use kingbus_core::node::catalog::SourceDefinition;
 use kingbus_core::node::status::ListedFile;
 use kingbus_core::replica::{DumpRequest, EventRows, Events, FileSize, NewSource, Question, Told};
+use kingbus_core::source::number;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -37,7 +38,11 @@ impl Port {
         let done = |done: Result<(), Refusal>| done.map(|()| Told::Done);
         let answered = match question {
             Question::Status => match requests.status().await {
-                Some(status) => Ok(Told::Status(status)),
+                Some(mut status) => {
+                    // Debezium reads `gtid_purged` to decide whether it can go on.
+                    self.feeds.archive.widen(&mut status);
+                    Ok(Told::Status(status))
+                }
                 None => Err((0, GONE.to_owned())),
             },
             Question::Wait(gtids, ms) => {
@@ -55,14 +60,8 @@ impl Port {
                 }
             }
             Question::Clients => Ok(Told::Clients(self.clients.known())),
-            Question::Files => list(&requests).await.map(|files| {
-                let size = |listed: ListedFile| FileSize {
-                    name: listed.file.name,
-                    bytes: listed.bytes,
-                };
-                Told::Files(files.into_iter().map(size).collect())
-            }),
-            Question::Find(sought) => match requests.find(sought).await {
+            Question::Files => self.files(&requests).await,
+            Question::Find(sought) => match self.feeds.archive.find(&requests, sought).await {
                 Ok(found) => Ok(Told::Found(Box::new(found))),
                 Err(text) => Err((NOT_EXECUTED, text)),
             },
@@ -99,7 +98,44 @@ impl Port {
         answered.unwrap_or_else(|(code, text)| Told::Refused(code, text))
     }
 
+    /// The files that the archive adds, as far as this node knows, and those of the nodes.
+    async fn files(&self, requests: &Requests) -> Result<Told, Refusal> {
+        let own = list(requests).await?;
+        let mut all = self.archived(requests).await?;
+        all.retain(|file| {
+            own.first()
+                .is_none_or(|first| number(&file.name) < number(&first.file.name))
+        });
+        all.extend(own.into_iter().map(|listed| FileSize {
+            name: listed.file.name,
+            bytes: listed.bytes,
+        }));
+        Ok(Told::Files(all))
+    }
+
+    async fn archived(&self, requests: &Requests) -> Result<Vec<FileSize>, Refusal> {
+        let Some(seen) = self.feeds.archive.seen() else {
+            return Ok(Vec::new());
+        };
+        let status = requests.status().await.ok_or((0, GONE.to_owned()))?;
+        let files = seen.inventory.unbroken(&(&*status).into()).iter();
+        Ok(files
+            .map(|file| FileSize {
+                name: file.name.clone(),
+                bytes: file.bytes,
+            })
+            .collect())
+    }
+
     async fn purge(&self, requests: &Requests, file: String) -> Result<(), Refusal> {
+        if self
+            .archived(requests)
+            .await?
+            .iter()
+            .any(|archived| archived.name == file)
+        {
+            return Ok(());
+        }
         let files = list(requests).await?;
         if !files.iter().any(|listed| listed.file.name == file) {
             let text = "Target log not found in binlog index".to_owned();
@@ -162,19 +198,11 @@ impl Port {
     async fn events(&self, wanted: Events) -> Result<Told, Refusal> {
         let mut rows = EventRows::new(wanted);
         let request = DumpRequest {
-            executed: Default::default(),
             place: Some(rows.place()),
-            by_gtid: false,
-            uuid: None,
-            server_id: 0,
-            client: "SHOW BINLOG EVENTS".to_owned(),
-            non_block: true,
-            heartbeat_ms: 0,
-            heartbeat_v2: false,
-            checksum: true,
-            clock: false,
+            over_holes: false,
+            ..DumpRequest::from_file("SHOW BINLOG EVENTS", "")
         };
-        let dump = self.own_dumps().begin(request).await;
+        let dump = self.own_dumps.begin(request);
         let mut dump = dump.ok_or((0, GONE.to_owned()))?;
         let told = loop {
             match dump.next().await {

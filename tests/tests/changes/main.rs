@@ -8,7 +8,6 @@ mod types;
 use std::collections::BTreeMap;
 
 use kingbus_tests::check::wait_same_executed;
-use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
@@ -170,68 +169,6 @@ fn rows_of(lines: &[Value]) -> Vec<&str> {
         .into_iter()
         .filter_map(|line| line["op"].as_str())
         .collect()
-}
-
-#[test]
-fn database_gets_back_to_where_it_was_before_a_mistake() {
-    let stage = Stage::new("point", 1, &[]);
-    stage.source.run(&[
-        "CREATE DATABASE shop",
-        "CREATE TABLE shop.orders (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(99))",
-        "INSERT INTO shop.orders (v) VALUES ('in the backup')",
-    ]);
-    let backup = stage.scratch.path().join("backup.sql");
-    stage.source.back_up(&backup);
-    for n in 0..50 {
-        stage.source.run(&[&format!(
-            "INSERT INTO shop.orders (v) VALUES ('behind it {n}')"
-        )]);
-    }
-    let expected: Vec<(u64, String)> = stage.source.rows("SELECT * FROM shop.orders");
-    stage
-        .source
-        .run(&["DROP TABLE shop.orders", "CREATE TABLE shop.later (a INT)"]);
-    stage
-        .cluster
-        .wait_executed(&stage.source.executed(), seconds(30));
-
-    // docs/point-in-time.md, step by step.
-    let all = changes(&stage, 0, &["--after", "earliest", "--tables", "shop.*"]);
-    let mistake = all.iter().find(|line| {
-        line["text"]
-            .as_str()
-            .is_some_and(|text| text.starts_with("DROP TABLE"))
-    });
-    let gtid = mistake.expect("it is in the binlog")["gtid"]
-        .as_str()
-        .expect("text")
-        .to_owned();
-    let (text, done) = stage.cluster.nodes[0].command(&["restore-point", &gtid], None);
-    assert!(done, "{text}");
-    let restored = Server::start(&stage.scratch, "restored", &[]);
-    restored.run_file(&backup);
-    let port = stage.cluster.nodes[0].port().to_string();
-    let text = text.replace("'NODE'", "'127.0.0.1'").replace("3307", &port);
-    let text = text.replace("PASSWORD='PASSWORD'", &format!("PASSWORD='{REPL}'"));
-    let text = text.replace("USER='repl'", &format!("USER='{REPL}'"));
-    let code: Vec<&str> = text
-        .lines()
-        .filter(|line| !line.starts_with("--"))
-        .collect();
-    let code = code.join("\n");
-    let mut statements = code.split(';').map(str::trim).filter(|one| !one.is_empty());
-    let mut next = || statements.next().expect("a statement");
-    restored.run(&[next(), next()]);
-    assert_eq!(next(), "SHOW REPLICA STATUS");
-    wait::until("the applier stops", seconds(60), || {
-        let state = "SELECT SERVICE_STATE FROM performance_schema.replication_applier_status";
-        (restored.row::<String>(state)? == "OFF").then_some(())
-    });
-    restored.run(&[next(), next()]);
-    assert_eq!(
-        restored.rows::<(u64, String)>("SELECT * FROM shop.orders"),
-        expected
-    );
 }
 
 #[test]

@@ -11,11 +11,8 @@ use crate::node::health::report::ReplicaReport;
 use crate::node::port::{DumpRequest, Effect, ReplicaEffect, ReplicaInput};
 use crate::node::status::ReplicaStatus;
 use crate::planted::{Bug, planted};
-use crate::replica::ERROR_TEXT_BYTES_MAX;
+use crate::replica::dump_errors::{FATAL_ERROR_READING_BINLOG, purged_text};
 use crate::types::{Coordinate, Index, ReplicaId, TICK_MS};
-
-/// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG.
-const FATAL_ERROR_READING_BINLOG: u16 = 1236;
 
 /// Cursors by connection.
 #[derive(Debug, Default, Serialize)]
@@ -274,58 +271,5 @@ impl Node {
             acknowledged: cursor.acknowledged.clone(),
         });
         status.collect()
-    }
-}
-
-/// What a source says of transactions that it has purged. It must name them, and an error has not much
-/// room: what the replica has is left out first.
-fn purged_text(executed: &GtidSet, missing: &GtidSet) -> String {
-    let why = "Cannot replicate because the source purged required binary logs. Replicate the missing \
-               transactions from elsewhere, or provision a new replica from backup. Consider increasing the \
-               source's binary log expiration period.";
-    let (executed, missing) = (executed.to_string(), missing.to_string());
-    let text = format!(
-        "{why} The GTID set sent by the replica is '{executed}', and the missing transactions are '{missing}'"
-    );
-    if text.len() <= ERROR_TEXT_BYTES_MAX {
-        return text;
-    }
-    let text = format!("{why} The missing transactions are '{missing}'");
-    if text.len() <= ERROR_TEXT_BYTES_MAX {
-        return text;
-    }
-    let more = "... and more";
-    let end = text.floor_char_boundary(ERROR_TEXT_BYTES_MAX - more.len());
-    format!("{}{more}", &text[..end])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn set(uuids: u8) -> GtidSet {
-        let one = |n: u8| format!("{n:02x}1fd7aa-1111-2222-3333-444444444444:1-1000000");
-        let all: Vec<String> = (0..uuids).map(one).collect();
-        all.join(",").parse().expect("a set")
-    }
-
-    #[test]
-    fn error_names_what_is_missing_however_much_the_replica_has() {
-        let text = purged_text(&set(1), &set(1));
-        assert!(text.contains("sent by the replica is '001fd7aa"), "{text}");
-        for (has, misses) in [(4, 1), (200, 3), (0, 4)] {
-            let text = purged_text(&set(has), &set(misses));
-            assert!(text.len() <= ERROR_TEXT_BYTES_MAX);
-            assert!(text.ends_with(&format!("are '{}'", set(misses))), "{text}");
-        }
-        let text = purged_text(&set(0), &set(200));
-        assert!(
-            text.len() <= ERROR_TEXT_BYTES_MAX && text.ends_with("... and more"),
-            "{text}"
-        );
-        assert!(
-            text.contains("are '001fd7aa-1111-2222-3333-444444444444:1-1000000,"),
-            "{text}"
-        );
     }
 }

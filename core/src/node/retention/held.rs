@@ -3,6 +3,7 @@
 use super::Limit;
 use crate::node::Node;
 use crate::node::config::CONTACT_LOST_MS;
+use crate::node::consumers::ARCHIVE;
 use crate::types::{Index, NodeId};
 
 impl Node {
@@ -23,6 +24,13 @@ impl Node {
             .map(|(needed, _)| needed)
             .min()
             .unwrap_or(Index(u64::MAX))
+    }
+
+    /// The first entry that is not archived, if no purge may go beyond it.
+    pub(super) fn unarchived(&self) -> Option<Index> {
+        let archive = self.applied.catalog.consumers.get(ARCHIVE);
+        let first = archive.map_or(Index(0), |archive| archive.entry);
+        self.config.conduct.requires_archive.then_some(first)
     }
 
     /// Notes whether somebody holds what is beyond a limit, and who does.
@@ -89,6 +97,9 @@ impl Node {
             )
         });
         let readers = replicas.into_iter().chain(consumers).chain(schemas);
-        readers.chain(others.flatten())
+        let archive = self
+            .unarchived()
+            .map(|first| (first, Some("it is not archived yet".to_owned())));
+        readers.chain(archive).chain(others.flatten())
     }
 }

@@ -254,7 +254,7 @@ impl Node {
         self.applied.log_bytes - base.map_or(0, |base| base.applied.log_bytes)
     }
 
-    pub(super) fn files_found(&mut self, answered: u64, files: Vec<BinlogFile>) {
+    pub(super) fn files_found(&mut self, answered: u64, mut files: Vec<BinlogFile>) {
         let wish = match &self.retention.stage {
             Stage::Files { token, wish } if *token == answered => wish.clone(),
             Stage::Idle
@@ -264,6 +264,9 @@ impl Node {
             | Stage::Proposed { .. } => return,
         };
         self.retention.stage = Stage::Idle;
+        if let (Wish::Limit(_), Some(unarchived)) = (&wish, self.unarchived()) {
+            files.retain(|file| file.first <= unarchived);
+        }
         let more = files.last().filter(|_| files.len() == FILES_READ_MAX);
         match &wish {
             Wish::Limit(Limit::Seconds) | Wish::Time { .. } => self.ask_ages(wish, files),
@@ -341,8 +344,8 @@ impl Node {
         if file.first > self.needed() {
             let name = &file.name;
             let text = format!(
-                "a node or a replica still needs what is before {name}: see the status of the nodes; wait \
-                 for it, or stop it"
+                "a node or a replica still needs what is before {name}, or a consumer or the archive does: \
+                 see the status of the nodes; wait for it, or stop it"
             );
             return self.refuse_wish(wish, &text);
         }

@@ -11,6 +11,9 @@ use crate::types::Index;
 /// Consumers at once.
 pub const CONSUMERS_MAX: usize = 256;
 
+/// The consumer by which the log knows how far the archive is.
+pub const ARCHIVE: &str = "archive";
+
 /// Longest name.
 pub const CONSUMER_NAME_BYTES_MAX: usize = 64;
 

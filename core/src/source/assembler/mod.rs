@@ -7,12 +7,12 @@ use bytes::buf::Limit;
 
 use self::files::{FIRST_POSITION, FileHead, FileHeader};
 use super::chunks::Chunks;
-use super::crc::{self, Crc};
 use super::history::{Finding, History};
 use super::stored::{LastTransaction, StoredFile};
 use super::{Failure, lost_text};
 use crate::chunk::CHUNK_BYTES_MAX;
 use crate::event::boundary::{Boundary, Step};
+use crate::event::crc::{self, Crc};
 use crate::event::{
     Checksum, FormatDescription, Header, Heartbeat, Rotate, checksum_ok, flags, kind, with_checksum,
 };

@@ -180,6 +180,21 @@ async function showFiles() {
   byId("older").textContent = older > 0 ? `and ${number(older)} older ones: kingbus binlogs lists all` : "";
 }
 
+async function showArchive() {
+  const archive = await ask("v1/archive");
+  byId("archiving").hidden = archive.url === null;
+  if (archive.url === null) return;
+  const more = archive.waiting > 1 ? ` and ${number(archive.waiting - 1)} more` : "";
+  const since = archive.waiting_since ? `, since ${moment(archive.waiting_since)} UTC` : "";
+  const isKnown = archive.files !== null;
+  table(byId("archive"), ["Place", right("Files"), right("Binlog"), "From", "To", "Not archived yet"],
+    [[archive.url, right(isKnown ? number(archive.files) : "?"), right(isKnown ? bytes(archive.bytes) : "?"),
+      archive.first_file || "", archive.last_file || "",
+      archive.waiting ? archive.first_waiting + more + since : "only the open file"]], "");
+  byId("flaws").replaceChildren(...archive.flaws.slice(-FILES_MAX)
+    .map((text) => make("div", { class: "finding warning" }, text)));
+}
+
 // Says where the transaction is that a person looks for.
 async function find(wanted) {
   const isGtid = wanted.includes(":") && wanted.length > 36;
@@ -231,7 +246,7 @@ async function show() {
   showNodes(status);
   showReplicas(status);
   showConsumers(status);
-  if (turn % FILES_EVERY === 0) await showFiles();
+  if (turn % FILES_EVERY === 0) await Promise.all([showFiles(), showArchive()]);
   if (turn === 0 && location.hash.length > 1) {
     // A link to a transaction: its GTID, or a time, behind the address of the page.
     byId("sought").value = decodeURIComponent(location.hash.slice(1));

@@ -18,14 +18,14 @@ const PIECE_BYTES: usize = 64 << 10;
 const PACKETS_BYTES_MIN: usize = 64 << 10;
 
 impl Connection<'_> {
-    /// Sends events that the node made.
+    /// Sends events that the node made, or that come from the archive.
     pub(super) async fn made(&mut self, line: &mut Line, events: &[u8]) -> Result<(), Over> {
         let mut sent = Sent::default();
         while !self.send(line, events, &mut sent).await? {
             line.write().await?;
         }
         line.drained += events.len() as u64;
-        Ok(())
+        self.tell_drained(line).await
     }
 
     /// Sends stored events.

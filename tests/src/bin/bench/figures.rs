@@ -61,6 +61,11 @@ impl Figures {
         self.all.iter().find(|figure| figure.name == name)
     }
 
+    /// Whether a figure has this in its name.
+    pub fn has(&self, part: &str) -> bool {
+        self.all.iter().any(|figure| figure.name.contains(part))
+    }
+
     /// Prints the figures, and the targets.
     pub fn print(&self) {
         let head = ["", "min", "median", "max"];

@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stdout, reason = "figures are printed on the terminal")]
 
+mod archive;
 mod awake;
 mod carry;
 mod changes;
@@ -52,8 +53,8 @@ struct Arguments {
     /// Only this part: limits, small, large, fanout (or of it fanout-small, fanout-large, fanout-position),
     /// fanout-tls (or
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
-    /// turn-latency-tls, watched, commits, huge, tib, changes, failover, succession, simulator or hour, which
-    /// runs only when it is named;
+    /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
+    /// archive-restore), failover, succession, simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-fanout (turn-fanout-small, turn-fanout-large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
     #[arg(long, value_name = "PART")]
@@ -83,7 +84,7 @@ struct Arguments {
 }
 
 /// The parts, in their order.
-const PARTS: [&str; 26] = [
+const PARTS: [&str; 29] = [
     "limits",
     "small",
     "large",
@@ -101,6 +102,9 @@ const PARTS: [&str; 26] = [
     "huge",
     "tib",
     "changes",
+    "archive-transfer",
+    "archive-cost",
+    "archive-restore",
     "failover",
     "succession",
     "simulator",
@@ -195,6 +199,9 @@ fn main() {
             "huge" => memory::memory(&arguments, &mut figures),
             "tib" => tib::tib(&arguments, &mut figures),
             "changes" => changes::changes(&arguments, &mut figures),
+            "archive-transfer" => archive::transfer(&arguments, &mut figures),
+            "archive-cost" => archive::cost(&arguments, &mut figures),
+            "archive-restore" => archive::restore(&arguments, &mut figures),
             "failover" => failover::failover(&arguments, &mut figures),
             "succession" => failover::succession(&arguments, &mut figures),
             "simulator" => simulator::simulator(&arguments, &mut figures),
@@ -206,6 +213,14 @@ fn main() {
             "turn-fanout-tls-large" => turn::fanouts(&arguments, &mut figures, Size::Large, TLS),
             other => unreachable!("{other} is not among the parts"),
         }
+    }
+    if let Some(line) = arguments
+        .line
+        .as_ref()
+        .filter(|line| !figures.has(&format!("_{line}_m")))
+    {
+        eprintln!("--line: these parts have no line {line}");
+        std::process::exit(2);
     }
     figures.print();
     for other in &arguments.against {

@@ -41,6 +41,7 @@ pub fn targets(figures: &Figures) -> Vec<Target> {
     all.latencies();
     all.times();
     all.changes();
+    all.archive();
     all.memory();
     all.targets
 }
@@ -52,6 +53,43 @@ impl Measured<'_> {
 
     fn ratio(&self, name: &str, to: &str) -> Option<f64> {
         Some(self.median(name)? / self.median(to)?)
+    }
+
+    fn archive(&mut self) {
+        for (name, figure, beside, wanted) in [
+            (
+                "upload / a plain client",
+                "archive_upload_mbs",
+                "archive_plain_client_mbs",
+                0.8,
+            ),
+            (
+                "replica from a bucket / a cold disk",
+                "archive_replica_bucket_mbs",
+                "archive_replica_cold_disk_mbs",
+                0.7,
+            ),
+            (
+                "drain with an archive / without",
+                "archiving: drain_mbs",
+                "alone: drain_mbs",
+                0.97,
+            ),
+            (
+                "latency without an archive / with",
+                "alone: latency_200_ms",
+                "archiving: latency_200_ms",
+                0.97,
+            ),
+            (
+                "restore by following / by a pipe",
+                "restore_following_syncing",
+                "restore_piped_syncing",
+                3.0,
+            ),
+        ] {
+            self.at_least(name, self.ratio(figure, beside), Some(wanted));
+        }
     }
 
     fn changes(&mut self) {

@@ -23,6 +23,7 @@ impl Cursor {
             && *ordinal == chunk.file_ordinal
             && !chunk.begins_file
             && self.position < chunk.start_position
+            && !self.request.over_holes
         {
             let file = file.clone();
             self.refuse_hole(&file, chunk.start_position, acts);

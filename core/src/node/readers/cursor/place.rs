@@ -12,15 +12,12 @@ use crate::event::event_len;
 use crate::gtid::GtidSet;
 use crate::node::config::{CURSOR_ROWS_MAX, FILES_READ_MAX, PLACE_AWAITED_MS, PLACE_RETRY_MS};
 use crate::node::index::{BinlogFile, ChunkRow, Content};
+use crate::replica::dump_errors::{BEYOND_THE_FILE, NO_SUCH_FILE, hole_text, inside_of_event_text};
+use crate::source::number;
 use crate::types::{Coordinate, Index, Span, Tick};
 
 /// Position of the first event in a binlog file.
 pub(in crate::node) const FIRST_POSITION: u64 = 4;
-
-/// MySQL's words.
-const NO_SUCH_FILE: &str = "Could not find first log file name in binary log index file";
-const BEYOND_THE_FILE: &str =
-    "Client requested source to start replication from position > file size";
 
 /// Where a dump begins.
 #[derive(Debug, Default, Serialize)]
@@ -198,11 +195,7 @@ impl Cursor {
                 Err(Way::InsideOfEvent(begins)) => {
                     self.ended = true;
                     let Coordinate { file, position } = inside.place;
-                    acts.push(Act::Refuse(format!(
-                        "log event entry exceeded max_allowed_packet; Increase max_allowed_packet on \
-                         source; the first event '{file}' at {position}: no event begins there, one \
-                         begins at {begins}"
-                    )));
+                    acts.push(Act::Refuse(inside_of_event_text(&file, position, begins)));
                     return Step::Wait;
                 }
                 Err(Way::Hole(begins)) => {
@@ -330,9 +323,7 @@ impl Cursor {
     /// The store lacks what is before a position of the file in which the client begins.
     pub(super) fn refuse_hole(&mut self, file: &str, begins: u64, acts: &mut Vec<Act>) {
         self.ended = true;
-        acts.push(Act::Refuse(format!(
-            "the store has no events of '{file}' before position {begins}: begin there, or with a later file"
-        )));
+        acts.push(Act::Refuse(hole_text(file, begins)));
     }
 
     /// The events of an entry, for the search.
@@ -346,7 +337,9 @@ impl Cursor {
     /// when this node had time to get there.
     fn not_there(&mut self, place: Coordinate, text: &str, view: &View<'_>, acts: &mut Vec<Act>) {
         let until = self.asked_at.after_ms(PLACE_AWAITED_MS);
-        if self.request.non_block || until <= view.now {
+        let first = view.applied.first_file.as_deref().and_then(number);
+        let is_past = number(&place.file).is_some_and(|named| Some(named) < first);
+        if self.request.non_block || is_past || until <= view.now {
             self.ended = true;
             acts.push(Act::Refuse(text.to_owned()));
         } else {

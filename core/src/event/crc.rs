@@ -1,9 +1,9 @@
 //! CRC32 of events, also of one that comes in pieces.
 
-use crate::event::{CHECKSUM_LEN, Checksum, checksum_ok};
+use super::{CHECKSUM_LEN, Checksum, checksum_ok};
 
 /// Whether the last 4 bytes of an event are the CRC32 of the rest.
-pub(super) fn matches(event: &[u8]) -> bool {
+pub(crate) fn matches(event: &[u8]) -> bool {
     let Some((covered, stored)) = event.split_last_chunk::<CHECKSUM_LEN>() else {
         return false;
     };
@@ -12,7 +12,7 @@ pub(super) fn matches(event: &[u8]) -> bool {
 
 /// What a made-up event ends with. A source is not consistent in that: where a file without
 /// checksums follows one with them, or the other way round, ROTATE may have it or not.
-pub(super) fn of_made_up(event: &[u8]) -> Checksum {
+pub(crate) fn of_made_up(event: &[u8]) -> Checksum {
     if checksum_ok(event) {
         Checksum::Crc32
     } else {
@@ -22,7 +22,7 @@ pub(super) fn of_made_up(event: &[u8]) -> Checksum {
 
 /// The CRC32 of an event in pieces.
 #[derive(Debug)]
-pub(super) struct Crc {
+pub(crate) struct Crc {
     hasher: crc32fast::Hasher,
     covered_left: usize,
     stored: Vec<u8>,
@@ -30,7 +30,7 @@ pub(super) struct Crc {
 
 impl Crc {
     /// For an event of this length, header and checksum included.
-    pub(super) fn new(len: usize) -> Crc {
+    pub(crate) fn new(len: usize) -> Crc {
         assert!(len > CHECKSUM_LEN, "an event has a header");
         Crc {
             hasher: crc32fast::Hasher::new(),
@@ -39,7 +39,7 @@ impl Crc {
         }
     }
 
-    pub(super) fn update(&mut self, bytes: &[u8]) {
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
         let (covered, stored) = bytes.split_at(bytes.len().min(self.covered_left));
         self.hasher.update(covered);
         self.covered_left -= covered.len();
@@ -51,7 +51,7 @@ impl Crc {
     }
 
     /// Whether the event, of which all bytes are here, has the CRC32 it should have.
-    pub(super) fn finish(self) -> bool {
+    pub(crate) fn finish(self) -> bool {
         assert_eq!(
             self.stored.len(),
             CHECKSUM_LEN,

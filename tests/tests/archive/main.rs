@@ -1,30 +1,30 @@
 //! The archive: closed binlog files leave the nodes, and come back as they were.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write;
+mod files;
+mod one_log;
+mod point_in_time;
+
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::s3::{self, S3};
+use kingbus_tests::s3::S3;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::told;
 use kingbus_tests::wait::{self, seconds};
 
 /// A cluster that archives there, and its source.
-fn stage(scratch: &Scratch, archive: &str) -> (Cluster, Server) {
-    let mut cluster = Cluster::prepare(scratch, 3, false);
-    for node in &mut cluster.nodes {
-        let config = OpenOptions::new().append(true).open(node.config());
-        let mut config = config.expect("it was written");
-        write!(config, "[archive]\n{archive}").expect("it can be written");
-        let credentials = s3::CREDENTIALS.map(|(name, value)| format!("{name}={value}"));
-        node.wrap(&[&["env"], &credentials.each_ref().map(|one| &one[..])[..]].concat());
-    }
+fn stage(scratch: &Scratch, nodes: usize, archive: &str) -> (Cluster, Server) {
+    let mut cluster = Cluster::prepare(scratch, nodes, false);
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.archive(archive));
     cluster.start_all();
     cluster.leader();
-    let source = Server::start(scratch, "source", &[]);
+    let source = Server::start(scratch, "source", &["--plugin-load-add=mysql_clone.so"]);
     cluster.follow(source.port(), "earliest");
     cluster.wait_source("streaming", seconds(30));
     source.run(&[
@@ -45,16 +45,42 @@ fn fill(source: &Server, rows: usize, bytes: usize) {
 }
 
 fn archive(node: &Node, arguments: &[&str]) -> (String, bool) {
-    let mut command = Command::new(&node.program);
-    command.arg("archive").args(arguments);
-    command.arg("--config").arg(node.config());
-    command.envs(s3::CREDENTIALS);
-    let output = command.output().expect("kingbus runs");
-    let text = [output.stdout, output.stderr].concat();
-    (
-        String::from_utf8_lossy(&text).into_owned(),
-        output.status.success(),
+    node.command(
+        &[&["archive"], arguments, &["--config", text(&node.config())]].concat(),
+        None,
     )
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("a path")
+}
+
+/// The section of an archive in a folder.
+fn in_folder(folder: &Path) -> String {
+    format!("url = \"{}\"\n", folder.display())
+}
+
+/// What a command prints that ends well.
+#[track_caller]
+fn done(node: &Node, arguments: &[&str]) -> String {
+    let (text, done) = node.command(arguments, None);
+    assert!(done, "{arguments:?}: {text}");
+    text
+}
+
+#[track_caller]
+fn refused(node: &Node, arguments: &[&str], words: &str) {
+    let (text, done) = node.command(arguments, None);
+    assert!(!done && text.contains(words), "{arguments:?}: {text}");
+}
+
+/// The folder has these files of the source, byte for byte.
+#[track_caller]
+fn assert_files(source: &Server, folder: &Path, numbers: std::ops::RangeInclusive<u32>) {
+    for name in numbers.map(|number| format!("binlog.{number:06}")) {
+        let own = fs::read(source.folder().join("data").join(&name)).expect("the source has it");
+        assert!(fs::read(folder.join(&name)).ok() == Some(own), "{name}");
+    }
 }
 
 /// Waits until the archive has the files of the source but the last one, and compares their bytes.
@@ -73,11 +99,7 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
     let folder = to.to_str().expect("a path");
     let (text, done) = archive(node, &["get", "--to", folder]);
     assert!(done, "{text}");
-    for file in closed {
-        let own = fs::read(source.folder().join("data").join(file)).expect("the source has it");
-        let got = fs::read(to.join(file)).expect("it was archived");
-        assert!(own == got, "{file}: {} bytes, not {}", got.len(), own.len());
-    }
+    assert_files(source, to, 1..=closed.len() as u32);
     assert!(!to.join(last).exists());
     let (text, done) = archive(node, &["verify"]);
     assert!(done && text.contains("right"), "{text}");
@@ -87,10 +109,9 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
 fn another_leader_goes_on_and_what_is_wrong_is_said() {
     let scratch = Scratch::new("archive");
     let folder = scratch.folder("archive");
-    let url = format!("url = \"{}\"\n", folder.display());
-    let (mut cluster, source) = stage(&scratch, &url);
+    let (mut cluster, source) = stage(&scratch, 3, &in_folder(&folder));
     fill(&source, 3, 100);
-    // Longer than an entry of the log, a block and a part of an upload.
+    // Longer than an entry of the log, and than a block.
     fill(&source, 5, 9_000_000);
     assert_archived(&cluster.nodes[0], &source, &scratch.folder("first"));
 
@@ -108,7 +129,16 @@ fn another_leader_goes_on_and_what_is_wrong_is_said() {
     fs::rename(&folder, &away).expect("moved");
     fill(&source, 1, 100);
     let text = told::everywhere(&scratch, &cluster.nodes[leader], "not-archived");
-    assert!(text.contains("mount it"), "{text}");
+    assert!(
+        text.contains("binlog.000005 waits since 20") && text.contains("mount it"),
+        "{text}"
+    );
+    let page = kingbus_tests::browser::page(
+        &scratch.folder("profile"),
+        cluster.nodes[leader].admin(),
+        "",
+    );
+    assert!(page.contains("binlog.000005, since 20"), "{page}");
     assert!(!folder.exists());
     fs::rename(&away, &folder).expect("moved");
     told::nowhere(&scratch, &cluster.nodes[leader], "not-archived", &text);
@@ -145,7 +175,7 @@ fn database_comes_back_from_an_archive_in_s3_when_all_nodes_are_gone() {
         "url = \"s3://binlog/shop\"\nendpoint = \"{}\"\n",
         s3.endpoint()
     );
-    let (mut cluster, source) = stage(&scratch, &section);
+    let (mut cluster, source) = stage(&scratch, 1, &section);
     fill(&source, 3, 100);
     fill(&source, 3, 9_000_000);
     let files = scratch.folder("files");

@@ -1,0 +1,285 @@
+//! Files that only the archive has: clients get from them what they get from a node that has them.
+
+use std::sync::Arc;
+
+use kingbus_core::archive::{Import, Inventory, Lookup, Manifest, Next, Oldest, Replay, Survey};
+use kingbus_core::chunk::Chunk;
+use kingbus_core::event::{Header, MAGIC, event_len, kind};
+use kingbus_core::gtid::{GtidSet, Tsid};
+use kingbus_core::node::clock::Scn;
+use kingbus_core::node::port::Sought;
+use kingbus_core::node::status::FoundTransaction;
+use kingbus_core::types::{Epoch, Index};
+use proptest::prelude::*;
+use proptest::sample::Index as Pick;
+
+use crate::store::{Asked, Dump, Store};
+use crate::{Files, Shape, at, binlog, shape, stored};
+
+/// A store, and an archive of all its files but the last.
+struct Both {
+    files: Files,
+    store: Store,
+    manifests: Vec<Arc<Manifest>>,
+    oldest: Oldest,
+}
+
+impl Both {
+    fn of(shapes: &[Shape]) -> Both {
+        let (files, store) = stored(
+            &[shapes, &[Shape::Small(2), Shape::File, Shape::Small(2)]].concat(),
+            0,
+            false,
+        );
+        let (mut listed, mut purged, mut manifests) = (store.listed(), GtidSet::new(), Vec::new());
+        let file = listed.pop().map(|last| last.file.name);
+        for (one, archived_s) in listed.into_iter().zip((0..).step_by(100)) {
+            let before = purged.clone();
+            purged.union(&one.gtids);
+            let (name, gtids, scn) = (one.file.name, one.gtids, Scn(purged.count()));
+            manifests.push(Arc::new(Manifest {
+                name,
+                before,
+                gtids,
+                scn,
+                archived_s,
+                whole: true,
+                ..Manifest::default()
+            }));
+        }
+        let oldest = Oldest {
+            scn: Scn(purged.count() + 1),
+            purged,
+            file,
+        };
+        Both {
+            files,
+            store,
+            manifests,
+            oldest,
+        }
+    }
+
+    /// Three files with the transactions 1-3, 4-6 and 7-8.
+    fn small() -> Both {
+        Both::of(&[Shape::Small(3), Shape::File, Shape::Small(3), Shape::File])
+    }
+
+    fn inventory(&self) -> Inventory {
+        Inventory::new(self.manifests.clone())
+    }
+
+    fn bytes(&self, name: &str) -> Vec<u8> {
+        let (_, events) = self
+            .files
+            .0
+            .iter()
+            .find(|(known, _)| known == name)
+            .expect("a file");
+        [&MAGIC, &events[..]].concat()
+    }
+
+    /// From the archive in blocks of this length, then from the store.
+    fn dump(&self, asked: Asked, block: usize) -> Dump {
+        let mut replay = Replay::new(asked.request(), 33_070, &self.oldest).expect("it is purged");
+        let (mut out, mut dump) = (Vec::new(), Dump::default());
+        let rest = loop {
+            let read = match replay.choose(&self.inventory(), &self.oldest) {
+                Next::Node(rest) => break Ok(rest),
+                Next::Refuse(text) => Err(text),
+                Next::File(file) => self
+                    .bytes(&file.name)
+                    .chunks(block)
+                    .try_for_each(|one| replay.take(one, &mut out)),
+            };
+            if let Err(text) = read.and_then(|()| replay.end(&mut out)) {
+                break Err(text);
+            }
+        };
+        dump.head(&out);
+        match rest {
+            Err(text) => dump.refused = Some(text),
+            Ok(rest) => {
+                let rest = self.store.dump(
+                    rest.place
+                        .map_or(Asked::Lacking(rest.executed), Asked::Place),
+                );
+                dump.events.extend(rest.events);
+                dump.made.extend(rest.made);
+            }
+        }
+        dump
+    }
+}
+
+fn gtids(first: u64, last: u64) -> GtidSet {
+    let mut set = GtidSet::new();
+    set.add_range(Tsid::untagged(binlog::UUID), first, last);
+    set
+}
+
+/// Without heads and ends of files: a node jumps over some of those.
+fn transactions(mut events: &[u8]) -> Vec<&[u8]> {
+    let all = std::iter::from_fn(|| {
+        events.split_off(..Header::parse(events).map(|_| event_len(events))?)
+    });
+    all.filter(|event| {
+        !matches!(
+            event[4],
+            kind::FORMAT_DESCRIPTION | kind::PREVIOUS_GTIDS | kind::ROTATE
+        )
+    })
+    .collect()
+}
+
+fn block() -> impl Strategy<Value = usize> {
+    prop_oneof![7usize..40, 1_000usize..2_000_000]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+
+    #[test]
+    fn dump_by_position_is_that_of_a_node(
+        shapes in prop::collection::vec(shape(), 0..5),
+        picks in prop::collection::vec((any::<(Pick, Pick)>(), 0u64..3, block()), 6),
+    ) {
+        let both = Both::of(&shapes);
+        for ((file, event), beside, block) in picks {
+            let file = file.index(both.manifests.len());
+            let position = event.get(&both.files.boundaries(file)) + beside / 2;
+            let asked = at(&both.manifests[file].name, position);
+            let (ours, theirs) = (both.dump(asked.clone(), block), both.store.dump(asked.clone()));
+            prop_assert_eq!(ours.refused, theirs.refused);
+            prop_assert!(ours.events == theirs.events, "{:?}", asked);
+            // At the very end of a file, a node begins with the next one.
+            let is_end = both.files.boundaries(file).last() == Some(&position);
+            prop_assert!(is_end || ours.made == theirs.made, "{:?}", asked);
+        }
+    }
+
+    #[test]
+    fn dump_by_gtids_and_search_are_those_of_a_node(
+        shapes in prop::collection::vec(shape(), 0..5),
+        ranges in prop::collection::vec((any::<Pick>(), 0u64..500), 0..4),
+        lacks in any::<Pick>(),
+        block in block(),
+    ) {
+        let both = Both::of(&shapes);
+        let count = both.oldest.purged.count();
+        let number = |pick: Pick| 1 + pick.index(count as usize) as u64;
+        let mut has = GtidSet::new();
+        for (last, len) in ranges {
+            has.union(&gtids(number(last).saturating_sub(len).max(1), number(last)));
+        }
+        let asked = Asked::Lacking(has.minus(&gtids(number(lacks), number(lacks))));
+        let (ours, theirs) = (both.dump(asked.clone(), block), both.store.dump(asked));
+        prop_assert!(transactions(&ours.events) == transactions(&theirs.events));
+
+        let theirs = both.store.find(Sought::Scn(Scn(number(lacks))), 5).expect("it is there");
+        for sought in [Sought::Scn(theirs.scn), Sought::Gtid(theirs.gtid)] {
+            let file = both.inventory().locate(sought, &both.oldest).expect("archived").0.clone();
+            let (bytes, mut lookup) = (both.bytes(&file.name), Lookup::new(sought, file));
+            let ours = bytes.chunks(block).find_map(|one| lookup.take(one).expect("a file"));
+            prop_assert_eq!(ours, Some(FoundTransaction { entry: Index(0), ..theirs.clone() }));
+        }
+    }
+
+    #[test]
+    fn import_stores_every_byte(shapes in prop::collection::vec(shape(), 0..5), block in block()) {
+        let (both, mut stored) = (Both::of(&shapes), Vec::new());
+        let mut import = Import::new(Epoch(1), GtidSet::new(), None);
+        for (name, _) in &both.files.0 {
+            import.begin(name, false).expect("a name");
+            for bytes in both.bytes(name).chunks(block) {
+                import.take(bytes).expect("a file");
+                while let Some((seq, body)) = import.poll() {
+                    let chunk = Chunk::parse(&body).expect("a chunk");
+                    stored.extend_from_slice(&body[chunk.events_from as usize..chunk.events_to as usize]);
+                    import.committed(seq);
+                }
+            }
+            import.end(false).expect("it is whole");
+        }
+        prop_assert!(stored == both.files.from(0, 4));
+    }
+}
+
+#[test]
+fn every_flipped_bit_behind_the_first_event_is_found_and_none_panics() {
+    let both = Both::small();
+    let (file, second) = (&both.manifests[1], both.files.boundaries(1)[1] as usize);
+    let sound = both.bytes(&file.name);
+    for bit in 0..sound.len() * 8 {
+        let (mut bytes, mut survey) = (sound.clone(), Survey::verifying());
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let mut import = Import::new(Epoch(1), file.before.clone(), None);
+        let imported = import
+            .begin(&file.name, false)
+            .and(import.take(&bytes))
+            .and(import.end(false));
+        let surveyed = survey.take(&bytes).and(survey.finish(&file.gtids));
+        assert!(
+            bit / 8 < second || imported.is_err() && surveyed.is_err(),
+            "bit {bit}"
+        );
+    }
+}
+
+#[test]
+fn client_is_served_up_to_a_gap_and_told_what_is_missing() {
+    for (lost, missing, first) in [
+        (1, gtids(4, 6), "binlog.000003"),
+        (2, gtids(7, 8), "binlog.000004"),
+    ] {
+        let mut both = Both::small();
+        both.manifests.remove(lost);
+        for asked in [Asked::Lacking(GtidSet::new()), at("binlog.000001", 4)] {
+            let dump = both.dump(asked, 100);
+            assert!(
+                dump.refused
+                    .expect("a gap")
+                    .trim_end_matches('\'')
+                    .ends_with(&missing.to_string())
+            );
+            assert_eq!(
+                [dump.events, both.files.from(lost, 4)].concat(),
+                both.files.from(0, 4)
+            );
+        }
+        assert_eq!(
+            both.dump(Asked::Lacking(missing.clone()), 100).refused,
+            None
+        );
+        assert_eq!(
+            both.inventory().gaps(Some(&both.oldest))[0].missing,
+            missing
+        );
+        assert_eq!(
+            both.inventory().widen(&both.oldest).file.as_deref(),
+            Some(first)
+        );
+    }
+}
+
+#[test]
+fn file_under_another_name_is_not_served() {
+    let mut both = Both::small();
+    both.files.0[0].1 = both.files.0[1].1.clone();
+    let dump = both.dump(Asked::Lacking(GtidSet::new()), 100);
+    assert!(dump.events.is_empty() && dump.refused.expect("it is wrong").contains("manifest"));
+}
+
+#[test]
+fn files_expire_by_both_clocks_and_only_when_the_nodes_have_purged_them() {
+    let mut both = Both::small();
+    let expired =
+        |both: &Both, now_s, keep_s| both.inventory().expired(&both.oldest, now_s, keep_s).len();
+    assert_eq!(
+        [(150, 150), (151, 150), (u64::MAX, 150), (u64::MAX, 0)]
+            .map(|(now, keep)| expired(&both, now, keep)),
+        [0, 1, 1, 2]
+    );
+    both.oldest.file = Some("binlog.000002".to_owned());
+    assert_eq!(expired(&both, u64::MAX, 0), 1);
+}

@@ -1,0 +1,83 @@
+//! A binlog file that a command writes. Whoever finds it under its name finds all of it.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest, Sha256};
+
+use crate::archive::hex;
+
+/// Nothing is left of it unless it is finished.
+pub(super) struct NewFile {
+    file: File,
+    part: PathBuf,
+    path: PathBuf,
+}
+
+impl NewFile {
+    pub(super) fn create(folder: &Path, name: &str) -> Result<NewFile, String> {
+        if name.contains('/') {
+            return Err(format!("`{name}` cannot be the name of a file"));
+        }
+        // `binlog.*` does not match it.
+        let part = folder.join(format!(".{name}.part"));
+        // As mysqld makes its binlog files.
+        let create = |()| {
+            File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o640)
+                .open(&part)
+        };
+        let file = fs::create_dir_all(folder).and_then(create);
+        let file = file.map_err(|error| format!("--to {}: {error}", folder.display()))?;
+        Ok(NewFile {
+            file,
+            part,
+            path: folder.join(name),
+        })
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.file
+            .write_all(bytes)
+            .map_err(|error| format!("{}: {error}", self.part.display()))
+    }
+
+    /// Gives it its name, and returns its length. It replaces only a file that is its own beginning.
+    pub(super) fn finish(self) -> Result<u64, String> {
+        let finish = || {
+            match fs::metadata(&self.path).map(|there| there.len()) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+                Ok(len) if sha256(&self.path, len)? == sha256(&self.part, len)? => {}
+                Ok(_) => {
+                    return Err(io::Error::other(
+                        "another file is there: remove it, or take another folder",
+                    ));
+                }
+            }
+            self.file.sync_all()?;
+            fs::rename(&self.part, &self.path)?;
+            Ok(self.file.metadata()?.len())
+        };
+        finish().map_err(|error| format!("{}: {error}", self.path.display()))
+    }
+}
+
+impl Drop for NewFile {
+    fn drop(&mut self) {
+        // It is not there once it is finished.
+        let _ = fs::remove_file(&self.part);
+    }
+}
+
+/// Of the first bytes of a file.
+pub(super) fn sha256(file: &Path, len: u64) -> io::Result<String> {
+    let mut digest = Sha256::new();
+    io::copy(&mut File::open(file)?.take(len), &mut digest)?;
+    Ok(hex(&digest.finalize()))
+}

@@ -1,0 +1,268 @@
+//! The objects of an archive: their names, and the manifests among them.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use kingbus_core::archive::{FORMAT, Inventory, Manifest};
+use kingbus_core::source::number;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
+
+use super::{Trouble, place};
+use crate::{config, moment};
+
+/// Endings of objects: what is in a file, its bytes, and its encrypted bytes.
+const MANIFEST: &str = ".json";
+const PACKED: &str = ".zst";
+const SEALED: &str = ".zst.enc";
+
+/// Manifests that are fetched at once.
+const FETCHES_MAX: usize = 32;
+
+/// Longest manifest: GTID sets may be in many pieces.
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+
+/// Storage may answer with a whole page.
+const ERROR_CHARS_MAX: usize = 400;
+
+/// A folder or a bucket that was opened; cheap to clone.
+#[derive(Clone)]
+pub struct Bucket {
+    pub(super) store: Arc<dyn ObjectStore>,
+    prefix: Path,
+    given: Arc<config::Archive>,
+}
+
+/// An object that belongs to a binlog file.
+struct Object {
+    file: String,
+    ending: &'static str,
+    /// Seconds since 1970.
+    written_s: u64,
+}
+
+impl Bucket {
+    /// Nothing is sent yet. Error: what is wrong with the place.
+    pub fn open(given: &config::Archive) -> Result<Bucket, String> {
+        let (store, prefix) = place::open(given)?;
+        Ok(Bucket {
+            store,
+            prefix,
+            given: Arc::new(given.clone()),
+        })
+    }
+
+    /// What it was opened with.
+    pub fn given(&self) -> &config::Archive {
+        &self.given
+    }
+
+    fn path(&self, name: &str, ending: &str) -> Path {
+        self.prefix.clone().join(format!("{name}{ending}"))
+    }
+
+    /// Where the bytes of a file are.
+    pub(super) fn path_of(&self, file: &Manifest) -> Path {
+        self.path(&file.name, if file.key.is_some() { SEALED } else { PACKED })
+    }
+
+    pub(super) fn failed(&self, name: &str, what: &str, error: impl Display) -> String {
+        let error = error
+            .to_string()
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
+        format!(
+            "{}: {name} cannot be {what}: {error:.ERROR_CHARS_MAX$}",
+            self.given.url
+        )
+    }
+
+    pub(super) fn unread(&self, name: &str, error: &Error) -> Trouble {
+        match error {
+            Error::NotFound { .. } => match place::check_mounted(&self.given) {
+                Ok(()) => Trouble::Lost(self.failed(name, "read", "it is not there")),
+                Err(text) => Trouble::Away(text),
+            },
+            _ => Trouble::Away(self.failed(name, "read", error)),
+        }
+    }
+
+    /// Error: the file is encrypted with a key that is not among those given.
+    pub(super) fn check_key(&self, file: &Manifest) -> Result<(), String> {
+        match &file.key {
+            Some(print)
+                if self
+                    .given
+                    .keys
+                    .iter()
+                    .all(|key| key.fingerprint() != *print) =>
+            {
+                let text =
+                    format!("it is encrypted with the key {print}: put that into archive.key_file");
+                Err(self.failed(&file.name, "read", text))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// In the order of the log; of each file the manifest first.
+    async fn objects(&self) -> Result<Vec<Object>, String> {
+        place::check_mounted(&self.given)?;
+        let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
+        let listed = listed.map_err(|error| self.failed("it", "listed", error))?;
+        let own = listed.objects.iter().filter_map(|object| {
+            let name = object.location.filename()?;
+            let ending = [MANIFEST, PACKED, SEALED]
+                .into_iter()
+                .find(|ending| name.ends_with(ending))?;
+            Some(Object {
+                file: name.strip_suffix(ending)?.to_owned(),
+                ending,
+                written_s: object.last_modified.timestamp().try_into().unwrap_or(0),
+            })
+        });
+        let mut all: Vec<Object> = own.collect();
+        all.sort_by_key(|object| (number(&object.file), object.ending));
+        Ok(all)
+    }
+
+    /// Whether an object is there.
+    pub(super) async fn has(&self, path: &Path) -> Result<bool, String> {
+        match self.store.head(path).await {
+            Ok(_) => Ok(true),
+            Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(self.failed(path.as_ref(), "looked for", error)),
+        }
+    }
+
+    /// Whether a file is archived.
+    pub(super) async fn has_manifest(&self, name: &str) -> Result<bool, String> {
+        self.has(&self.path(name, MANIFEST)).await
+    }
+
+    async fn manifest(&self, name: &str) -> Result<Manifest, Trouble> {
+        let object = format!("{name}{MANIFEST}");
+        let lost = |what: &dyn Display| Trouble::Lost(self.failed(&object, "read", what));
+        let got = self.store.get(&self.path(name, MANIFEST)).await;
+        let got = got.map_err(|error| self.unread(&object, &error))?;
+        if got.meta.size > MANIFEST_BYTES_MAX {
+            return Err(lost(&"it is too long for a manifest"));
+        }
+        let text = got
+            .bytes()
+            .await
+            .map_err(|error| self.unread(&object, &error))?;
+        let mut file: Manifest = serde_json::from_slice(&text).map_err(|error| lost(&error))?;
+        file.last_commit_us = file
+            .last_commit
+            .as_deref()
+            .and_then(|text| moment::parse(text).ok());
+        match file.format {
+            FORMAT if file.name == name => Ok(file),
+            FORMAT => Err(lost(&format!("it is the manifest of {}", file.name))),
+            other => Err(lost(&format!(
+                "it has format {other}, which a newer kingbus wrote: use that one"
+            ))),
+        }
+    }
+
+    /// From now on the file is archived. Another node may have said the same.
+    pub(super) async fn put_manifest(&self, file: &Manifest) -> Result<(), String> {
+        let text = serde_json::to_string_pretty(file).expect("it can be written") + "\n";
+        let path = self.path(&file.name, MANIFEST);
+        match self
+            .store
+            .put_opts(&path, text.into(), PutMode::Create.into())
+            .await
+        {
+            Ok(_) | Err(Error::AlreadyExists { .. }) => {}
+            Err(error) => return Err(self.failed(&file.name, "archived", error)),
+        }
+        match self.manifest(&file.name).await {
+            Ok(there) if there.sha256 == file.sha256 => Ok(()),
+            Ok(_) => Err(self.is_taken(&file.name)),
+            Err(Trouble::Lost(text)) => Err(format!(
+                "{text}. Delete it: the file is archived again then"
+            )),
+            Err(Trouble::Away(text)) => Err(text),
+        }
+    }
+
+    pub(super) fn is_taken(&self, name: &str) -> String {
+        let text = "other binlog is there: give each cluster a folder of its own";
+        self.failed(name, "archived", text)
+    }
+
+    /// Deletes a file and all before it, the oldest first, so that a refusal leaves no gap. A manifest goes
+    /// before its bytes, which the next call finds if they are left.
+    pub(super) async fn delete_up_to(&self, last: &Manifest) -> Result<(), String> {
+        let is_old =
+            |object: &&Object| (Some(0)..=number(&last.name)).contains(&number(&object.file));
+        let objects = self.objects().await?;
+        for object in objects.iter().filter(is_old) {
+            match self
+                .store
+                .delete(&self.path(&object.file, object.ending))
+                .await
+            {
+                Ok(()) | Err(Error::NotFound { .. }) => {}
+                Err(error) => return Err(self.failed(&object.file, "deleted", error)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The manifests of a bucket by name, or why one cannot be read.
+#[derive(Default)]
+pub struct Manifests(BTreeMap<String, Result<Arc<Manifest>, String>>);
+
+impl Manifests {
+    /// Fetches those of the newest files that are not known yet. What came before an error stays known.
+    pub async fn update(&mut self, bucket: &Bucket, files_max: usize) -> Result<(), String> {
+        let objects = bucket.objects().await?.into_iter().rev();
+        let objects = objects
+            .filter(|object| object.ending == MANIFEST)
+            .take(files_max);
+        let mut listed: BTreeMap<String, u64> = objects
+            .map(|object| (object.file, object.written_s))
+            .collect();
+        self.0.retain(|name, known| {
+            known
+                .as_ref()
+                .is_ok_and(|file| listed.get(name) == Some(&file.archived_s))
+        });
+        listed.retain(|name, _| !self.0.contains_key(name));
+        let fetch = |(name, archived_s): (String, u64)| async move {
+            let file = bucket.manifest(&name).await;
+            (
+                name,
+                file.map(|file| Arc::new(Manifest { archived_s, ..file })),
+            )
+        };
+        let mut fetched = stream::iter(listed).map(fetch).buffered(FETCHES_MAX);
+        while let Some((name, file)) = fetched.next().await {
+            if let Err(Trouble::Away(text)) = file {
+                return Err(text);
+            }
+            self.0.insert(name, file.map_err(String::from));
+        }
+        Ok(())
+    }
+
+    /// Those that can be read.
+    pub fn inventory(&self) -> Inventory {
+        Inventory::new(self.0.values().flatten().cloned().collect())
+    }
+
+    /// What is wrong with the others.
+    pub fn unreadable(&self) -> Vec<String> {
+        self.0
+            .values()
+            .filter_map(|file| file.clone().err())
+            .collect()
+    }
+}

@@ -1,0 +1,102 @@
+//! Serves a dump from the archive until it reaches what the nodes have.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_core::archive::{Manifest, Next, Oldest, Replay};
+use kingbus_core::replica::DumpRequest;
+use tokio::time::{Instant, timeout_at};
+use tracing::info;
+
+use super::{Archive, Bucket, Download, Trouble};
+use crate::admin::requests::{Requests, SILENT};
+use crate::replicas::feed::Outlet;
+
+/// Sends a client what it wants and only the archive has. Returns the request for the rest. None: the archive
+/// has nothing to do with this request.
+pub async fn recall(
+    archive: &Archive,
+    requests: &Requests,
+    (request, server_id): (DumpRequest, u32),
+    to: &Outlet,
+) -> Result<Option<DumpRequest>, Trouble> {
+    let ask = || async {
+        requests
+            .status()
+            .await
+            .ok_or_else(|| Trouble::Away(SILENT.to_owned()))
+    };
+    let (client, heartbeat) = (
+        request.client.clone(),
+        Duration::from_millis(request.heartbeat_ms),
+    );
+    let mut status = ask().await?;
+    let Some(mut replay) = Replay::new(request, server_id, &Oldest::from(&*status)) else {
+        return Ok(None);
+    };
+    // A refusal stops a replica for good, so only a new listing may cause one.
+    let mut doubts = false;
+    loop {
+        let seen = match doubts {
+            true => archive.list(&status).await,
+            false => archive.current(&status).await,
+        };
+        let Some(seen) = seen.map_err(Trouble::Away)? else {
+            return Ok(None);
+        };
+        match replay.choose(&seen.inventory, &Oldest::from(&*status)) {
+            Next::Node(rest) => return Ok(Some(rest)),
+            Next::Refuse(text) if doubts => return Err(Trouble::Lost(text)),
+            Next::Refuse(_) => doubts = true,
+            Next::File(file) => {
+                info!("{client} reads {} from the archive", file.name);
+                send(&mut replay, (&seen.bucket, &file), heartbeat, to).await?;
+                (status, doubts) = (ask().await?, false);
+            }
+        }
+    }
+}
+
+async fn send(
+    replay: &mut Replay,
+    (bucket, file): (&Bucket, &Arc<Manifest>),
+    heartbeat: Duration,
+    to: &Outlet,
+) -> Result<(), Trouble> {
+    let mut download = Download::new(bucket, file)?;
+    let mut due = Instant::now() + heartbeat;
+    loop {
+        let mut coming = pin!(download.next());
+        let block = loop {
+            if heartbeat.is_zero() {
+                break coming.await;
+            }
+            if let Ok(block) = timeout_at(due, &mut coming).await {
+                break block;
+            }
+            let mut beat = Vec::new();
+            replay.heartbeat(&mut beat);
+            to.send(beat).await;
+            due = Instant::now() + heartbeat;
+        };
+        let block = block.map_err(|trouble| match trouble {
+            Trouble::Lost(text) => {
+                Trouble::Lost(format!("{text}. Its transactions are '{}'", file.gtids))
+            }
+            Trouble::Away(_) => trouble,
+        })?;
+        let mut out = Vec::with_capacity(block.as_ref().map_or(0, Vec::len));
+        let taken = match &block {
+            Some(block) => replay.take(block, &mut out),
+            None => replay.end(&mut out),
+        };
+        if !out.is_empty() {
+            to.send(out).await;
+            due = Instant::now() + heartbeat;
+        }
+        if taken.is_err() || block.is_none() {
+            return taken.map_err(Trouble::Lost);
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Keeps a node's view of the archive current, and says what is not archived, since when, and why.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use kingbus_core::gtid::Uuid;
+use kingbus_core::node::status::{ListedFile, Status};
+use tokio::time::{Instant, sleep};
+use tracing::{debug, info, warn};
+
+use super::keeper::Keeper;
+use super::{Archive, locked, noted};
+use crate::admin::requests::Requests;
+use crate::admin::v1::FILES_MAX;
+use crate::counters::{ARCHIVE_WAITING, ARCHIVE_WAITING_S};
+use crate::replicas::own_dump::OwnDumps;
+use crate::{moment, os};
+
+/// Pause between two looks at the node.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The storage is listed when the log says that it has changed, and after this time; sooner while files wait.
+const LISTED_MAX: Duration = Duration::from_secs(600);
+const LISTED_WAITING_MAX: Duration = Duration::from_secs(15);
+
+/// Files that wait without a break for so long are worth a finding, even if nothing fails.
+const WAITING_MAX: Duration = Duration::from_secs(1800);
+
+/// The log says no more often that the reason has changed.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+/// The closed files that are not archived.
+#[derive(Clone, Debug, Default)]
+pub struct Waiting {
+    /// How many.
+    pub files: usize,
+    /// The first of them.
+    pub first: Option<String>,
+    /// The last commit in the first one that tells it, in microseconds since 1970.
+    pub since_us: Option<u64>,
+}
+
+impl Waiting {
+    /// Among the files of the nodes. While the storage was never listed, the log says how far it is.
+    pub fn among(files: &[ListedFile], archive: &Archive, status: &Status) -> Waiting {
+        let (seen, mut number) = (archive.seen(), status.first_scn.number().saturating_sub(1));
+        let mut waiting = Waiting::default();
+        for listed in &files[..files.len().saturating_sub(1)] {
+            number += listed.gtids.count();
+            let is_archived = match &seen {
+                Some(seen) => seen.inventory.get(&listed.file.name).is_some(),
+                None => Some(number) <= noted(status),
+            };
+            if !is_archived {
+                waiting.files += 1;
+                waiting
+                    .first
+                    .get_or_insert_with(|| listed.file.name.clone());
+                waiting.since_us = waiting.since_us.or(listed.last_commit_us);
+            }
+        }
+        waiting
+    }
+
+    fn because(&self, why: &str) -> String {
+        let since = self.since_us.map_or_else(String::new, |us| {
+            format!(" since {:.19}Z", moment::text(us))
+        });
+        match (&self.first, self.files) {
+            (None, _) => why.to_owned(),
+            (Some(first), 1) => format!("{first} waits{since}: {why}"),
+            (Some(first), files) => format!("{first} and {} more wait{since}: {why}", files - 1),
+        }
+    }
+}
+
+/// Looks after the archive from the moment that one is configured, until the node is gone.
+pub async fn watch(dumps: OwnDumps, requests: Arc<Requests>, cluster: Uuid) {
+    let archive = dumps.archive().clone();
+    while archive.given().is_none() {
+        sleep(PAUSE).await;
+    }
+    os::spawn(
+        "archive",
+        Keeper::new(dumps, requests.clone(), cluster).run(),
+    );
+    tokio::join!(list(&archive, &requests), report(&archive, &requests));
+}
+
+async fn list(archive: &Archive, requests: &Requests) {
+    let (mut listed, mut at) = (None, Instant::now());
+    while let Some(status) = requests.next_status().await {
+        let is_settled = archive.seen().is_some() && ARCHIVE_WAITING.load(Ordering::Relaxed) == 0;
+        let longest = if is_settled {
+            LISTED_MAX
+        } else {
+            LISTED_WAITING_MAX
+        };
+        let now = Some((archive.given(), noted(&status), status.first));
+        if listed != now || at.elapsed() >= longest {
+            if let Err(text) = archive.list(&status).await {
+                // The leader reports it, and each client that needs the archive is told.
+                debug!("{text}");
+            }
+            (listed, at) = (now, Instant::now());
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn report(archive: &Archive, requests: &Requests) {
+    let (mut files, mut listed, mut told) = (Vec::new(), None, None::<String>);
+    let (mut rested, mut warned) = (Instant::now(), Instant::now());
+    while let Some(status) = requests.next_status().await {
+        let now = Some((status.first, status.binlog.file.clone()));
+        if listed != now
+            && let Ok(all) = requests.files(FILES_MAX).await
+        {
+            (files, listed) = (all, now);
+        }
+        let waiting = archive
+            .given()
+            .map(|_| Waiting::among(&files, archive, &status))
+            .unwrap_or_default();
+        if waiting.files == 0 {
+            rested = Instant::now();
+        }
+        let since_s = waiting
+            .since_us
+            .map(|us| os::unix_time().saturating_sub(us / 1_000_000));
+        ARCHIVE_WAITING.store(waiting.files, Ordering::Relaxed);
+        ARCHIVE_WAITING_S.store(
+            since_s.unwrap_or(rested.elapsed().as_secs()),
+            Ordering::Relaxed,
+        );
+        let is_slow = status.role == "leader" && rested.elapsed() >= WAITING_MAX;
+        let slow = is_slow.then(|| "the upload has not caught up for half an hour".to_owned());
+        let trouble = locked(&archive.trouble)
+            .clone()
+            .or(slow)
+            .map(|why| waiting.because(&why));
+        match (&told, &trouble) {
+            (_, Some(text))
+                if told.is_none() || told != trouble && warned.elapsed() >= WARNING_PAUSE =>
+            {
+                warn!("the archive is behind: {text}");
+                warned = Instant::now();
+            }
+            (Some(_), None) if status.role == "leader" => info!("binlog is archived again"),
+            _ => {}
+        }
+        if told != trouble {
+            requests.archive_trouble(trouble.clone()).await;
+            told = trouble;
+        }
+        sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,177 @@
+//! Where the events of a dump come from. The node is asked first. If it refuses, the archive sends what it
+//! has, by the same effects and under the same credit, and the node is asked for the rest.
+
+use std::sync::{Arc, OnceLock};
+
+use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
+use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
+use kingbus_core::replica::DumpRequest;
+use kingbus_core::replica::dump_errors::FATAL_ERROR_READING_BINLOG;
+use kingbus_core::types::{Coordinate, ReplicaId};
+use tokio::sync::{oneshot, watch};
+
+use super::Registry;
+use crate::admin::requests::Requests;
+use crate::archive::{self, Archive, Trouble};
+use crate::driver::{Inbox, NodeGone};
+
+/// MySQL's ER_SERVER_SHUTDOWN. A replica connects again after it.
+const TRY_AGAIN: (u16, &str) = (1053, "08S01");
+
+/// What all dumps of a node come from; cheap to clone.
+#[derive(Clone)]
+pub(super) struct Feeds {
+    pub(super) registry: Registry,
+    pub(super) inbox: Inbox,
+    pub(super) requests: Arc<OnceLock<Arc<Requests>>>,
+    pub(super) archive: Arc<Archive>,
+    pub(super) server_id: u32,
+}
+
+/// The client's end of a dump. The node hears when it is dropped.
+pub(super) struct Feed {
+    outlet: Outlet,
+    inbox: Inbox,
+    _alive: oneshot::Sender<()>,
+}
+
+/// The archive's end.
+#[derive(Clone)]
+pub struct Outlet {
+    replica: ReplicaId,
+    registry: Registry,
+    /// Bytes from the archive that the client has not taken.
+    undrained: watch::Sender<u64>,
+}
+
+impl Feeds {
+    /// Begins the dump of a client that is in the registry.
+    pub(super) fn begin(&self, replica: ReplicaId, request: DumpRequest) -> Feed {
+        let outlet = Outlet {
+            replica,
+            registry: self.registry.clone(),
+            undrained: watch::Sender::new(0),
+        };
+        let (alive, dropped) = oneshot::channel();
+        let (all, to) = (self.clone(), outlet.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = dropped => {}
+                Err(NodeGone) = all.attend(request, &to) => all.registry.carry_out(ReplicaEffect::Close { replica }),
+            }
+            all.inbox.replica(ReplicaInput::Closed { replica }).await
+        });
+        Feed {
+            outlet,
+            inbox: self.inbox.clone(),
+            _alive: alive,
+        }
+    }
+
+    /// Returns when the node serves the dump, or the dump is refused.
+    async fn attend(&self, mut request: DumpRequest, to: &Outlet) -> Result<(), NodeGone> {
+        let replica = to.replica;
+        let Some(requests) = self
+            .requests
+            .get()
+            .filter(|_| self.archive.given().is_some())
+        else {
+            return self
+                .inbox
+                .replica(ReplicaInput::Dump { replica, request })
+                .await;
+        };
+        // Once more for each purge that overtakes the client.
+        let refusal = loop {
+            let refused = self.registry.divert_refusal(replica);
+            self.inbox
+                .replica(ReplicaInput::Dump {
+                    replica,
+                    request: request.clone(),
+                })
+                .await?;
+            let Ok(refusal) = refused.await else {
+                return Ok(());
+            };
+            self.inbox.replica(ReplicaInput::Closed { replica }).await?;
+            let refuse = |(code, state), text| ReplicaEffect::Refuse {
+                replica,
+                code,
+                state,
+                text,
+            };
+            request = match archive::recall(&self.archive, requests, (request, self.server_id), to)
+                .await
+            {
+                Ok(Some(rest)) => rest,
+                Ok(None) => break refusal,
+                Err(Trouble::Away(text)) => break refuse(TRY_AGAIN, text),
+                Err(Trouble::Lost(text)) => {
+                    break refuse((FATAL_ERROR_READING_BINLOG, "HY000"), text);
+                }
+            };
+        };
+        self.registry.carry_out(refusal);
+        Ok(())
+    }
+}
+
+impl Outlet {
+    /// Sends events, as soon as the client has credit.
+    pub async fn send(&self, events: Vec<u8>) {
+        if events.is_empty() {
+            return;
+        }
+        let mut undrained = self.undrained.subscribe();
+        drop(
+            undrained
+                .wait_for(|bytes| *bytes < REPLICA_CREDIT_BYTES)
+                .await,
+        );
+        self.undrained
+            .send_modify(|bytes| *bytes += events.len() as u64);
+        // Credit counts the length, so no more memory than that may wait.
+        let head = events.into_boxed_slice().into();
+        self.registry.carry_out(ReplicaEffect::Send {
+            replica: self.replica,
+            head,
+            body: None,
+            is_all: false,
+        });
+    }
+}
+
+impl Feed {
+    /// The client has taken so many bytes. Those of the archive came first.
+    pub(super) async fn drained(&self, mut bytes: u64) -> Result<(), NodeGone> {
+        self.outlet.undrained.send_if_modified(|undrained| {
+            let archived = bytes.min(*undrained);
+            (*undrained, bytes) = (*undrained - archived, bytes - archived);
+            archived > 0
+        });
+        let replica = self.outlet.replica;
+        match bytes {
+            0 => Ok(()),
+            bytes => {
+                self.inbox
+                    .replica(ReplicaInput::Drained { replica, bytes })
+                    .await
+            }
+        }
+    }
+
+    /// A semi-synchronous replica has everything up to here.
+    pub(super) async fn acknowledged(&self, at: Coordinate) -> Result<(), NodeGone> {
+        let replica = self.outlet.replica;
+        self.inbox
+            .replica(ReplicaInput::Acknowledged { replica, at })
+            .await
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.outlet.registry.dumps().remove(&self.outlet.replica);
+    }
+}

@@ -1,0 +1,202 @@
+//! `kingbus dump`, `import` and `verify`, as docs/files.md has them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
+use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::mysqld::Server;
+use kingbus_tests::scratch::Scratch;
+use kingbus_tests::wait::seconds;
+use kingbus_tests::{disk, programs};
+use serde_json::Value;
+
+use crate::{assert_files, done, fill, in_folder, refused, stage, text};
+
+/// The numbers of the transactions that `mysqlbinlog` finds in the files of a folder.
+fn numbers(folder: &Path) -> Vec<u64> {
+    let mut files: Vec<_> = folder
+        .read_dir()
+        .expect("a folder")
+        .flatten()
+        .map(|one| one.path())
+        .collect();
+    files.sort();
+    let read = Command::new(programs::mysql_tool("mysqlbinlog"))
+        .args(["--no-defaults", "-c"])
+        .args(files)
+        .output();
+    let read = read.expect("mysqlbinlog runs");
+    assert!(
+        read.status.success() && read.stderr.is_empty(),
+        "{}",
+        String::from_utf8_lossy(&read.stderr)
+    );
+    let lines = String::from_utf8_lossy(&read.stdout).into_owned();
+    let named = lines.lines().filter(|line| line.contains("GTID_NEXT= '"));
+    named
+        .filter_map(|line| line.split([':', '\'']).nth(2)?.parse().ok())
+        .collect()
+}
+
+#[test]
+fn files_leave_one_store_begin_another_and_are_verified() {
+    let scratch = Scratch::new("files");
+    let archive = scratch.folder("archive");
+    let (mut cluster, source) = stage(&scratch, 1, &(in_folder(&archive) + "required = true\n"));
+    // Transactions 3-5, 6-8, 9-11 and 12-14.
+    [100, 3_000_000, 100, 100]
+        .into_iter()
+        .for_each(|bytes| fill(&source, 3, bytes));
+    cluster.wait_executed(&source.executed(), seconds(30));
+    cluster.purge("binlog.000003");
+    let (node, all, uuid) = (&cluster.nodes[0], scratch.folder("all"), source.uuid());
+    let found = |number: u64| {
+        let found: Value =
+            serde_json::from_str(&done(node, &["find", "--json", &format!("scn:{number}")]))
+                .expect("JSON");
+        let said = |name: &str| found[name].as_str().expect(name).to_owned();
+        [
+            format!("{uuid}:1-{}", number - 1),
+            said("committed"),
+            format!("{}:{}", said("file"), found["position"]),
+        ]
+    };
+    for (nth, (from, until)) in found(5).iter().zip(&found(11)).enumerate() {
+        let to = scratch.folder(&format!("part{nth}"));
+        done(
+            node,
+            &["dump", "--from", from, "--until", until, "--to", text(&to)],
+        );
+        assert_eq!(numbers(&to), [5, 6, 7, 8, 9, 10], "{from}");
+        refused(node, &["dump", "--to", text(&to)], "another file is there");
+    }
+    done(
+        node,
+        &["dump", "--until", &found(11)[0], "--to", text(&all)],
+    );
+    let again = done(
+        node,
+        &["dump", "--until", "binlog.000004", "--to", text(&all)],
+    );
+    assert_eq!(again.matches("is there already").count(), 2, "{again}");
+    assert_files(&source, &all, 1..=4);
+    refused(
+        node,
+        &["dump", "--from", "yesterday", "--to", text(&all)],
+        "no GTID set",
+    );
+
+    // The first of three nodes takes the files. One is missing at first, and then cut off.
+    let elsewhere = Scratch::new("files-anew");
+    let mut anew = Cluster::prepare(&elsewhere, 3, false);
+    anew.nodes.truncate(1);
+    let (config, second) = (anew.nodes[0].config(), all.join("binlog.000002"));
+    let (import, bytes) = (
+        ["import", text(&all), "--config", text(&config)],
+        fs::read(&second).expect("a file"),
+    );
+    fs::remove_file(&second).expect("removed");
+    refused(node, &import, &format!("{uuid}:6-8"));
+    fs::write(&second, &bytes[..5_500_000]).expect("written");
+    refused(node, &import, &format!("cut off in transaction {uuid}:7"));
+    fs::write(&second, &bytes).expect("written");
+    done(node, &import);
+    anew.start_all();
+    anew.wait_serving();
+    refused(node, &import, "in use");
+    let replica = Server::start(&scratch, "replica", &[]);
+    follow(&replica, &anew.ports());
+    wait_same_executed(&source, &replica, seconds(60));
+    anew.follow(source.port(), "earliest");
+    fill(&source, 1, 100);
+    wait_same_executed(&source, &replica, seconds(60));
+    assert_same_data(&source, &replica);
+    source.run(&["CREATE TABLE shop.last (a INT)"]);
+    anew.wait_executed(&source.executed(), seconds(30));
+    let back = scratch.folder("back");
+    done(&anew.nodes[0], &["dump", "--to", text(&back)]);
+    assert_files(&source, &back, 1..=5);
+    anew.nodes[0].stop();
+    refused(node, &import, "take an empty folder");
+    let index = scratch.path().join("index");
+    fs::rename(disk::index(&anew.nodes[0].data()), &index).expect("moved");
+    fs::remove_dir_all(anew.nodes[0].data()).expect("removed");
+    assert!(
+        done(node, &["import", text(&archive), "--config", text(&config)])
+            .contains("binlog.000002: 900")
+    );
+
+    done(node, &["verify"]);
+    let node = &mut cluster.nodes[0];
+    node.stop();
+    done(
+        node,
+        &["verify", "--offline", "--config", text(&node.config())],
+    );
+    disk::flip_bit(&archive.join("binlog.000002.zst"), 2_000);
+    refused(
+        node,
+        &["verify", "--offline", "--config", text(&node.config())],
+        "binlog.000002 cannot be read",
+    );
+    let offline = ["verify", "--offline", "--config", text(&config)];
+    done(node, &offline);
+    // The index of another log.
+    fs::remove_dir_all(node.data().join("index")).expect("removed");
+    fs::rename(&index, node.data().join("index")).expect("moved");
+    refused(
+        node,
+        &[
+            "verify",
+            "--offline",
+            "--no-archive",
+            "--config",
+            text(&node.config()),
+        ],
+        "index",
+    );
+    disk::flip_bit(&disk::segments(&anew.nodes[0].data())[0], 2_000_000);
+    refused(node, &offline, "is damaged at offset");
+}
+
+#[test]
+fn real_files_of_old_and_new_servers_are_imported_or_refused_with_the_reason() {
+    let scratch = Scratch::new("import");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    let (config, file) = (cluster.nodes[0].config(), scratch.path().join("old.000007"));
+    let import = ["import", text(&file), "--config", text(&config)];
+    for (name, reason) in [
+        ("mysql-5.6/row-types", None),
+        ("mysql-5.6/no-checksum", None),
+        ("mysql-9.7/tagged-gtids", None),
+        ("mysql-9.7/transaction-payload", None),
+        ("mysql-9.7/xa", None),
+        ("mysql-9.7/anonymous", Some("gtid_mode=ON")),
+        ("mysql-9.7/encrypted", Some("encrypted")),
+        ("mysql-9.7/magic-only", Some("no head")),
+        ("mariadb-10.11/ddl", Some("MariaDB")),
+    ] {
+        fs::copy(
+            format!("{}/../corpus/{name}.binlog", env!("CARGO_MANIFEST_DIR")),
+            &file,
+        )
+        .expect(name);
+        if let Some(reason) = reason {
+            refused(&cluster.nodes[0], &import, reason);
+            continue;
+        }
+        done(&cluster.nodes[0], &import);
+        cluster.start_all();
+        cluster.wait_serving();
+        let to = scratch.path().join(name);
+        done(&cluster.nodes[0], &["dump", "--to", text(&to)]);
+        assert!(
+            fs::read(to.join("old.000007")).ok() == fs::read(&file).ok(),
+            "{name}"
+        );
+        cluster.nodes[0].stop();
+        fs::remove_dir_all(cluster.nodes[0].data()).expect("removed");
+    }
+}
