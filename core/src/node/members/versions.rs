@@ -97,7 +97,9 @@ impl Node {
             return;
         }
         let due = |at: Tick| at.after_ms(REQUEST_MS_MAX) < self.now;
-        if !self.versions.proposed.is_none_or(due) || self.applied.members.is_empty() {
+        // A node that is being added may run an older program.
+        let is_settled = !self.applied.members.is_empty() && !self.raft.raft.has_pending_conf();
+        if !self.versions.proposed.is_none_or(due) || !is_settled {
             return;
         }
         // Who is not there now may come back with the program that it ran before.
