@@ -52,7 +52,9 @@ impl Node {
         });
     }
 
-    pub(in crate::node) fn listing_found(&mut self, token: u64, files: Vec<BinlogFile>) {
+    pub(in crate::node) fn listing_found(&mut self, token: u64, mut files: Vec<BinlogFile>) {
+        // After a restart the index may have more than is known to be committed.
+        files.retain(|file| file.first <= self.applied.index);
         let begins = self.applied.base.as_ref().map(|base| base.first());
         let Some(listing) = self.listings.0.get_mut(&token) else {
             return;
