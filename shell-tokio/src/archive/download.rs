@@ -97,7 +97,7 @@ impl Download {
         };
         let (bucket, file, number) = (self.bucket.clone(), self.file.clone(), self.table.count());
         let (packed, mut digest) = (self.packed.split_to(len), self.digest.take());
-        let unpacked = os::blocking(move || {
+        let unpacked = os::computing(move || {
             let mut keys = bucket.given().keys.iter();
             let block = match file.key {
                 Some(_) => {

@@ -104,7 +104,7 @@ impl Upload {
             self.name.clone(),
         );
         let (len, number) = (block.len(), self.table.count() + self.packing.len());
-        let packed = os::blocking(move || {
+        let packed = os::computing(move || {
             let packed = blocks::pack(&block).ok()?;
             Some(match bucket.given().keys.first() {
                 Some(key) => key.seal((&name, number), &packed),

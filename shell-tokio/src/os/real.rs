@@ -248,6 +248,9 @@ pub fn blocking<T: Send + 'static>(
     async { answer.await.ok() }
 }
 
+/// The same for what takes the processor for long.
+pub use self::blocking as computing;
+
 /// Starts a named thread, which may wait for the disk. What it spawns runs on it, and ends with it.
 pub fn spawn(name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thread {
     let (alive, ended) = oneshot::channel();

@@ -266,6 +266,11 @@ pub fn blocking<T: Send + 'static>(
     async { answer.await.ok() }
 }
 
+/// Does what takes the processor for long, in no time.
+pub async fn computing<T>(work: impl FnOnce() -> T) -> Option<T> {
+    Some(work())
+}
+
 /// Starts a task; what it waits for on the disk takes time, but no thread.
 pub fn spawn(_name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thread {
     let (alive, ended) = oneshot::channel();
