@@ -23,6 +23,8 @@ pub struct Network {
     links: BTreeMap<Ends, Link>,
     /// No faults any more.
     pub healed: bool,
+    /// When the last message arrives that was sent before all links were healed.
+    pub late_us: u64,
 }
 
 #[derive(Debug)]
@@ -61,6 +63,7 @@ impl Network {
             seed,
             links: BTreeMap::new(),
             healed: false,
+            late_us: 0,
         }
     }
 
@@ -93,6 +96,7 @@ impl Network {
         for link in self.links.values_mut() {
             link.cuts = 0;
             link.connection.heal();
+            self.late_us = self.late_us.max(link.last_us).max(link.busy_us);
             // What waits on a slow link holds up nothing that comes now.
             (link.last_us, link.busy_us, link.bytes) = (0, 0, 0);
         }

@@ -1,6 +1,7 @@
 //! Times without news: a majority that is left alone while faults last, and the rest after the end.
 
 use kingbus_core::node::bounds::Bound;
+use kingbus_core::node::members::Role;
 use kingbus_core::node::port::DiskEffect;
 use kingbus_core::types::NodeId;
 use kingbus_core::version::Version;
@@ -31,16 +32,18 @@ impl World {
         );
         let (hosts, oracles) = (&self.hosts, &self.oracles);
         let refuses = |node: usize| {
-            let is_member = oracles
-                .members
-                .last()
-                .get(NodeId(node as u64 + 1))
-                .is_some();
+            let member = oracles.members.last().get(NodeId(node as u64 + 1));
+            // At a learner's rate, a few long entries take many seconds.
+            let is_learner = member.is_some_and(|member| member.role == Role::Learner);
+            let slack = if is_learner { 0 } else { 20 };
             let is_current = oracles
                 .state
                 .last()
-                .is_some_and(|(last, _)| last.0 <= hosts[node].applied + 20);
-            is_member && is_current && !oracles.history.files.is_empty() && !hosts[node].serves
+                .is_some_and(|(last, _)| last.0 <= hosts[node].applied + slack);
+            member.is_some()
+                && is_current
+                && !oracles.history.files.is_empty()
+                && !hosts[node].serves
         };
         let well = well
             .into_iter()
@@ -81,7 +84,8 @@ impl World {
 
     /// Everything is everywhere. Whether the run may end.
     pub(super) fn has_rested(&mut self) -> Result<bool, Violation> {
-        if self.schedule.settings.rests == 0 {
+        // A request that is still on a slow link is no idle work when it arrives.
+        if self.schedule.settings.rests == 0 || self.network.late_us > self.now_us {
             return Ok(true);
         }
         let (since_us, least) = (self.now_us, vec![Vec::new(); self.hosts.len()]);

@@ -54,7 +54,14 @@ impl World {
                 Ok(())
             }
             // Nodes find each other by their numbers here, and nobody listens in.
-            Effect::Members(_) | Effect::Speaks(_) | Effect::Accounts(_) => Ok(()),
+            Effect::Members(members) => {
+                // One may leave and come back between two looks at the status.
+                self.hosts[node]
+                    .known_us
+                    .retain(|id, _| members.iter().any(|member| member.id.0 == *id));
+                Ok(())
+            }
+            Effect::Speaks(_) | Effect::Accounts(_) => Ok(()),
         }
     }
 

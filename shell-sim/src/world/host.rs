@@ -82,6 +82,8 @@ pub struct Host {
     pub part_in: Option<SegmentId>,
     /// Whether it says that it leads.
     pub leads: bool,
+    /// When another node confirmed that, if its clock has not ticked since.
+    pub confirmed_us: Option<u64>,
     /// When its last `fdatasync` began.
     pub syncing_us: u64,
     /// Since when it runs, and its clock goes.
@@ -136,6 +138,7 @@ impl Host {
             speaks: 0,
             part_in: None,
             leads: false,
+            confirmed_us: None,
             syncing_us: 0,
             well_us: None,
             silent_us: None,

@@ -368,7 +368,11 @@ impl World {
             return Ok(());
         }
         self.oracles.members.step(node);
-        if matches!(input, Input::Tick) {
+        let ticks = matches!(input, Input::Tick);
+        if peers::confirms_lead(&input) {
+            host.confirmed_us.get_or_insert(self.now_us);
+        }
+        if ticks {
             host.paced.tick(self.schedule.settings.learner_kib_s << 10);
         }
         if let Some(recorded) = &mut self.recorded {
@@ -386,7 +390,9 @@ impl World {
         if self.steps.is_multiple_of(BOUNDS_STEPS) {
             memory_is_bounded(node, &running.bounds())?;
         }
-        self.drain(node, life)
+        self.drain(node, life)?;
+        self.hosts[node].confirmed_us.take_if(|_| ticks);
+        Ok(())
     }
 
     fn drain(&mut self, node: usize, life: u64) -> Result<(), Violation> {

@@ -249,3 +249,11 @@ pub(super) fn commit_told(input: &Input) -> Option<Index> {
     );
     leads.then_some(Index(message.commit))
 }
+
+/// Whether this answers a leader that asked if it still leads.
+pub(super) fn confirms_lead(input: &Input) -> bool {
+    let Input::Peer(PeerInput::Message(Envelope { message, .. })) = input else {
+        return false;
+    };
+    message.msg_type == MessageType::MsgHeartbeatResponse && !message.context.is_empty()
+}

@@ -33,7 +33,9 @@ impl World {
                 let next = self.oracles.state.next(node);
                 let left = self.oracles.history.left.is_some_and(|at| at < next);
                 a_left_source_is_left(node, left)?;
-                let leads_us = self.now_us - self.led_since_us;
+                // No node can notice that time stood still right behind the confirmation.
+                let knew_us = self.hosts[node].confirmed_us.unwrap_or(self.now_us);
+                let leads_us = knew_us.saturating_sub(self.led_since_us);
                 let wall = self.hosts.iter().any(|host| host.walled) && !self.hosts[node].walled;
                 self.probes.hit_if(wall, "led_by_who_reaches_the_source");
                 // Who is alone leads without a word to anybody.
