@@ -29,14 +29,20 @@ impl Reads {
 
     /// The replica is gone: nobody waits for its answer.
     pub(in crate::node) fn forget(&mut self, gone: ReplicaId) {
-        self.waiting.retain(|_, asker| match asker {
-            Asker::Raft(_)
-            | Asker::Purge
-            | Asker::Retention
-            | Asker::Listing(_)
-            | Asker::Search(_) => true,
-            Asker::Replica(replica) => *replica != gone,
-        });
+        self.waiting
+            .retain(|_, asker| !matches!(asker, Asker::Replica(replica) if *replica == gone));
+    }
+
+    /// The search is over. The disk never answers for a body that was purged meanwhile.
+    pub(in crate::node) fn forget_search(&mut self, over: u64) {
+        self.waiting
+            .retain(|_, asker| !matches!(asker, Asker::Search(search) if *search == over));
+    }
+
+    /// The same for the search of what can be purged.
+    pub(in crate::node) fn forget_retention(&mut self) {
+        self.waiting
+            .retain(|_, asker| !matches!(asker, Asker::Retention));
     }
 }
 

@@ -472,6 +472,7 @@ impl Node {
 
     fn end_search_with(&mut self, token: u64, found: Result<Box<FoundTransaction>, String>) {
         let search = self.searches.0.remove(&token).expect("it is running");
+        self.reads.forget_search(token);
         let is_stale = search.first != self.applied.first() && !planted(Bug::SearchIgnoresPurge);
         if is_stale && (found.is_ok() || search.deadline >= self.now) {
             return self.begin_search(token, search.sought, search.deadline);

@@ -226,7 +226,10 @@ impl Node {
     fn end_search(&mut self, why: &str) {
         match std::mem::take(&mut self.retention.stage) {
             Stage::Files { wish, .. } | Stage::State { wish, .. } => self.refuse_wish(wish, why),
-            Stage::Ages(ages) => self.refuse_wish(ages.wish, why),
+            Stage::Ages(ages) => {
+                self.reads.forget_retention();
+                self.refuse_wish(ages.wish, why);
+            }
             Stage::Idle | Stage::Proposed { .. } => {}
         }
     }
