@@ -86,6 +86,8 @@ pub struct World {
     oracles: Oracles,
     /// When the last leader was elected.
     led_since_us: u64,
+    /// The entry by which the store had left its source when a server was last told to take over.
+    promotes_for: Option<kingbus_core::types::Index>,
     healed_us: Option<u64>,
     /// When a node last got further transactions.
     advanced_us: u64,
@@ -149,6 +151,7 @@ impl World {
             armed_replicas: BTreeSet::new(),
             oracles,
             led_since_us: 0,
+            promotes_for: None,
             healed_us: None,
             advanced_us: 0,
             disturbed_us: 0,
@@ -230,7 +233,10 @@ impl World {
         let settings = &self.schedule.settings;
         let is_over = |since_us: u64| since_us + settings.heal_ms_max * 1_000 < self.now_us;
         let is_limited = || {
-            settings.link_kib_s > 0 || settings.learner_kib_s < Settings::default().learner_kib_s
+            let may_have_backlog = settings.faults_ms > settings.heal_ms_max;
+            may_have_backlog
+                || settings.link_kib_s > 0
+                || settings.learner_kib_s < Settings::default().learner_kib_s
         };
         is_over(healed_us) && self.rest.is_none() && (is_over(self.advanced_us) || !is_limited())
     }

@@ -85,6 +85,9 @@ impl World {
         (definition, order): (&SourceDefinition, Order),
     ) {
         let us = 4 * self.source_way_us(node);
+        if matches!(order, Order::Promote { .. }) {
+            self.promotes_for = self.oracles.history.left;
+        }
         let server = match order {
             Order::Resolve => STANDBY,
             _ => source_number(definition),
@@ -111,10 +114,15 @@ impl World {
         let history = self.sources.of_number(server);
         let history = history.filter(|_| !self.hosts[node].walled);
         let is_there = history.filter(|history| self.sources.history(*history).up);
+        // An order cannot be called back. Whoever names a source meanwhile has to see to the candidate.
+        let is_overruled = self.promotes_for.is_some() && self.oracles.history.left.is_none();
         let result = match (is_there, order) {
             (_, Order::Begins { .. } | Order::Ends { .. }) => Ok(Outcome::Done),
             (_, Order::Resolve) => self.name_server_answers(),
             (None, _) => Err("connection refused".to_owned()),
+            (_, Order::Promote { .. }) if is_overruled => {
+                Err("the operator has fenced it".to_owned())
+            }
             (Some(_), order) => {
                 self.carry_out_order(server, &order)?;
                 let present = self.sources.of_number(server).expect("it is there");
