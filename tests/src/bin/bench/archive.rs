@@ -23,7 +23,7 @@ use super::figures::{Figures, rate};
 use super::{Arguments, latency};
 
 /// Transactions between a backup and a mistake.
-const RESTORED: u64 = 50_000;
+const RESTORED: u64 = 25_000;
 
 /// Small transactions into a bucket and out of it, each beside the same without kingbus or without a bucket.
 pub fn transfer(arguments: &Arguments, figures: &mut Figures) {
@@ -206,7 +206,7 @@ pub fn restore(arguments: &Arguments, figures: &mut Figures) {
             );
         };
         measure("following", &|server| {
-            server.run(&["SET GLOBAL replica_parallel_workers = 8"]);
+            server.run(&["SET GLOBAL replica_parallel_workers = 16"]);
             follow(server, &[node.port()]);
             let until = format!(
                 "START REPLICA UNTIL SQL_BEFORE_GTIDS = '{}:{}'",

@@ -55,7 +55,7 @@ struct Arguments {
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
     /// archive-restore), failover, succession, simulator or hour, which runs only when it is named;
-    /// with --against turn, or of it turn-latency, turn-fanout (turn-fanout-small, turn-fanout-large), and
+    /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
@@ -84,7 +84,7 @@ struct Arguments {
 }
 
 /// The parts, in their order.
-const PARTS: [&str; 29] = [
+const PARTS: [&str; 31] = [
     "limits",
     "small",
     "large",
@@ -110,6 +110,8 @@ const PARTS: [&str; 29] = [
     "simulator",
     "hour",
     "turn-latency",
+    "turn-drain-small",
+    "turn-drain-large",
     "turn-fanout-small",
     "turn-fanout-large",
     "turn-fanout-tls-small",
@@ -207,6 +209,8 @@ fn main() {
             "simulator" => simulator::simulator(&arguments, &mut figures),
             "hour" => hour::hour(&arguments, &mut figures),
             "turn-latency" => turn::latencies(&arguments, &mut figures),
+            "turn-drain-small" => turn::drains(&arguments, &mut figures, Size::Small),
+            "turn-drain-large" => turn::drains(&arguments, &mut figures, Size::Large),
             "turn-fanout-small" => turn::fanouts(&arguments, &mut figures, Size::Small, PLAIN),
             "turn-fanout-large" => turn::fanouts(&arguments, &mut figures, Size::Large, PLAIN),
             "turn-fanout-tls-small" => turn::fanouts(&arguments, &mut figures, Size::Small, TLS),

@@ -4,6 +4,7 @@
 
 use std::iter;
 use std::path::Path;
+use std::time::Instant;
 
 use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::kingbus::Cluster;
@@ -13,7 +14,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 
 use super::fanout::{self, Reading, Way};
-use super::figures::Figures;
+use super::figures::{Figures, rate};
 use super::{Arguments, latency};
 
 /// Served beside a load: more than the nodes have in memory.
@@ -110,6 +111,36 @@ pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
             }
         }
         all.rotate_left(1);
+    }
+}
+
+/// How fast one and three nodes of each program take in a backlog, from a source that does not encrypt.
+pub fn drains(arguments: &Arguments, figures: &mut Figures, size: Size) {
+    println!(
+        "programs in turn: a backlog of {} transactions",
+        size.name()
+    );
+    let mut backlog = backlog::source(size, arguments.backlog_bytes());
+    let source = &mut backlog.source;
+    source.stop();
+    source.set_flags(&["--tls-version=", "--binlog-expire-logs-seconds=0"]);
+    source.resume();
+    source.knows_password();
+    let (executed, bytes) = (source.executed(), source.binlog_bytes());
+    for (line, nodes) in [("1_node", 1), ("3_nodes", 3)] {
+        let is_wanted = arguments.line.as_ref().is_none_or(|wanted| wanted == line);
+        for round in (0..rounds(arguments)).filter(|_| is_wanted) {
+            let mut all = clusters(arguments, nodes);
+            let first = round % all.len();
+            all.rotate_left(first);
+            for one in all {
+                let began = Instant::now();
+                one.cluster.follow(source.port(), "earliest");
+                one.cluster.wait_executed(&executed, seconds(600));
+                let name = format!("{}drain_{}_{line}_mbs", one.program, size.name());
+                figures.add(&name, "MB/s", rate(bytes, began.elapsed()));
+            }
+        }
     }
 }
 
