@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 mod packet;
 
+pub(crate) use packet::pack_long;
 pub use packet::{BLOCK_BYTES_MAX, HEADER_LEN, PackedError, pack, unpack};
 
 /// Levels of zstd.

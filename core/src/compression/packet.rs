@@ -93,21 +93,43 @@ pub fn pack(method: Method, seq: &mut u8, plain: &[u8], out: &mut Vec<u8>) {
     ROOM.with_borrow_mut(|room| {
         room.resize(compress_bound(BLOCK_BYTES_MAX), 0);
         for block in plain.chunks(method.block_bytes_max()) {
-            let packed = match block.len() {
-                COMPRESSED_BYTES_MIN.. => method.compress(block, room),
-                _ => None,
-            };
-            let (content, before) = match packed {
-                Some(len) if len < block.len() => (&room[..len], block.len()),
-                Some(_) | None => (block, 0),
-            };
-            let [len0, len1, len2, ..] = (content.len() as u32).to_le_bytes();
-            let [before0, before1, before2, ..] = (before as u32).to_le_bytes();
-            out.extend_from_slice(&[len0, len1, len2, *seq, before0, before1, before2]);
-            out.extend_from_slice(content);
-            *seq = seq.wrapping_add(1);
+            pack_one(method, seq, block, room, out);
         }
     });
+}
+
+/// The same in one compressed packet, which may be longer than a block. No slow level is used for it.
+pub(crate) fn pack_long(method: Method, seq: &mut u8, plain: &[u8], out: &mut Vec<u8>) {
+    let method = match method {
+        Method::Zstd { level } => Method::Zstd {
+            level: level.min(ZSTD_LEVEL_DEFAULT),
+        },
+        Method::Zlib => method,
+    };
+    pack_one(
+        method,
+        seq,
+        plain,
+        &mut vec![0; compress_bound(plain.len())],
+        out,
+    );
+}
+
+fn pack_one(method: Method, seq: &mut u8, block: &[u8], room: &mut [u8], out: &mut Vec<u8>) {
+    assert!(block.len() < 1 << 24, "a length has three bytes");
+    let packed = match block.len() {
+        COMPRESSED_BYTES_MIN.. => method.compress(block, room),
+        _ => None,
+    };
+    let (content, before) = match packed {
+        Some(len) if len < block.len() => (&room[..len], block.len()),
+        Some(_) | None => (block, 0),
+    };
+    let [len0, len1, len2, ..] = (content.len() as u32).to_le_bytes();
+    let [before0, before1, before2, ..] = (before as u32).to_le_bytes();
+    out.extend_from_slice(&[len0, len1, len2, *seq, before0, before1, before2]);
+    out.extend_from_slice(content);
+    *seq = seq.wrapping_add(1);
 }
 
 /// The stream is not one of compressed packets, or not one that is taken here. It cannot be read any further.

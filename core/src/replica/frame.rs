@@ -45,6 +45,8 @@ pub(super) struct Framer {
     seq: u8,
     /// Bytes of the current event that have not come yet.
     event_left: u64,
+    /// Its length.
+    event_len: usize,
     /// Bytes that the current packet still takes; 0 also between events.
     packet_left: usize,
     /// The current packet is of full length, so another one has to follow it.
@@ -78,6 +80,15 @@ impl Framer {
     /// Whether the last event is complete, so that something else may be sent.
     pub(super) fn between_events(&self) -> bool {
         self.event_left == 0 && !self.packet_full
+    }
+
+    /// Length of the event of which bytes are still to come; 0 if there is none.
+    pub(super) fn open_len(&self) -> usize {
+        if self.event_left > 0 {
+            self.event_len
+        } else {
+            0
+        }
     }
 
     /// Number for the next packet, between events.
@@ -193,7 +204,7 @@ impl Framer {
         let at = self.open(before.len() + len, room);
         room[at..at + before.len()].copy_from_slice(before);
         self.packet_left -= before.len();
-        self.event_left = len as u64;
+        (self.event_len, self.event_left) = (len, len as u64);
         at + before.len()
     }
 

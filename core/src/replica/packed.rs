@@ -3,7 +3,12 @@
 use bytes::BytesMut;
 
 use super::command::COMMAND_BYTES_MAX;
-use crate::compression::{Method, PackedError, pack, unpack};
+use crate::compression::{BLOCK_BYTES_MAX, Method, PackedError, pack, pack_long, unpack};
+
+/// A long event goes in about so many compressed packets, of at most this length. MySQL's client copies all
+/// that it has of an event for each of them.
+const LONG_PACKETS: usize = 32;
+const LONG_BYTES_MAX: usize = 8 << 20;
 
 /// The compressed packets of a client, in both directions.
 #[derive(Debug)]
@@ -14,6 +19,8 @@ pub(super) struct Packed {
     seq: u8,
     /// What has come of the next one.
     input: BytesMut,
+    /// What is gathered of a long event.
+    long: Vec<u8>,
 }
 
 impl Packed {
@@ -22,6 +29,7 @@ impl Packed {
             method,
             seq: 0,
             input: BytesMut::new(),
+            long: Vec::new(),
         }
     }
 
@@ -51,8 +59,32 @@ impl Packed {
         Some(unpacked)
     }
 
-    /// Appends these packets to `out`, compressed.
-    pub(super) fn pack(&mut self, packets: &[u8], out: &mut Vec<u8>) {
-        pack(self.method, &mut self.seq, packets, out);
+    /// Appends these packets to `out`, compressed. They end inside of an event of `open_len` bytes; if that
+    /// is long, some of them may wait for the next call.
+    pub(super) fn pack(&mut self, packets: &[u8], open_len: usize, out: &mut Vec<u8>) {
+        let wanted = LONG_BYTES_MAX.min(open_len / LONG_PACKETS);
+        if wanted <= BLOCK_BYTES_MAX {
+            self.pack_gathered(out);
+            return pack(self.method, &mut self.seq, packets, out);
+        }
+        for block in packets.chunks(BLOCK_BYTES_MAX) {
+            self.long
+                .reserve_exact((wanted + BLOCK_BYTES_MAX).saturating_sub(self.long.len()));
+            self.long.extend_from_slice(block);
+            if self.long.len() >= wanted {
+                self.pack_gathered(out);
+            }
+        }
+    }
+
+    fn pack_gathered(&mut self, out: &mut Vec<u8>) {
+        if !self.long.is_empty() {
+            pack_long(
+                self.method,
+                &mut self.seq,
+                &std::mem::take(&mut self.long),
+                out,
+            );
+        }
     }
 }

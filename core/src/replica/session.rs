@@ -545,7 +545,7 @@ impl Session {
         self.seq = writer.seq;
         if let Some(packed) = &mut self.packed {
             let packets = std::mem::take(&mut out);
-            packed.pack(&packets, &mut out);
+            packed.pack(&packets, 0, &mut out);
             self.seq = packed.seq();
         }
         self.outputs.push_back(Output::Send(out.into()));

@@ -185,6 +185,32 @@ fn compressed_conversation_is_the_same() {
 }
 
 #[test]
+fn long_event_goes_in_few_compressed_packets() {
+    for method in METHODS {
+        let mut client = Client::connect(Ok(greeting()), None);
+        client.packet(1, &login_by(method));
+        for command in [
+            &b"\x03\0\x01SET @source_binlog_checksum = 'CRC32'"[..],
+            &dump_command(0, 9, &GtidSet::new()),
+        ] {
+            client.bytes(&compressed(method, &packet(0, command)));
+        }
+        let (event, mut room, mut sent) = (crate::framing::event(20 << 20), [0; 1000], Vec::new());
+        for mut rest in event.chunks(1 << 20) {
+            while !rest.is_empty() {
+                let framed = client.session.frame(rest, &mut room);
+                client.session.pack(&room[..framed.filled], &mut sent);
+                client.session.pack(framed.direct, &mut sent);
+                rest = framed.rest;
+            }
+        }
+        let (numbers, packets) = uncompressed(method, &sent);
+        assert!(numbers.len() < 48, "{}", numbers.len());
+        assert!(without_numbers(&packets)[1..] == event);
+    }
+}
+
+#[test]
 fn malformed_compressed_packet_ends_the_connection_with_an_error() {
     for method in METHODS {
         let mut client = Client::connect(Ok(greeting()), None);

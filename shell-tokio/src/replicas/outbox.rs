@@ -33,6 +33,8 @@ const LONG_WRITE_BYTES: usize = 32 << 10;
 
 /// Buffers kept for whoever of a thread's clients is next.
 const SPARE_MAX: usize = 8;
+/// One that a long compressed packet has made longer is not kept.
+const SPARE_BYTES_MAX: usize = 2 * GATHERED_BYTES_MAX;
 
 thread_local! {
     /// The one that was used last comes first: the processor's cache still has it.
@@ -113,7 +115,7 @@ impl Outbox {
     fn let_go(&mut self) {
         let bytes = mem::take(&mut self.bytes);
         SPARE.with_borrow_mut(|spare| {
-            if !bytes.is_empty() && spare.len() < SPARE_MAX {
+            if !bytes.is_empty() && bytes.capacity() <= SPARE_BYTES_MAX && spare.len() < SPARE_MAX {
                 spare.push(bytes);
             }
         });

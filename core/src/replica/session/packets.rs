@@ -41,7 +41,7 @@ impl Session {
     /// When the client does not compress.
     pub fn pack(&mut self, packets: &[u8], out: &mut Vec<u8>) {
         let packed = self.packed.as_mut().expect("the client compresses");
-        packed.pack(packets, out);
+        packed.pack(packets, self.framer.open_len(), out);
         if self.framer.ends_block() {
             packed.number_from(0);
             self.framer.block_ended();
