@@ -14,6 +14,7 @@ use kingbus_tests::scratch::{Scratch, copy_folder};
 use kingbus_tests::stage::Stage;
 use kingbus_tests::told;
 use kingbus_tests::wait::{self, seconds};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 /// Shows that all nodes have all, and give out the source's own bytes.
 fn assert_whole(stage: &Stage) {
@@ -274,4 +275,29 @@ fn a_disk_that_fills_is_mended_by_a_purge() {
     });
     cluster.wait_executed(&source.executed(), seconds(60));
     wait_disk(&cluster, "there is space again", |state| state == "ok");
+}
+
+#[test]
+fn too_many_open_files_are_no_damage() {
+    let mut stage = Stage::new("no-files", 1, &[]);
+    load::prepare(&stage.source);
+    assert_whole(&stage);
+    let node = &mut stage.cluster.nodes[0];
+    let pid = Pid::from_raw(node.process().id() as i32);
+    let none = Rlimit {
+        current: Some(0),
+        ..getrlimit(Resource::Nofile)
+    };
+    let before = prlimit(pid, Resource::Nofile, none).expect("a lower limit");
+    stage.source.run(&["FLUSH BINARY LOGS"]);
+    wait::until("the node tells of it", seconds(30), || {
+        node.log()
+            .contains("cannot be used until this is over")
+            .then_some(())
+    });
+    prlimit(pid, Resource::Nofile, before).expect("the former limit");
+    stage
+        .source
+        .run(&["INSERT INTO load_.rows_ VALUES (99, 1, 'with files again')"]);
+    assert_whole(&stage);
 }

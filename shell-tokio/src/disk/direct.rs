@@ -25,6 +25,7 @@ use kingbus_core::types::SegmentId;
 use tracing::info;
 
 use super::files::{self, Files};
+use super::shortage::patiently;
 use crate::os::{self, File};
 
 /// Shorter writes go through the page cache.
@@ -103,7 +104,7 @@ impl Direct {
     ) -> io::Result<()> {
         let file = match self.open.take() {
             Some((open, file)) if open == segment => file,
-            Some(_) | None => os::open_direct(&files.path(segment))?,
+            Some(_) | None => patiently(|| os::open_direct(&files.path(segment)))?,
         };
         self.buffer.resize(BUFFER_BYTES + BLOCK_BYTES, 0);
         let boundary = self.buffer.as_ptr().align_offset(BLOCK_BYTES);

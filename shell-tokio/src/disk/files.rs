@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use kingbus_core::types::SegmentId;
 
+use super::shortage::patiently;
 use crate::os::{self, File, OpenOptions};
 
 /// Files held open at once.
@@ -56,7 +57,7 @@ impl Files {
     /// All segments there are, ascending, with the lengths of their files.
     pub fn list(&self) -> io::Result<BTreeMap<SegmentId, u64>> {
         let mut found = BTreeMap::new();
-        for entry in os::read_dir(&self.folder)? {
+        for entry in patiently(|| os::read_dir(&self.folder))? {
             let entry = entry?;
             let name = entry.file_name();
             let id = name.to_str().and_then(|name| name.strip_suffix(".seg"));
@@ -72,25 +73,27 @@ impl Files {
     pub fn settle(&self, segment: SegmentId) -> io::Result<()> {
         let file = self.get(segment)?;
         os::settle(&file)?;
-        os::sync_folder(&self.folder)
+        patiently(|| os::sync_folder(&self.folder))
     }
 
     /// Makes a segment file whose blocks are all allocated, durably.
     pub fn create(&self, segment: SegmentId, len: u64) -> io::Result<()> {
         let path = self.path(segment);
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&path)?;
+        let file = patiently(|| {
+            OpenOptions::new()
+                .read(true)
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .open(&path)
+        })?;
         if let Err(error) = os::allocate(&file, len) {
             // What was allocated goes back to those who can use it.
             file.set_len(0)?;
             return Err(error);
         }
         file.sync_all()?;
-        os::sync_folder(&self.folder)?;
+        patiently(|| os::sync_folder(&self.folder))?;
         self.hold(segment, Arc::new(file));
         Ok(())
     }
@@ -105,7 +108,7 @@ impl Files {
         if segments.is_empty() {
             return Ok(());
         }
-        os::sync_folder(&self.folder)
+        patiently(|| os::sync_folder(&self.folder))
     }
 
     /// What is before this segment is about to be deleted.
@@ -123,10 +126,12 @@ impl Files {
         if let Some(file) = self.held().get(&segment) {
             return Ok(file.clone());
         }
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open(self.path(segment))?;
+        let file = patiently(|| {
+            OpenOptions::new()
+                .read(true)
+                .write(true)
+                .open(self.path(segment))
+        })?;
         let file = Arc::new(file);
         self.hold(segment, file.clone());
         Ok(file)
@@ -163,7 +168,7 @@ pub fn read_into(bytes: &mut Vec<u8>, file: &File, offset: u64, len: usize) -> i
     let mut filled = 0;
     while filled < len {
         let piece = &mut bytes[filled..len.min(filled + PIECE_BYTES)];
-        match os::read_at(file, piece, offset + filled as u64) {
+        match patiently(|| os::read_at(file, piece, offset + filled as u64)) {
             Ok(0) => break,
             Ok(read) => filled += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -14,6 +14,7 @@ mod index_thread;
 mod log_thread;
 mod purge_thread;
 mod reader;
+mod shortage;
 mod space;
 mod windows;
 

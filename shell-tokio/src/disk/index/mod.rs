@@ -274,7 +274,7 @@ impl Index {
         let volume = volume.read()?;
         let behind = volume.below(kind, at.0.saturating_add(1))?;
         let mut found = None;
-        volume.values(kind, behind - 1, 1, |key, value| {
+        volume.values(kind, behind.saturating_sub(1), 1, |key, value| {
             if key >= self.from[kind] {
                 found = Some(read(value, decode)?);
             }

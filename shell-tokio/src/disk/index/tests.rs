@@ -283,3 +283,28 @@ proptest! {
         prop_assert_eq!(found.map(|found| found.applied.index.0), last);
     }
 }
+
+#[test]
+fn rotten_volume_gives_no_false_row() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut index = small(folder.path());
+    for at in 1..=60 {
+        index.put(&[row(at), file(at, at)]).expect("put");
+    }
+    let rows = |index: &Index| index.rows(LogIndex(1), LogIndex(61), 100);
+    let sound = rows(&index).expect("read");
+    let first = volume::list(folder.path()).expect("volumes")[0];
+    let path = folder.path().join(format!("{first:08}.volume"));
+    let mut bytes = fs::read(&path).expect("a volume");
+    let mut errors = 0;
+    for at in 0..bytes.len() {
+        bytes[at] ^= 0x40;
+        fs::write(&path, &bytes).expect("written");
+        match (rows(&index), index.file(LogIndex(1))) {
+            (Ok(rows), Ok(_)) => assert!(rows.iter().all(|row| sound.contains(row)), "byte {at}"),
+            (Err(_), _) | (_, Err(_)) => errors += 1,
+        }
+        bytes[at] ^= 0x40;
+    }
+    assert!(errors > 100, "{errors}");
+}

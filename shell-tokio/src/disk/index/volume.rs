@@ -16,6 +16,8 @@ use std::path::{Path, PathBuf};
 
 use kingbus_core::checksum::crc32c;
 
+use crate::disk::shortage::patiently;
+
 /// The file's form; another one is of another version.
 const MAGIC: [u8; 8] = *b"kb-idx-1";
 
@@ -123,7 +125,7 @@ impl Volume {
     /// A new one.
     pub(super) fn create(folder: &Path, number: u64) -> io::Result<Volume> {
         let path = path(folder, number);
-        fs::write(&path, MAGIC)?;
+        patiently(|| fs::write(&path, MAGIC))?;
         let end = MAGIC.len() as u32;
         let all = Default::default();
         let tables = Tables::Open { all, end };
@@ -186,7 +188,7 @@ impl Volume {
         let Tables::Open { all, end } = &mut self.tables else {
             unreachable!("a full volume does not change");
         };
-        let file = File::options().write(true).open(&self.path)?;
+        let file = patiently(|| File::options().write(true).open(&self.path))?;
         file.write_all_at(&items.bytes, u64::from(*end))?;
         for (kind, mut entry) in items.entries {
             entry.offset += *end;
@@ -215,7 +217,7 @@ impl Volume {
                 bytes.extend_from_slice(&entry.len.to_le_bytes());
             }
         }
-        let file = File::options().write(true).open(&self.path)?;
+        let file = patiently(|| File::options().write(true).open(&self.path))?;
         // A full disk may have taken a part of a put.
         file.set_len(u64::from(*end))?;
         file.write_all_at(&bytes, u64::from(*end))?;
@@ -253,7 +255,7 @@ impl Volume {
     /// To look something up.
     pub(super) fn read(&self) -> io::Result<Reading<'_>> {
         Ok(Reading {
-            file: File::open(&self.path)?,
+            file: patiently(|| File::open(&self.path))?,
             tables: &self.tables,
         })
     }
@@ -288,7 +290,23 @@ impl Reading<'_> {
             offset: number(&entry[8..12]) as u32,
             len: number(&entry[12..]) as u32,
         });
-        Ok(entries.collect())
+        let entries: Vec<Entry> = entries.collect();
+        // Tables have no checksum: each item must lie before the next one, and the last before the tables.
+        let limits = entries
+            .iter()
+            .skip(1)
+            .map(|next| next.offset)
+            .chain([table.offset]);
+        let fits = |(entry, limit): (&Entry, u32)| {
+            u64::from(entry.offset) + HEAD as u64 + u64::from(entry.len) <= limit.into()
+        };
+        match entries.iter().zip(limits).all(fits) {
+            true => Ok(entries),
+            false => Err(io::Error::new(
+                ErrorKind::InvalidData,
+                format!("the table at {offset} is not what was written"),
+            )),
+        }
     }
 
     /// How many items of a kind have a key below this one.
