@@ -102,7 +102,15 @@ fn read(part: &str) -> Result<Config, String> {
 fn command(line: &str) -> Option<Vec<String>> {
     let is_end =
         |word: &&str| !word.starts_with(['#', '>', '<', '|', '&']) && !word.starts_with("2>");
-    let words: Vec<&str> = line.split_whitespace().take_while(is_end).collect();
+    let mut is_quoted = false;
+    let words = line.split(|c: char| {
+        is_quoted ^= c == '\'';
+        c.is_whitespace() && !is_quoted
+    });
+    let words: Vec<&str> = words
+        .filter(|word| !word.is_empty())
+        .take_while(is_end)
+        .collect();
     let is_command = |at: usize| {
         let before = &words[..at];
         words[at] == "kingbus"

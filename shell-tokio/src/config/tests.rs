@@ -62,9 +62,9 @@ fn example_can_be_used_and_shows_every_key() {
         Some(text) if is_key(text) => text,
         Some(_) | None => line,
     });
-    // This machine has none of the files with certificates.
+    // This machine has none of the files with certificates or keys.
     let is_file = |line: &&str| {
-        let files = ["ssl_ca", "ssl_cert", "ssl_key", "public_key"];
+        let files = ["ssl_ca", "ssl_cert", "ssl_key", "public_key", "key_file"];
         files.iter().any(|key| line.starts_with(key))
     };
     let shown = shown.filter(|line| !is_file(line));
