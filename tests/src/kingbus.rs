@@ -83,7 +83,7 @@ impl Node {
         self.wrap = program.iter().map(|&word| word.to_owned()).collect();
     }
 
-    /// Gives it a section `[archive]` with these lines in the place of any other, and the credentials of [`s3`].
+    /// Gives it a section `[archive]` with these lines and no others, and the credentials of [`s3`].
     pub fn archive(&mut self, section: &str) {
         let text = fs::read_to_string(self.config()).expect("it was written");
         let before = text.split("[archive]\n").next().unwrap_or_default();
@@ -93,8 +93,8 @@ impl Node {
             "[archive]\n"
         };
         fs::write(self.config(), format!("{before}{head}{section}")).expect("it can be written");
-        let [key, secret, region] = s3::CREDENTIALS.map(|(name, value)| format!("{name}={value}"));
-        self.wrap(&["env", &key, &secret, &region]);
+        let variables = s3::CREDENTIALS.map(|(name, value)| format!("{name}={value}"));
+        self.wrap(&[&["env"][..], &variables.each_ref().map(String::as_str)].concat());
     }
 
     /// Records what it is told from its next start on; returns the file.

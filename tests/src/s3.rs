@@ -12,8 +12,9 @@ use crate::scratch::{Scratch, cache};
 use crate::wait::{self, seconds};
 use crate::{http, ports};
 
-/// Moto takes whatever it is given.
-pub const CREDENTIALS: [(&str, &str); 3] = [
+/// Moto takes any credentials. The checksum is for the object lock.
+pub const CREDENTIALS: [(&str, &str); 4] = [
+    ("AWS_CHECKSUM_ALGORITHM", "sha256"),
     ("AWS_ACCESS_KEY_ID", "test"),
     ("AWS_SECRET_ACCESS_KEY", "test"),
     ("AWS_REGION", "us-east-1"),
@@ -55,6 +56,21 @@ impl S3 {
     /// `http://HOST:PORT`.
     pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
+    }
+
+    /// Makes another bucket, in which no object can be changed for a day.
+    pub fn make_locked(&self, bucket: &str) {
+        let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+                    <DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>\
+                    </ObjectLockConfiguration>";
+        for (query, body) in [("", ""), ("?object-lock", rule)] {
+            let (request, locks) = (
+                format!("PUT /{bucket}{query}"),
+                ["x-amz-bucket-object-lock-enabled: true"],
+            );
+            let made = http::request_with(self.port, &request, &locks, body).expect("an answer");
+            assert_eq!(made.code, 200, "{}", made.body);
+        }
     }
 
     /// Its port on 127.0.0.1.

@@ -9,7 +9,7 @@
 //! `ci/test` plays seeds 0..20. One seed, with its trace, and with the log of the nodes:
 //!
 //! ```text
-//! cargo run --release -p kingbus-sim --features ring2 --bin kingbus-ring2 -- run --seed 7 [--archive] [--log]
+//! cargo run --release -p kingbus-sim --features ring2 --bin kingbus-ring2 -- run --seed 7 [--log]
 //! ```
 
 mod impostor;

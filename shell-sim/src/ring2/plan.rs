@@ -215,7 +215,7 @@ impl Plan {
         }
     }
 
-    /// The same with an archive. The nodes purge all that they may, and a replica begins anew again and again.
+    /// The same with an archive. The nodes purge all that they may, and a replica often begins anew.
     pub fn with_archive(mut self) -> Plan {
         let mut rng = Rng::new(self.seed, "ring2 archive", 0);
         self.settings.rotate_ppm = self.settings.commit_us * 2;

@@ -1,5 +1,5 @@
-//! An object store that is slow, refuses, loses answers, ends in the middle of a body, stores other bytes than
-//! it was given, and locks objects. Its oracle: what the nodes have purged is in it, or has rightly expired.
+//! An object store that is slow, refuses, loses answers, ends in the middle of a body, stores other bytes
+//! than it was given, and locks objects. Its oracle: what the nodes have purged is in it, or rightly expired.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -28,7 +28,8 @@ pub(super) struct DumpArgs {
     /// Begin at a time, a FILE or FILE:POSITION, or leave out a GTID set [default: the oldest file]
     #[arg(long, value_name = "PLACE")]
     from: Option<String>,
-    /// End before a time or FILE:POSITION, or with a FILE or the last transaction of a GTID set [default: now]
+    /// End before a time or FILE:POSITION, or with a FILE or the last transaction of a GTID set
+    /// [default: now]
     #[arg(long, value_name = "PLACE")]
     until: Option<String>,
 }
@@ -110,7 +111,8 @@ fn bound(client: &Client, said: &str, whole: u64) -> Result<(Bound, bool), Strin
         (Ok(gtids), _) => Ok((Bound::Gtids(gtids), false)),
         (_, Ok(position)) if number(file).is_some() => Ok((place(file, position), false)),
         _ => Err(format!(
-            "`{said}` is no GTID set, no time such as 2026-12-22T10:00:00Z, and no place such as binlog.000042:157"
+            "`{said}` is no GTID set, no time such as 2026-12-22T10:00:00Z, and no place such as \
+             binlog.000042:157"
         )),
     }
 }

@@ -10,7 +10,8 @@ use kingbus_core::source::number;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
 
-use super::{Trouble, place};
+use super::Trouble;
+use super::place::{self, Requests};
 use crate::{config, moment};
 
 /// Endings of objects: what is in a file, its bytes, and its encrypted bytes.
@@ -25,12 +26,14 @@ const FETCHES_MAX: usize = 32;
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
 /// Storage may answer with a whole page.
-const ERROR_CHARS_MAX: usize = 400;
+const ERROR_CHARS_MAX: usize = 300;
 
 /// A folder or a bucket that was opened; cheap to clone.
 #[derive(Clone)]
 pub struct Bucket {
     pub(super) store: Arc<dyn ObjectStore>,
+    /// For puts of a whole object.
+    pub(super) puts: Arc<dyn ObjectStore>,
     prefix: Path,
     given: Arc<config::Archive>,
 }
@@ -46,8 +49,9 @@ struct Object {
 impl Bucket {
     /// Nothing is sent yet. Error: what is wrong with the place.
     pub fn open(given: &config::Archive) -> Result<Bucket, String> {
-        let (store, prefix) = place::open(given)?;
+        let (store, prefix) = place::open(given, Requests::Others)?;
         Ok(Bucket {
+            puts: place::open(given, Requests::Puts)?.0,
             store,
             prefix,
             given: Arc::new(given.clone()),
@@ -69,15 +73,7 @@ impl Bucket {
     }
 
     pub(super) fn failed(&self, name: &str, what: &str, error: impl Display) -> String {
-        let error = error
-            .to_string()
-            .split_whitespace()
-            .collect::<Vec<_>>()
-            .join(" ");
-        format!(
-            "{}: {name} cannot be {what}: {error:.ERROR_CHARS_MAX$}",
-            self.given.url
-        )
+        format!("{}: {name} cannot be {what}: {error}", self.given.url)
     }
 
     pub(super) fn unread(&self, name: &str, error: &Error) -> Trouble {
@@ -86,7 +82,7 @@ impl Bucket {
                 Ok(()) => Trouble::Lost(self.failed(name, "read", "it is not there")),
                 Err(text) => Trouble::Away(text),
             },
-            _ => Trouble::Away(self.failed(name, "read", error)),
+            _ => Trouble::Away(self.failed(name, "read", reason(error))),
         }
     }
 
@@ -112,7 +108,7 @@ impl Bucket {
     async fn objects(&self) -> Result<Vec<Object>, String> {
         place::check_mounted(&self.given)?;
         let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
-        let listed = listed.map_err(|error| self.failed("it", "listed", error))?;
+        let listed = listed.map_err(|error| self.failed("it", "listed", reason(&error)))?;
         let own = listed.objects.iter().filter_map(|object| {
             let name = object.location.filename()?;
             let ending = [MANIFEST, PACKED, SEALED]
@@ -134,7 +130,7 @@ impl Bucket {
         match self.store.head(path).await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
-            Err(error) => Err(self.failed(path.as_ref(), "looked for", error)),
+            Err(error) => Err(self.failed(path.as_ref(), "looked for", reason(&error))),
         }
     }
 
@@ -174,12 +170,12 @@ impl Bucket {
         let text = serde_json::to_string_pretty(file).expect("it can be written") + "\n";
         let path = self.path(&file.name, MANIFEST);
         match self
-            .store
+            .puts
             .put_opts(&path, text.into(), PutMode::Create.into())
             .await
         {
             Ok(_) | Err(Error::AlreadyExists { .. }) => {}
-            Err(error) => return Err(self.failed(&file.name, "archived", error)),
+            Err(error) => return Err(self.failed(&file.name, "archived", reason(&error))),
         }
         match self.manifest(&file.name).await {
             Ok(there) if there.sha256 == file.sha256 => Ok(()),
@@ -209,11 +205,30 @@ impl Bucket {
                 .await
             {
                 Ok(()) | Err(Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.failed(&object.file, "deleted", error)),
+                Err(error) => return Err(self.failed(&object.file, "deleted", reason(&error))),
             }
         }
         Ok(())
     }
+}
+
+/// The first cause of an error, in the storage's own words if it has some. The rest would name the request,
+/// whose address may hold a token.
+pub(super) fn reason(error: &Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    let text = causes.last().expect("it has itself").to_string();
+    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let text = match (element("Code"), element("Message")) {
+        (Some(code), Some(message)) => format!("{message} ({code})"),
+        _ => text.replace("Server returned non-2xx status code:", "it answers"),
+    };
+    let words: Vec<&str> = text
+        .trim_end_matches([':', ' '])
+        .split_whitespace()
+        .collect();
+    format!("{:.ERROR_CHARS_MAX$}", words.join(" "))
 }
 
 /// The manifests of a bucket by name, or why one cannot be read.

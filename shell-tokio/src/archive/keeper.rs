@@ -29,6 +29,9 @@ use crate::{moment, os};
 const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_FAILED: Duration = Duration::from_secs(2);
 
+/// That pause doubles up to this while a file fails on its way: each try costs its bytes.
+const PAUSE_FAILED_MAX: Duration = Duration::from_secs(60);
+
 /// Pause after the storage refused to delete, as it does under a lock.
 const PAUSE_LOCKED: Duration = Duration::from_secs(3600);
 
@@ -42,6 +45,8 @@ pub(super) struct Keeper {
     /// What the last round that was done began with.
     done: Option<Situation>,
     deletes_from: Instant,
+    /// Files that were begun since one was archived.
+    tries: u32,
 }
 
 /// A round has nothing to do unless this changes.
@@ -63,6 +68,7 @@ impl Keeper {
             cluster,
             bucket: None,
             done: None,
+            tries: 0,
             deletes_from: Instant::now(),
         }
     }
@@ -76,7 +82,8 @@ impl Keeper {
                 false => None,
             };
             let pause = if trouble.is_some() {
-                PAUSE_FAILED
+                PAUSE_FAILED_MAX
+                    .min(PAUSE_FAILED * 2_u32.saturating_pow(self.tries.saturating_sub(1)))
             } else {
                 PAUSE
             };
@@ -118,7 +125,7 @@ impl Keeper {
         Ok(())
     }
 
-    async fn archive_all(&self, seen: &Seen, status: &Status) -> Result<(), String> {
+    async fn archive_all(&mut self, seen: &Seen, status: &Status) -> Result<(), String> {
         let Seen {
             bucket, inventory, ..
         } = seen;
@@ -157,8 +164,10 @@ impl Keeper {
                 let scn = self.scn(status, number).await?;
                 if known.is_none() {
                     check_mounted(seen).await?;
+                    self.tries += 1;
                     self.archive_file(bucket, self.manifest(bucket, listed, &before, scn))
                         .await?;
+                    self.tries = 0;
                 }
                 self.note(scn, next.file.first).await?;
             }

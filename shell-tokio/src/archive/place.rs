@@ -9,7 +9,7 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreScheme, RetryConfig};
+use object_store::{ClientOptions, HeaderMap, ObjectStore, ObjectStoreScheme, RetryConfig};
 use url::Url;
 
 use crate::config::Archive;
@@ -52,6 +52,9 @@ const RETRIES_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for one request. A longer download goes on with another one.
 const REQUEST_TIMEOUT: &str = "60s";
 
+/// The setting that has S3 sent a checksum with each put.
+const CHECKSUM: &str = "aws_checksum_algorithm";
+
 /// A folder may be written as a path.
 pub(super) fn url(text: &str) -> Result<Url, String> {
     let url = match text.starts_with('/') {
@@ -76,7 +79,18 @@ fn cloud(url: &Url) -> Option<&'static (&'static str, &'static [&'static str])> 
     }
 }
 
-pub(super) fn open(given: &Archive) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+/// What a client is for.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Requests {
+    /// Puts of a whole object. Under an object lock, S3 wants a header with them that it refuses elsewhere.
+    Puts,
+    Others,
+}
+
+pub(super) fn open(
+    given: &Archive,
+    requests: Requests,
+) -> Result<(Arc<dyn ObjectStore>, Path), String> {
     #[cfg(feature = "simulated")]
     if let Some(store) = crate::os::OBJECT_STORE.with_borrow(Clone::clone) {
         return Ok((store, Path::default()));
@@ -107,22 +121,33 @@ pub(super) fn open(given: &Archive) -> Result<(Arc<dyn ObjectStore>, Path), Stri
     if let Some(region) = &given.region {
         settings.push((format!("{prefix}region"), region.clone()));
     }
-    if settings
-        .iter()
-        .all(|(name, _)| !name.starts_with("aws_endpoint"))
+    if *prefix == "aws_"
+        && settings
+            .iter()
+            .all(|(name, _)| !name.starts_with("aws_endpoint"))
     {
         // S3 wants it under an object lock. Not all other servers know it.
-        settings.insert(
-            0,
-            ("aws_checksum_algorithm".to_owned(), "sha256".to_owned()),
-        );
+        settings.insert(0, (CHECKSUM.to_owned(), "sha256".to_owned()));
     }
-    open_cloud(&url, settings).map_err(|error| format!("{}: {error}", given.url))
+    let mut headers = HeaderMap::new();
+    let checksum = settings
+        .iter()
+        .rfind(|(name, _)| name == CHECKSUM && requests == Requests::Puts);
+    if let Some(Ok(algorithm)) = checksum.map(|(_, name)| name.to_ascii_uppercase().parse()) {
+        headers.insert("x-amz-sdk-checksum-algorithm", algorithm);
+    }
+    open_cloud(
+        &url,
+        settings,
+        ClientOptions::new().with_default_headers(headers),
+    )
+    .map_err(|error| format!("{}: {error}", given.url))
 }
 
 fn open_cloud(
     url: &Url,
     settings: Vec<(String, String)>,
+    options: ClientOptions,
 ) -> object_store::Result<(Arc<dyn ObjectStore>, Path)> {
     let retry = RetryConfig {
         max_retries: RETRIES_MAX,
@@ -133,6 +158,7 @@ fn open_cloud(
     macro_rules! built {
         ($builder:ident) => {{
             let mut builder = $builder::new().with_url(url.as_str()).with_retry(retry);
+            builder = builder.with_client_options(options);
             for (name, value) in settings {
                 if let Ok(key) = name.parse() {
                     builder = builder.with_config(key, value);
@@ -192,7 +218,7 @@ mod tests {
 
     #[test]
     fn what_is_missing_is_said_before_anything_is_sent() {
-        let text = |url| match open(&Archive::at(url).expect("a place")) {
+        let text = |url| match open(&Archive::at(url).expect("a place"), Requests::Others) {
             Ok(_) => panic!("{url} is opened"),
             Err(text) => text,
         };

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use super::Bucket;
 use super::blocks::{self, BLOCK_BYTES, Table};
+use super::bucket::reason;
 use crate::os;
 
 /// What is sent with one request. S3 takes 10,000 of them, and so 80 GB of compressed binlog.
@@ -79,12 +80,12 @@ impl Upload {
         if self.bucket.given().keys.is_empty() {
             self.put(self.table.encode())
                 .await
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| reason(&error))?;
         }
         match self.complete().await {
             // The caller reads back what is there.
             Ok(()) | Err(Error::AlreadyExists { .. }) => Ok(()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(reason(&error)),
         }
     }
 
@@ -122,7 +123,7 @@ impl Upload {
             let (len, packed) = self.packing.pop_front().expect("there is one");
             let packed = packed.await.ok_or("a block was not compressed")?;
             self.table.add(packed.len(), len);
-            self.put(packed).await.map_err(|error| error.to_string())?;
+            self.put(packed).await.map_err(|error| reason(&error))?;
         }
         Ok(())
     }
@@ -159,7 +160,7 @@ impl Upload {
             let (all, mode) = (std::mem::take(&mut self.part).freeze(), self.mode.clone());
             return self
                 .bucket
-                .store
+                .puts
                 .put_opts(&self.path, all, mode.into())
                 .await
                 .map(|_| ());

@@ -133,7 +133,8 @@ impl Files {
                 .map_err(|error| format!("{}: {error}", path.display()))?
                 .len();
             if number(&name(&path)).is_none() {
-                let advice = "unpack it if it is packed, and give it its name on the server, such as binlog.000042";
+                let advice = "unpack it if it is packed, and give it its name on the server, such as \
+                              binlog.000042";
                 return Err(format!(
                     "{}: the name does not end in a number: {advice}",
                     path.display()

@@ -1,5 +1,5 @@
-//! `kingbus import`: a store from binlog files or from an archive. A node without ports follows the files as it
-//! would follow a source.
+//! `kingbus import`: a store from binlog files or from an archive. A node without ports follows the files
+//! as it would follow a source.
 
 mod files;
 mod offline;

@@ -201,7 +201,8 @@ impl OfflineNode {
         while let Some(effect) = self.node.poll() {
             match effect {
                 Effect::Disk(effect) => {
-                    if !self.disk.carry_out(effect) {
+                    let is_taken = self.disk.carry_out(effect);
+                    if !is_taken {
                         self.failure = Some("a thread of the disk ended".to_owned());
                     }
                 }

@@ -58,7 +58,9 @@ impl Feeds {
             tokio::select! {
                 biased;
                 _ = dropped => {}
-                Err(NodeGone) = all.attend(request, &to) => all.registry.carry_out(ReplicaEffect::Close { replica }),
+                Err(NodeGone) = all.attend(request, &to) => {
+                    all.registry.carry_out(ReplicaEffect::Close { replica });
+                }
             }
             all.inbox.replica(ReplicaInput::Closed { replica }).await
         });

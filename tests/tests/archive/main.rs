@@ -168,16 +168,23 @@ fn another_leader_goes_on_and_what_is_wrong_is_said() {
 }
 
 #[test]
-fn database_comes_back_from_an_archive_in_s3_when_all_nodes_are_gone() {
+fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
     let scratch = Scratch::new("archive-s3");
     let s3 = S3::start(&scratch, "binlog");
     let section = format!(
-        "url = \"s3://binlog/shop\"\nendpoint = \"{}\"\n",
+        "url = \"s3://locked/shop\"\nendpoint = \"{}\"\n",
         s3.endpoint()
     );
     let (mut cluster, source) = stage(&scratch, 1, &section);
     fill(&source, 3, 100);
     fill(&source, 3, 9_000_000);
+    wait::until("the reason is told", seconds(30), || {
+        cluster.nodes[0]
+            .status()?
+            .to_string()
+            .find("listed: The specified bucket does not exist (NoSuchBucket)")
+    });
+    s3.make_locked("locked");
     let files = scratch.folder("files");
     assert_archived(&cluster.nodes[0], &source, &files);
     for node in &mut cluster.nodes {

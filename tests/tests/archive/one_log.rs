@@ -55,7 +55,8 @@ fn clients_read_through_an_encrypted_bucket_that_fails_and_a_new_cluster_begins_
     source.run(&[
         "SET cte_max_recursion_depth = 10000",
         "CREATE TABLE shop.noise (id INT PRIMARY KEY, b BLOB)",
-        "INSERT INTO shop.noise WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 9000) \
+        "INSERT INTO shop.noise \
+         WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 9000) \
          SELECT i, RANDOM_BYTES(1024) FROM n",
         "SET GLOBAL binlog_checksum = NONE",
     ]);

@@ -259,9 +259,9 @@ impl Kind {
             Kind::NotArchived => (
                 "not-archived",
                 Warning,
-                "Binlog is kept for the archive, and the disks fill. Without `archive.required`, it is purged \
-                 after a while all the same, and the archive has a gap.",
-                "Mend what the text says. It is tried again every two seconds.",
+                "Binlog is kept for the archive, and the disks fill. Without `archive.required`, it is \
+                 purged after a while all the same, and the archive has a gap.",
+                "Mend what the text says. It is tried again within a minute.",
             ),
         }
     }

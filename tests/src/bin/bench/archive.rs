@@ -125,8 +125,8 @@ fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &
     replica.run(&["STOP REPLICA", "RESET REPLICA ALL"]);
 }
 
-/// With an archive in a folder and without one, in turn: a backlog through three nodes, and the way of a commit
-/// to a reader at 200 a second in the second behind it, in which the leader archives the backlog.
+/// With an archive in a folder and without one, in turn: a backlog through three nodes, and the way of a
+/// commit to a reader at 200 a second in the second behind it, in which the leader archives the backlog.
 pub fn cost(arguments: &Arguments, figures: &mut Figures) {
     println!("with an archive and without, in turn");
     let scratch = Scratch::new("archive-cost");
