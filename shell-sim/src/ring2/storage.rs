@@ -29,6 +29,9 @@ pub(super) const NOTHING_IS_LOST: &str = "archive_and_nodes_have_everything";
 /// A request that hangs does so for longer than an election takes.
 const HANGS: Duration = Duration::from_secs(4);
 
+/// Uploads are few among the requests, so each has this many chances to be spoiled.
+const SPOILS: usize = 8;
+
 #[derive(Clone, Debug)]
 pub(super) struct Storage(Arc<Mutex<Objects>>);
 
@@ -133,7 +136,10 @@ impl Objects {
                 },
             );
             self.archived.union(&file.gtids);
-        } else if !is_there && !self.plan.locks && self.fails("stores other bytes") {
+        } else if !is_there
+            && !self.plan.locks
+            && (0..SPOILS).any(|_| self.fails("stores other bytes"))
+        {
             let at = self.rng.below(bytes.len() as u64) as usize;
             bytes.remove(at);
             is_sound = false;
