@@ -247,3 +247,10 @@ fn files_are_listed_with_their_lengths_and_last_commits() {
         assert!(listed.last_commit_us > Some(0));
     }
 }
+
+#[test]
+fn list_of_files_ends_where_the_index_is_ahead() {
+    let (_, mut store) = stored(&[Shape::Small(40), Shape::File, Shape::Small(2)], 0, false);
+    store.forget_commits();
+    assert_eq!(store.listed().len(), 1);
+}

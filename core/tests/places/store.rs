@@ -272,14 +272,22 @@ impl Store {
         dump
     }
 
-    /// The files as an operator is told of them.
+    /// As after a restart: the index has all, and only the first entry is known to be committed.
+    pub(crate) fn forget_commits(&mut self) {
+        self.applied = self.states[0].clone();
+    }
+
+    /// The files as an operator is told of them, on one page.
     pub(crate) fn listed(&self) -> Vec<ListedFile> {
         let mut node = self.node();
         let (token, from) = (1, Index(0));
         node.step(Input::Admin(AdminInput::Files { token, from }));
         while let Some(effect) = node.poll() {
             match effect {
-                Effect::Admin(AdminEffect::Files { files, .. }) => return files,
+                Effect::Admin(AdminEffect::Files { files, next, .. }) => {
+                    assert_eq!(next, None, "the list goes on");
+                    return files;
+                }
                 Effect::Disk(DiskEffect::ReadCheckpoint { token, at }) => {
                     let checkpoint = self.checkpoint(1, |state| state.index <= at);
                     node.step(Input::Disk(DiskInput::Checkpoint { token, checkpoint }));
