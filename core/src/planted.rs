@@ -129,6 +129,8 @@ bugs! {
     // Ingest.
     UnreachedSourceKept = "unreached-source-kept":
         "A leader that does not reach the source keeps the lead, whoever else does.",
+    OldConfirmationCounts = "old-confirmation-counts":
+        "A node that was frozen trusts a confirmation of its lead from before.",
     LeadNotConfirmed = "lead-not-confirmed":
         "A node that believes that it leads connects to the source.",
     AcknowledgedWhenProposed = "acknowledged-when-proposed":

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::node::Node;
+use kingbus_core::node::config::CONFIRM_MS;
 use kingbus_core::node::port::{
     AdminInput, DiskInput, Effect, Input, PeerInput, ReplicaInput, SourceInput,
 };
@@ -204,6 +205,9 @@ impl Driver {
     /// Makes the ticks that are due; returns when the next one is.
     fn ticks(&mut self, mut due: Instant) -> Result<Instant, DriverError> {
         let now = Instant::now();
+        if due + Duration::from_millis(CONFIRM_MS) < now {
+            self.step(Input::Woken)?;
+        }
         for _ in 0..TICKS_BEHIND_MAX {
             if due > now {
                 return Ok(due);

@@ -236,6 +236,17 @@ impl Node {
         }
     }
 
+    /// Answers that were given before the process stood still say nothing of the present.
+    pub(super) fn doubt_lead(&mut self) {
+        let has_asked = matches!(
+            self.ingest.state,
+            State::Confirming(_) | State::Confirmed(_)
+        );
+        if has_asked && !planted(Bug::OldConfirmationCounts) {
+            self.ingest.state = State::Waiting(self.now.after_ms(1));
+        }
+    }
+
     /// Whether everything that was ever proposed counts or is gone.
     pub(super) fn settled(&self) -> bool {
         self.applied.index.0 == self.raft.raft.raft_log.last_index()

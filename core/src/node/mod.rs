@@ -198,6 +198,7 @@ impl Node {
             Input::Disk(input) => self.disk_input(input),
             Input::Admin(input) => self.admin_input(input),
             Input::Clock(unix_s) => self.clock_says(unix_s),
+            Input::Woken => self.doubt_lead(),
         }
         if !only_noted {
             self.drive();

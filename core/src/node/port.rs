@@ -41,6 +41,8 @@ pub enum Input {
     /// The machine's clock says so many seconds since 1970; told now and then. The age of binlog is judged by
     /// it, and nothing else.
     Clock(u64),
+    /// The process stood still for longer than its ticks say. Comes before the next tick.
+    Woken,
 }
 
 /// From another node.

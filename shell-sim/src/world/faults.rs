@@ -2,6 +2,8 @@
 
 use kingbus_core::version::Version;
 
+use kingbus_core::node::port::Input;
+
 use super::{Event, World};
 use crate::oracles::{Calm, Violation};
 
@@ -291,6 +293,8 @@ impl World {
             self.probes
                 .hit_if(!host.parked.is_empty(), "woken_with_a_backlog");
             host.heard_us = self.now_us;
+            let (life, input) = (host.life, Box::new(Input::Woken));
+            host.parked.push_front(Event::Input { node, life, input });
             for event in std::mem::take(&mut host.parked) {
                 self.after(0, event);
             }
