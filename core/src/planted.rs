@@ -182,6 +182,31 @@ bugs! {
     SnapshotForgetsFile = "snapshot-forgets-file": "A snapshot leaves out the binlog file.",
     SnapshotForgetsPurged = "snapshot-forgets-purged": "A snapshot leaves out the purged set.",
 
+    // Scrub and repair.
+    FlawCostsVote = "flaw-costs-vote": "A node that cannot read an old entry leaves the cluster.",
+    FlawsForgotten = "flaws-forgotten": "A node that starts does not know its damage.",
+    DamagedVotePassed = "damaged-vote-passed":
+        "A start passes over damage that may hold the last vote.",
+    ScrubbedOnce = "scrubbed-once": "The scrub ends with its first pass.",
+    GapsNotChecked = "gaps-not-checked": "The scrub reads entries alone.",
+    PatchBreaksChain = "patch-breaks-chain":
+        "A repaired header has another checksum than the next record names.",
+    PatchForgetsType = "patch-forgets-type": "A repaired change of members is an ordinary entry.",
+    PurgedEntriesPadded = "purged-entries-padded":
+        "A repair overwrites purged entries that a start still needs.",
+    ReplacedEntriesMissed = "replaced-entries-missed":
+        "A start misses the replaced entries that a repair overwrote.",
+    OneMemberAsked = "one-member-asked": "A repair asks one member alone.",
+    SilenceIsDenial = "silence-is-denial":
+        "A member that does not answer is taken to have no copy.",
+    NewIndexEndsEarly = "new-index-ends-early":
+        "A new index lacks the entries whose commit is not written yet.",
+    QuestionsNotRepeated = "questions-not-repeated":
+        "What a failed index was asked is never answered.",
+    PromotedUnchecked = "promoted-unchecked": "A learner votes before it has read back its log.",
+    SilentBetweenSegments = "silent-between-segments":
+        "A node sends nothing while a seal is being synced.",
+
     // Cursors.
     SearchOneTooFar = "search-one-too-far": "The search ends one entry too far.",
     SearchOneCheckpointTooFar = "search-one-checkpoint-too-far":

@@ -3,7 +3,7 @@
 mod member;
 
 use kingbus_core::node::Node;
-use kingbus_core::node::config::PENDING_MAX;
+use kingbus_core::node::config::{PENDING_MAX, UNINDEXED_MAX};
 use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
@@ -101,4 +101,20 @@ fn a_disk_that_does_not_answer_does_not_fill_the_memory() {
     let said = told(&mut node, heartbeat(0));
     assert_eq!(messages(&said), 1);
     assert_eq!(status(&mut node).leader, Some(1));
+}
+
+#[test]
+fn the_log_waits_for_an_index_that_is_far_behind() {
+    let mut node = node();
+    let mut append = heartbeat(0);
+    if let Input::Peer(PeerInput::Message(Envelope { message, .. })) = &mut append {
+        message.msg_type = MessageType::MsgAppend;
+        let entry = message.entries.push_default();
+        (entry.index, entry.term) = (1, 1);
+    }
+    for (waiting, last) in [(UNINDEXED_MAX, 0), (0, 1)] {
+        told(&mut node, Input::Disk(DiskInput::Unindexed(waiting)));
+        told(&mut node, append.clone());
+        assert_eq!(status(&mut node).last, last);
+    }
 }

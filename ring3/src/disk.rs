@@ -137,6 +137,12 @@ impl Driver {
                 sync,
             } => self.write(world, (seq, segment, offset, parts, sync)),
             DiskEffect::Index(ops) => self.index(world, ops),
+            DiskEffect::Chore(given) => {
+                let done = host.disk.chore(given.0, &given.1);
+                host.disk.segments.patches_are_durable();
+                self.soon.push_back(Input::Disk(DiskInput::Done(done)));
+                Ok(())
+            }
             DiskEffect::Forget { before } => world.delete(self.node, before),
             question @ (DiskEffect::ReadRows { .. }
             | DiskEffect::ReadCheckpoint { .. }

@@ -1,10 +1,13 @@
 //! Probes count rare situations, so that it shows which of them a set of seeds has reached.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use crate::schedule::{Harm, Structure};
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 165] = [
+pub const EXPECTED: [&str; 175] = [
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
     "acknowledgement_lost_with_the_connection",
@@ -30,6 +33,7 @@ pub const EXPECTED: [&str; 165] = [
     "crash_with_a_full_disk",
     "cut_while_on_its_way",
     "damage_found_at_start",
+    "damage_passed_at_start",
     "damaged_node_back",
     "damaged_node_mended",
     "deletion_finished_at_the_start",
@@ -52,9 +56,12 @@ pub const EXPECTED: [&str; 165] = [
     "index_given_up",
     "index_lost",
     "index_made_anew_from_a_base",
+    "index_made_anew_while_running",
+    "index_made_in_parts",
     "index_was_behind_the_log",
     "joint_entered",
     "joint_left_by_another_leader",
+    "last_copy_put_back",
     "leader_clock_jumped",
     "leader_clock_stopped",
     "leader_crashed",
@@ -69,6 +76,7 @@ pub const EXPECTED: [&str; 165] = [
     "leader_leaves",
     "leader_paused",
     "leaders_disk_emptied",
+    "leads_with_damage",
     "learner_serves",
     "led_by_who_reaches_the_source",
     "left_unsynced",
@@ -87,12 +95,15 @@ pub const EXPECTED: [&str; 165] = [
     "message_lost",
     "message_to_a_dead_node",
     "missing_noticed_in_the_file",
+    "no_copy_is_left",
     "nobody_runs",
     "node_far_behind",
     "operator_refused",
     "outside_node_asks_for_votes",
     "outside_node_is_told",
     "part_applied",
+    "patched_with_a_copy",
+    "patched_without_a_copy",
     "pre_vote_refused",
     "program_exchanged",
     "promoted_source_lags_behind_the_store",
@@ -113,6 +124,7 @@ pub const EXPECTED: [&str; 165] = [
     "replica_resumed",
     "replica_sent_away",
     "replica_sent_away_by_a_purge",
+    "replica_told_of_a_loss",
     "replica_with_transactions_of_its_own",
     "request_passed_on",
     "rot",
@@ -153,6 +165,7 @@ pub const EXPECTED: [&str; 165] = [
     "started_from_a_checkpoint",
     "started_inside_a_purge",
     "started_inside_a_transaction",
+    "started_with_known_damage",
     "started_with_nothing_applied",
     "started_with_uncommitted_entries",
     "started_without_a_checkpoint",
@@ -188,7 +201,24 @@ const RARER: [&str; 10] = [
 
 /// All names.
 pub fn known() -> impl Iterator<Item = &'static str> {
-    EXPECTED.into_iter().chain(RARER)
+    expected().chain(RARER)
+}
+
+fn expected() -> impl Iterator<Item = &'static str> {
+    EXPECTED
+        .into_iter()
+        .chain(ATLAS.iter().flatten().map(String::as_str))
+}
+
+/// The atlas: each harm is expected in each structure, too.
+static ATLAS: LazyLock<[[String; Harm::ALL.len()]; Structure::ALL.len()]> = LazyLock::new(|| {
+    Structure::ALL
+        .map(|(_, name)| Harm::ALL.map(|harm| format!("atlas_{name}_{harm}").replace('-', "_")))
+});
+
+/// The name of one of its cells.
+pub fn cell(structure: Structure, harm: Harm) -> &'static str {
+    &ATLAS[structure as usize][harm as usize]
 }
 
 /// Whether there is a situation of this name.
@@ -220,7 +250,7 @@ impl Probes {
 
     /// What was expected and never came up.
     pub fn missed(&self) -> Vec<&'static str> {
-        let missed = EXPECTED.into_iter().filter(|name| self.count(name) == 0);
+        let missed = expected().filter(|name| self.count(name) == 0);
         missed.collect()
     }
 
@@ -289,9 +319,9 @@ mod tests {
     #[test]
     fn what_never_came_up_is_missed() {
         let mut probes = Probes::default();
-        assert_eq!(probes.missed().len(), EXPECTED.len());
+        assert_eq!(probes.missed().len(), expected().count());
         probes.hit(EXPECTED[3]);
         assert!(!probes.missed().contains(&EXPECTED[3]));
-        assert_eq!(probes.missed().len(), EXPECTED.len() - 1);
+        assert_eq!(probes.missed().len(), expected().count() - 1);
     }
 }

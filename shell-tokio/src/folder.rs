@@ -83,7 +83,7 @@ impl Folder {
 
 /// A small file in a data folder.
 #[derive(Clone, Debug)]
-pub struct Note(PathBuf);
+pub struct Note(pub(crate) PathBuf);
 
 impl Note {
     /// Its path.
@@ -102,11 +102,11 @@ impl Note {
     }
 
     /// Writes it durably, whole or not at all.
-    pub fn keep(&self, text: &str) -> Result<(), String> {
+    pub fn keep(&self, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), String> {
         let new = self.0.with_extension("new");
         let keep = || {
             let mut out = private(&new, true)?;
-            out.write_all(text.as_bytes())?;
+            out.write_all(text.as_ref())?;
             out.sync_all()?;
             os::rename(&new, &self.0)?;
             os::sync_folder(self.0.parent().expect("it lies in a folder"))

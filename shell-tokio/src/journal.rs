@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::node::status::Status;
+use kingbus_core::node::status::{DiskStatus, Status};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
@@ -66,6 +66,7 @@ fn compare(last: Option<&Status>, now: &Status) {
         info!("binlog before {first} is purged");
     }
     source(last, now);
+    damage(last.map(|last| &last.disk), &now.disk);
     if changed(|status| &status.disk.state) {
         match (now.disk.state.as_str(), &now.disk.error) {
             ("damaged", text) => error!("disk: {}", text.as_deref().unwrap_or("damaged")),
@@ -79,6 +80,26 @@ fn compare(last: Option<&Status>, now: &Status) {
         && last.is_some_and(|last| last.disk.error.is_none())
     {
         warn!("disk: {text}");
+    }
+}
+
+fn damage(last: Option<&DiskStatus>, now: &DiskStatus) {
+    match now
+        .damage
+        .iter()
+        .find(|damage| last.is_none_or(|last| !last.damage.contains(damage)))
+    {
+        Some(damage) if damage.lost => error!(
+            "disk: no copy is left of {damage}; lost: '{}'",
+            damage.gtids
+        ),
+        Some(damage) => warn!("disk: damage in {damage}"),
+        None => {}
+    }
+    if let Some(damage) = &now.last_repaired
+        && last.is_none_or(|last| last.repaired != now.repaired)
+    {
+        warn!("disk: repaired {damage}");
     }
 }
 

@@ -38,6 +38,7 @@ pub mod recording;
 pub mod recover;
 #[cfg(test)]
 mod reference;
+mod rejoin;
 mod reload;
 pub mod replicas;
 mod schemas;

@@ -15,8 +15,8 @@ use tracing::{info, warn};
 
 use crate::disk::files::{Files, read_at};
 use crate::disk::index::{Index, IndexError};
-use crate::disk::index_folder;
 pub use crate::disk::log_folder;
+use crate::disk::{index_folder, shelf};
 
 /// Changes put into the index at once while it is made.
 const PUT_OPS_MAX: usize = 4096;
@@ -72,7 +72,17 @@ pub fn open(data: &Path, cluster: Uuid) -> Result<Opened, Trouble> {
         })?;
     }
     let (mut index, known) = open_index(&index_folder(data))?;
-    let recovered = recover(&files, &segments, &mut index, cluster, known)?;
+    let mut recovered = recover(&files, &segments, &mut index, cluster, known)?;
+    let first = recovered.applied.first();
+    if first <= recovered.applied.index
+        && index
+            .rows(first, first.next(), 1)
+            .is_ok_and(|rows| rows.is_empty())
+    {
+        index = index_anew(index.folder(), "its first volume is missing")?;
+        recovered = recover(&files, &segments, &mut index, cluster, Known::default())?;
+    }
+    recovered.notes = shelf::notes(&files);
     files.delete(&recovered.discard).map_err(failed)?;
     Ok(Opened {
         files: Arc::new(files),
@@ -104,15 +114,13 @@ fn open_index(folder: &Path) -> Result<(Index, Known), Trouble> {
         Err(IndexError::Later(what)) => return Err(failed(what)),
         Err(IndexError::Unusable(what)) => what,
     };
-    warn!("the index cannot be used ({what}); it is made anew from the segments");
-    match std::fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(failed(format!("cannot be removed: {error}")));
-        }
-        Ok(()) | Err(_) => {}
-    }
-    let index = Index::open(folder).map_err(|error| failed(format!("cannot be made: {error}")))?;
-    Ok((index, Known::default()))
+    Ok((index_anew(folder, &what)?, Known::default()))
+}
+
+fn index_anew(folder: &Path, why: &str) -> Result<Index, Trouble> {
+    warn!("the index cannot be used ({why}); it is made anew from the segments");
+    Index::anew(folder)
+        .map_err(|error| Trouble::Failed(format!("{}: cannot be made: {error}", folder.display())))
 }
 
 fn recover(

@@ -183,7 +183,9 @@ async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
                 match answered.recv().await {
                     Some(DiskInput::Written { .. }) => waits = false,
                     Some(DiskInput::Full(true)) => return Err("the disk is full".to_owned()),
-                    Some(DiskInput::Damaged { text }) => return Err(text),
+                    Some(DiskInput::Damaged { text } | DiskInput::IndexFailed(text)) => {
+                        return Err(text);
+                    }
                     None => return Err("the disk does not answer".to_owned()),
                     Some(_) => {}
                 }

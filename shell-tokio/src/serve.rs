@@ -38,7 +38,7 @@ use crate::recording::Recording;
 use crate::secret::Keys;
 use crate::service_manager::ServiceManager;
 use crate::tls::Authority;
-use crate::{archive, journal, log_lines, reload, source};
+use crate::{archive, journal, log_lines, rejoin, reload, source};
 
 /// A node that cannot open its log says so to the others so often.
 const TOLD_EVERY: Duration = Duration::from_secs(1);
@@ -64,7 +64,10 @@ pub fn run(config: &Config) -> Result<(), String> {
     let ended = runtime.block_on(serve(changes, &folder, &manager, stop));
     runtime.shutdown_timeout(Duration::from_millis(100));
     log_lines::flush();
-    ended
+    match config.clone().renumbered().node() == config.node() {
+        true => ended,
+        false => ended.and_then(|()| Err(rejoin::start_again())),
+    }
 }
 
 /// What a node has before its log is open.
@@ -193,9 +196,16 @@ impl Base<'_> {
             self.identity.server_uuid,
         ));
         tokio::spawn(do_as_configured(self.changes.clone(), requests.clone()));
+        tokio::spawn(archive::give_spares(
+            self.ports.dumps().archive().clone(),
+            requests.clone(),
+        ));
+        tokio::spawn(rejoin::become_voter(config.data.clone(), requests.clone()));
+        let mut renumbered = requests.renumbered.subscribe();
         let result = tokio::select! {
             biased;
-            () = stop => Ok(()),
+            () = stop => Ok(None),
+            Ok(number) = renumbered.wait_for(Option::is_some) => Ok(*number),
             ended = &mut ended => Err(match ended {
                 Ok(Err(error)) => error.to_string(),
                 Ok(Ok(())) | Err(_) => "the node failed; see the log above".to_owned(),
@@ -215,14 +225,15 @@ impl Base<'_> {
         } else if let Some(writing) = writing {
             os::blocking(|| writing.finish()).await;
         }
-        result
+        result?.map_or(Ok(()), |number| number.take_over(&config.data))
     }
 
     /// Says what is wrong, on all ports, and neither votes nor serves.
     async fn run_damaged(self, damage: &Damage, stop: impl Future<Output = ()>) {
         let text = format!(
             "{damage}. This node neither votes nor serves; the others go on without it while they are \
-             a majority. Put back an intact copy of that file, then restart"
+             a majority. Put back an intact copy of that file, then restart. Or start it with an empty data \
+             folder, and run `kingbus members rejoin`"
         );
         error!("{text}");
         let status = damaged_status(self.config.node(), damage, &text);
@@ -439,6 +450,7 @@ pub(crate) fn damaged_status(node: u64, damage: &Damage, text: &str) -> Status {
             state: "damaged".to_owned(),
             error: Some(text.to_owned()),
             segment: damage.segment.0,
+            ..DiskStatus::default()
         },
     }
 }

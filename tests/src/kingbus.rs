@@ -78,6 +78,12 @@ impl Node {
         fs::write(self.config(), config + &cluster).expect("a configuration file");
     }
 
+    /// Puts these lines at the head of its configuration.
+    pub fn configure(&self, lines: &str) {
+        let config = fs::read_to_string(self.config()).expect("it was written");
+        fs::write(self.config(), format!("{lines}\n{config}")).expect("it can be written");
+    }
+
     /// Puts a program before kingbus, which must `exec` its last arguments.
     pub fn wrap(&mut self, program: &[&str]) {
         self.wrap = program.iter().map(|&word| word.to_owned()).collect();

@@ -57,8 +57,9 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
     load.stop();
     assert_whole(&stage);
 
-    // A bit flips where it was long at rest.
+    // A bit flips, and no index says which entry lies there.
     stage.cluster.nodes[victim].kill();
+    std::fs::remove_dir_all(disk::index(&data)).expect("an index to remove");
     let segment = disk::segments(&data).remove(0);
     let middle = disk::used_bytes(&segment) / 2;
     disk::flip_bit(&segment, middle);

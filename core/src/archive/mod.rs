@@ -4,6 +4,7 @@
 //!                                 ┌─> Survey    what is in a file        archive, verify, find
 //! bytes of a file ──> Splitter ───┼─> Replay    what a client is sent    dumps from the archive
 //!                                 ├─> Excerpt   a part of the binlog     kingbus dump
+//!                                 ├─> Recut     the same chunks again    repairs
 //!                                 └─> Import    chunks for the log       kingbus import
 //! ```
 //!
@@ -14,6 +15,7 @@ mod excerpt;
 mod import;
 mod inventory;
 mod manifest;
+mod recut;
 mod replay;
 mod search;
 mod splitter;
@@ -23,6 +25,7 @@ pub use self::excerpt::{Bound, Excerpt};
 pub use self::import::Import;
 pub use self::inventory::{Gap, Inventory, Oldest};
 pub use self::manifest::{FORMAT, Manifest};
+pub use self::recut::Recut;
 pub use self::replay::{Next, Replay};
 pub use self::search::{Lookup, Match, TextSearch};
 pub use self::splitter::{Piece, Splitter, Transaction};

@@ -84,7 +84,7 @@ pub fn beginning(
 fn of_segment(cluster: Uuid, id: SegmentId, read: &mut Read<'_>) -> Option<Beginning> {
     let mut found = None;
     // The first error ends the walk; so does, as one, the record that was looked for.
-    let _ = scan(cluster, id, false, read, &mut |header, _, body| {
+    let _ = scan(cluster, (id, 0), false, read, &mut |header, _, body| {
         if header.kind == Kind::Beginning {
             // One of a later program is refused when its segment is read.
             found = Beginning::decode(&body, Version::LAST).ok();

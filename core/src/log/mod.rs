@@ -1,13 +1,20 @@
-//! The log on disk: records in segments, where they go, and how they are read back after a crash.
+//! The log on disk: records in segments, where they go, how they are read back after a crash, and repaired.
 
 mod beginning;
+mod check;
+mod chore;
+mod pages;
+mod patch;
 mod record;
 mod recovery;
+mod reindex;
 mod scan;
 mod stored;
 mod writer;
 
 pub use beginning::{Beginning, beginning};
+pub use check::{Checked, Flaw};
+pub use chore::{CHORE_ROWS_MAX, Chore, Done, Place, Settled, Spare, Store, record_start};
 pub use record::{
     ALIGNMENT, BLOCK_BYTES, Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN,
     SegmentHeader, record_len,

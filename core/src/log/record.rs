@@ -67,6 +67,12 @@ const SEGMENT_VERSION_MIN: u32 = 1;
 /// [`Kind::Beginning`].
 const KIND_OF_ANY_LENGTH: u8 = 3;
 
+/// The entry type of padding, or of a seal, that a repair wrote in the place of other records.
+pub(super) const PATCHED: u8 = 1;
+
+/// CRC-32C's polynomial, with its bits reversed.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+
 /// What a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -89,7 +95,7 @@ pub struct RecordHeader {
     pub len: u32,
     /// What it is.
     pub kind: Kind,
-    /// Raft's entry type, 0 unless an entry.
+    /// Raft's entry type. Of other records: 1 if a repair wrote them, else 0.
     pub entry_type: u8,
     /// The segment it was written to.
     pub segment: SegmentId,
@@ -173,6 +179,22 @@ impl RecordHeader {
             header_crc(bytes) == crc32c::crc32c(&bytes[..60]) || planted(Bug::HeaderCrcIgnored);
         let len_possible = kind == Kind::Beginning || len as usize <= BODY_BYTES_MAX;
         (crc_right && len_possible).then_some(header)
+    }
+
+    /// The checksum at its end.
+    pub(super) fn crc(&self) -> u32 {
+        header_crc(&self.encode())
+    }
+
+    /// The same with the one `opening` that gives it this checksum. A CRC is linear: the difference, run
+    /// backwards over the 16 bytes from `opening` on, is the change that causes it.
+    pub(super) fn with_crc(mut self, crc: u32) -> RecordHeader {
+        self.opening ^= (0..16 * 8).fold(self.crc() ^ crc, |bits, _| match bits >> 31 {
+            0 => bits << 1,
+            _ => (bits ^ POLYNOMIAL) << 1 | 1,
+        });
+        assert_eq!(self.crc(), crc, "32 free bits give any checksum");
+        self
     }
 
     /// From the first byte of the header to the first byte after the padding behind the body.

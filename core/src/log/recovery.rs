@@ -7,7 +7,9 @@ use raft::eraftpb::{Entry, EntryType};
 use serde::{Deserialize, Serialize};
 
 use super::beginning::Beginning;
-use super::record::{Kind, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader};
+use super::record::{
+    Kind, PATCHED, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader,
+};
 use super::scan::{Damage, Read, Tail, scan};
 use super::writer::{End, HardState};
 use crate::gtid::Uuid;
@@ -24,6 +26,10 @@ use crate::version::{Unreadable, Version};
 pub struct Recovery {
     cluster: Uuid,
     from: SegmentId,
+    /// An entry in that segment, before which the checkpoint has all entries; 0 without a checkpoint.
+    resumes: u64,
+    /// Damage before that entry.
+    passed: Option<Damage>,
     makes_index: bool,
     fold: Fold,
     discard: Vec<SegmentId>,
@@ -34,8 +40,12 @@ pub struct Recovery {
 struct Fold {
     state: Recovered,
     /// An entry was read that follows the state. Until then others may come: what they followed was
-    /// replaced, and lies in a segment that is not read.
+    /// replaced, and lies in a segment that is not read, or where a repair wrote padding.
     attached: bool,
+    /// A hard state was read, and no damage was passed since.
+    has_vote: bool,
+    /// A beginning was read.
+    has_beginning: bool,
     /// Bytes of log between two checkpoints of the index.
     checkpoint_bytes: u64,
     /// The newest version that is understood.
@@ -65,6 +75,10 @@ pub struct Recovered {
     pub disk: Option<DiskId>,
     /// Segments before that one, and one in which not even the header was written; to be deleted.
     pub discard: Vec<SegmentId>,
+    /// Where damage was passed over.
+    pub passed: Option<(SegmentId, u64)>,
+    /// What the node noted of damage and of its scrub; the shell fills it in.
+    pub notes: Bytes,
 }
 
 impl Recovery {
@@ -86,6 +100,9 @@ impl Recovery {
         let mut from = first;
         let checkpoint = checkpoint.filter(usable);
         let makes_index = checkpoint.is_none();
+        let resumes = checkpoint
+            .as_ref()
+            .map_or(0, |c| c.offset.saturating_sub(RECORD_HEADER_LEN));
         if let Some(checkpoint) = checkpoint {
             from = checkpoint.segment;
             begin(&mut state, checkpoint);
@@ -98,9 +115,13 @@ impl Recovery {
             cluster,
             from,
             makes_index,
+            resumes,
+            passed: None,
             fold: Fold {
                 state,
                 attached: false,
+                has_vote: false,
+                has_beginning: false,
                 checkpoint_bytes,
                 knows,
             },
@@ -136,12 +157,26 @@ impl Recovery {
         read: &mut Read<'_>,
         index: &mut dyn FnMut(Vec<IndexOp>),
     ) -> Result<(), Damage> {
-        let fold = &mut self.fold;
-        let mut each = |header: &RecordHeader, offset: u64, body: Bytes| {
-            fold.record(header, offset, body, index)
+        let mut walk = |fold: &mut Fold, from| {
+            scan(
+                self.cluster,
+                (id, from),
+                last,
+                read,
+                &mut |header, offset, body| fold.record(header, offset, body, index),
+            )
         };
-        let tail = scan(self.cluster, id, last, read, &mut each)?;
-        if tail != Tail::Nothing {
+        let (tail, has_head) = match walk(&mut self.fold, 0) {
+            // The checkpoint has the entries. `finish` sees to it that later records have the rest.
+            Err(damage) if !damage.later && id == self.from && damage.offset < self.resumes => {
+                let has_head = damage.offset > 0;
+                self.passed = Some(damage);
+                self.fold.has_vote = planted(Bug::DamagedVotePassed);
+                (walk(&mut self.fold, self.resumes)?, has_head)
+            }
+            tail => (tail?, true),
+        };
+        if tail != Tail::Nothing && has_head {
             let (segment, offset) = (id, 0);
             let header = read(offset, SEGMENT_HEADER_LEN as usize);
             let header = header.map_err(Unreadable::from);
@@ -187,9 +222,21 @@ impl Recovery {
         Ok(())
     }
 
+    /// The log is committed up to this entry. Returns whether it was read that far.
+    pub(super) fn commit(&mut self, last: Index, index: &mut dyn FnMut(Vec<IndexOp>)) -> bool {
+        self.fold.apply(last, index);
+        self.fold.state.applied.index >= last
+    }
+
     /// The state to begin with. `last_row` is the last row of the index: what was applied was durable
     /// before, so a log that ends earlier has lost its end.
     pub fn finish(mut self, last_row: Option<&Row>) -> Result<Recovered, Damage> {
+        if let Some(damage) = self.passed {
+            if !self.fold.has_vote || !self.fold.has_beginning {
+                return Err(damage);
+            }
+            self.fold.state.passed = Some((damage.segment, damage.offset));
+        }
         let state = &self.fold.state;
         let last = Index(state.applied.index.0 + state.metas.len() as u64);
         if let Some(row) = last_row.filter(|row| row.index > last) {
@@ -242,6 +289,7 @@ impl Fold {
         let state = &mut self.state;
         match header.kind {
             Kind::HardState => {
+                self.has_vote = true;
                 if (header.term.0, header.index.0) != (0, 0) && header.term.0 >= state.hard.term {
                     state.hard = HardState {
                         term: header.term.0,
@@ -254,13 +302,17 @@ impl Fold {
             }
             Kind::Beginning => {
                 Beginning::decode(&body, self.knows)?;
+                self.has_beginning = true;
             }
             Kind::Entry => {
                 if self.follows(header) {
                     entry(&mut self.state, header, offset, body, self.knows)?;
                 }
             }
-            Kind::Seal | Kind::Padding => {}
+            Kind::Seal | Kind::Padding => {
+                self.attached &=
+                    header.entry_type != PATCHED || planted(Bug::ReplacedEntriesMissed);
+            }
         }
         let commit = match planted(Bug::UncommittedAppliedAtStart) {
             true => Index(u64::MAX),
@@ -273,7 +325,7 @@ impl Fold {
     /// Whether an entry has a place behind the state. One that has none does no harm where nothing
     /// behind the state was committed yet: what it followed was replaced.
     fn follows(&mut self, header: &RecordHeader) -> bool {
-        let next = self.state.applied.index.next();
+        let next = Index(self.state.applied.index.next().0 + self.state.metas.len() as u64);
         self.attached |= header.index <= next;
         self.attached || header.commit >= next
     }

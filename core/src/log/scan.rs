@@ -20,6 +20,9 @@ static EMPTY: [u8; 4096] = [0; 4096];
 /// How far a planted defect looks for a record behind a bad one.
 const CLAIM_BYTES_PLANTED: usize = 1024;
 
+/// What is wrong with a record whose chain is broken.
+pub(super) const UNCHAINED: &str = "a record that does not follow the one before it";
+
 /// Bytes of a segment: `read(offset, len)` gives `len` bytes, fewer only at the end of the file.
 pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, String> + 'a;
 
@@ -66,6 +69,8 @@ pub enum Tail {
 struct Window<'a, 'b> {
     read: &'a mut Read<'b>,
     start: u64,
+    /// Bytes read at once.
+    ahead: usize,
     bytes: Bytes,
 }
 
@@ -75,7 +80,11 @@ impl Window<'_, '_> {
         let inside =
             offset >= self.start && offset + len as u64 <= self.start + self.bytes.len() as u64;
         if !inside {
-            let read = (self.read)(offset, len.max(WINDOW_BYTES));
+            // A bad sector may lie behind what is needed.
+            let read = (self.read)(offset, len.max(self.ahead)).or_else(|_| {
+                self.ahead = 0;
+                (self.read)(offset, len)
+            });
             self.bytes = match planted(Bug::ReadErrorCutAsTail) {
                 true => read.unwrap_or_default(),
                 false => read?,
@@ -88,11 +97,11 @@ impl Window<'_, '_> {
     }
 }
 
-/// Walks through a segment. `each` gets every whole record: header, offset of the body, body.
-/// `last`: no later segment exists, so its end may be torn.
+/// Walks through a segment, from its head or from a record on. `each` gets every whole record: header, offset
+/// of the body, body. `last`: no later segment exists, so its end may be torn.
 pub fn scan(
     cluster: Uuid,
-    segment: SegmentId,
+    (segment, mut offset): (SegmentId, u64),
     last: bool,
     read: &mut Read<'_>,
     each: &mut dyn FnMut(&RecordHeader, u64, Bytes) -> Result<(), Unreadable>,
@@ -106,20 +115,28 @@ pub fn scan(
     let mut window = Window {
         read,
         start: 0,
+        ahead: WINDOW_BYTES,
         bytes: Bytes::new(),
     };
-    let head = window
-        .get(0, SEGMENT_HEADER_LEN as usize)
-        .map_err(|e| damage(0, e.into()))?;
-    if let Some(what) = wrong_header(&head, cluster, segment) {
-        return if last && !what.is_later() && !claimed_durable(&mut window, segment, 0)? {
-            Ok(Tail::Nothing)
-        } else {
-            Err(damage(0, what))
-        };
-    }
-    let mut offset = SEGMENT_HEADER_LEN;
-    let mut previous = header_crc(&head);
+    let mut previous = if offset == 0 {
+        let head = window
+            .get(0, SEGMENT_HEADER_LEN as usize)
+            .map_err(|e| damage(0, e.into()))?;
+        if let Some(what) = wrong_header(&head, cluster, segment) {
+            return if last && !what.is_later() && !claimed_durable(&mut window, segment, 0)? {
+                Ok(Tail::Nothing)
+            } else {
+                Err(damage(0, what))
+            };
+        }
+        offset = SEGMENT_HEADER_LEN;
+        header_crc(&head)
+    } else {
+        let head = window
+            .get(offset, RECORD_HEADER_LEN as usize)
+            .map_err(|e| damage(offset, e.into()))?;
+        RecordHeader::parse(&head).map_or(0, |header| header.previous)
+    };
     loop {
         let record = record_at(&mut window, segment, offset, previous);
         match record.map_err(|e| damage(offset, e.into()))? {
@@ -141,7 +158,7 @@ pub fn scan(
     }
 }
 
-fn wrong_header(head: &[u8], cluster: Uuid, segment: SegmentId) -> Option<Unreadable> {
+pub(super) fn wrong_header(head: &[u8], cluster: Uuid, segment: SegmentId) -> Option<Unreadable> {
     match SegmentHeader::parse(head) {
         Err(what) => Some(what),
         Ok(header) if header.segment != segment => {
@@ -175,7 +192,7 @@ fn record_at(
         return Ok(Err("a record of another place".into()));
     }
     if header.previous != previous && !planted(Bug::ChainIgnored) {
-        return Ok(Err("a record that does not follow the one before it".into()));
+        return Ok(Err(UNCHAINED.into()));
     }
     let body = window.get(offset + RECORD_HEADER_LEN, header.len as usize)?;
     Ok(if header.body_is(&body) {

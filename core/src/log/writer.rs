@@ -42,6 +42,8 @@ pub struct Writer {
     segment: SegmentId,
     /// The first segment of the log.
     first: SegmentId,
+    /// The first entry of the log, as this segment says.
+    begins: Index,
     /// Length of this segment's file.
     capacity: u64,
     /// End of the last record; 0 while the segment has no header.
@@ -139,6 +141,7 @@ impl Writer {
             disk_is_kept: recovered.disk.is_some(),
             segment: end.segment,
             first: recovered.first_segment,
+            begins: recovered.begins.max(Index(1)),
             capacity: end.len,
             end: end.offset,
             durable: end.offset,
@@ -216,6 +219,7 @@ impl Writer {
             "a log loses segments at its beginning only"
         );
         self.first = first;
+        self.begins = base.as_ref().map_or(Index(1), Base::first);
         self.sealed = false;
         (self.end, self.durable) = (0, 0);
         let bytes = Beginning { first, base }.encode();
@@ -419,6 +423,21 @@ impl Writer {
     /// Whether every write that asked for it was answered.
     pub fn all_durable(&self) -> bool {
         self.in_flight.is_empty()
+    }
+
+    /// Whether that is so of the writes up to this one.
+    pub fn is_durable(&self, seq: u64) -> bool {
+        self.in_flight.front().is_none_or(|(first, _)| *first > seq)
+    }
+
+    /// The end of what is durable.
+    pub fn durable(&self) -> (SegmentId, u64) {
+        (self.segment, self.durable)
+    }
+
+    /// The first entry of the log, as the newest segment says.
+    pub fn begins(&self) -> Index {
+        self.begins
     }
 
     /// The segment after this one.

@@ -53,7 +53,14 @@ impl Node {
             }
             AdminInput::Purge { token, to } => self.for_leader(token, ForLeader::Purge(to)),
             AdminInput::HandOver { token } => self.for_leader(token, ForLeader::HandOver),
-            AdminInput::StepDown { token } => self.hand_over_asked(token),
+            AdminInput::StepDown { token } => {
+                // The next start passes over damage before a checkpoint and a hard state.
+                self.checkpoint_now();
+                self.note_commit_when_idle();
+                self.hand_over_asked(token);
+            }
+            AdminInput::Spares { first, spares } => self.spares_came(None, first, spares),
+            AdminInput::Rejoin { token } => self.rejoin_asked(token),
             AdminInput::Configured { limits, conduct } => {
                 (self.config.limits, self.config.conduct) = (limits, conduct);
             }
@@ -388,6 +395,10 @@ impl Node {
             state: state.to_owned(),
             error,
             segment: self.writer.segment().0,
+            damage: self.upkeep.flaws.status(),
+            repaired: self.upkeep.flaws.repaired,
+            last_repaired: self.upkeep.flaws.last_repaired.clone(),
+            scrub: self.scrub_status(),
         }
     }
 }

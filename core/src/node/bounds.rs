@@ -7,12 +7,14 @@ use super::Node;
 use super::config::{
     CURSOR_ROWS_MAX, DUMPS_MAX, EFFECTS_MAX, FETCHES_MAX, INFLIGHT_MESSAGES_MAX, PENDING_MAX,
     PURGE_READS_MAX, REPLICA_CREDIT_BYTES, REQUESTS_MAX, TERMS_MAX, UNAPPLIED_ENTRIES_MAX,
+    UNINDEXED_MAX,
 };
 use super::failover::ORDERS_MAX;
 use super::members::MEMBERS_MAX;
 use super::raft::peer::MESSAGE_ENTRIES_MAX;
 use super::raft::raft_log::{FETCH_ROWS_MAX, MESSAGE_BYTES_MAX};
 use super::state::succession::CANDIDATES_MAX;
+use super::upkeep::{FLAWS_MAX, SUSPECTS_MAX};
 use crate::chunk::{BODY_BYTES_MAX, HEAD_LEN};
 use crate::event::HEADER_LEN;
 use crate::source::UNCOMMITTED_BYTES_MAX;
@@ -44,14 +46,14 @@ impl Bound {
 
 impl Node {
     /// All queues and buffers. To be asked right after an input, before its effects are taken.
-    pub fn bounds(&self) -> [Bound; 25] {
+    pub fn bounds(&self) -> [Bound; 29] {
         let raft = &self.raft.raft;
         let log = self.log();
         let (applied, last) = (self.applied.index.0, log.last().0);
         let unstable = raft.raft_log.unstable_entries();
         let dumps = self.replicas.dumps();
         let held = self.replicas.held();
-        let list: [(&'static str, usize, usize); 25] = [
+        let list: [(&'static str, usize, usize); 29] = [
             (
                 "effects of one input",
                 self.out.len(),
@@ -124,6 +126,23 @@ impl Node {
                 self.failover.known(),
                 (CANDIDATES_MAX + 1) * (1 + ORDERS_MAX),
             ),
+            // What is in the log already is still applied.
+            (
+                "changes that wait for the index",
+                self.upkeep.unindexed,
+                2 * UNINDEXED_MAX,
+            ),
+            (
+                "places to be checked",
+                self.upkeep.suspects.len(),
+                SUSPECTS_MAX,
+            ),
+            ("flaws", self.upkeep.flaws.count(), FLAWS_MAX),
+            (
+                "members that lack entries",
+                self.upkeep.wants.len(),
+                MEMBERS_MAX,
+            ),
             ("dumps", dumps, DUMPS_MAX),
             ("rows of a dump", held.rows, CURSOR_ROWS_MAX),
             (
@@ -151,6 +170,12 @@ impl Node {
     /// Whether the log takes nothing new until more of it is applied.
     pub(super) fn log_is_full(&self) -> bool {
         self.log().last().0 - self.applied.index.0 >= UNAPPLIED_ENTRIES_MAX as u64
+            || self.waits_for_index()
+    }
+
+    /// Whether the log takes nothing new until the index has caught up.
+    pub(super) fn waits_for_index(&self) -> bool {
+        self.upkeep.unindexed >= UNINDEXED_MAX
     }
 
     /// Whether a message of another node is left out.
@@ -161,6 +186,6 @@ impl Node {
         self.waits_for_disk()
             || (proposal && self.log_is_full())
             || (stand && self.is_restoring())
-            || (append && self.saves_space())
+            || (append && (self.saves_space() || self.waits_for_index()))
     }
 }

@@ -63,6 +63,10 @@ pub struct Conduct {
     pub learner_bytes_s: u64,
     /// Whether binlog stays until it is archived, whatever the limits say.
     pub requires_archive: bool,
+    /// Seconds in which the scrub finds any damage.
+    pub scrub_s: u64,
+    /// Whether this node comes back by itself when its disk was replaced.
+    pub rejoins: bool,
 }
 
 impl Default for Conduct {
@@ -71,6 +75,8 @@ impl Default for Conduct {
             serves_alone: false,
             learner_bytes_s: LEARNER_BYTES_S_DEFAULT,
             requires_archive: false,
+            scrub_s: SCRUB_S_DEFAULT,
+            rejoins: false,
         }
     }
 }
@@ -78,6 +84,9 @@ impl Default for Conduct {
 /// Bytes a second that learners are sent while they lack much, unless configured: a disk or a network that is
 /// made for binlog has as much left.
 pub const LEARNER_BYTES_S_DEFAULT: u64 = 100 << 20;
+
+/// Seconds in which the scrub finds any damage, unless configured.
+pub const SCRUB_S_DEFAULT: u64 = 14 * 86_400;
 
 /// Bytes of log between two checkpoints of the index, unless configured.
 pub const CHECKPOINT_BYTES_DEFAULT: u64 = 16 << 20;
@@ -204,6 +213,9 @@ pub const PENDING_MAX: usize = 1_024;
 
 /// Entries that are in the log and not applied. With more, a leader takes nothing new.
 pub const UNAPPLIED_ENTRIES_MAX: usize = 16_384;
+
+/// Changes that wait for the index. With more, the log takes nothing new.
+pub const UNINDEXED_MAX: usize = 1 << 17;
 
 /// Questions to the disk on behalf of Raft at once. What it wants beyond them it wants again later.
 pub const FETCHES_MAX: usize = 64;

@@ -24,6 +24,7 @@ mod retention;
 mod schema_requests;
 pub(crate) mod state;
 pub mod status;
+mod upkeep;
 pub mod words;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -33,12 +34,13 @@ use serde::Serialize;
 
 use self::admin::Requests;
 pub use self::config::Config;
-use self::config::ELECTION_TICKS;
+use self::config::{COMMIT_NOTE_TICKS, ELECTION_TICKS};
 use self::failover::Failover;
 use self::health::Health;
 use self::ingest::Ingest;
 pub use self::members::alone::go_on_alone;
 use self::members::reconfigure::Reconfiguring;
+use self::members::rejoin::Rejoin;
 use self::members::stranger::Stranger;
 use self::members::versions::Versions;
 use self::members::wiped::Disks;
@@ -50,6 +52,7 @@ pub use self::raft::peer;
 use self::raft::raft_log::RaftLog;
 use self::raft::ready::{self, Pending};
 use self::raft::snapshot::Snapshots;
+use self::raft::stall::Stall;
 use self::reach::Reach;
 use self::readers::fetch::Reads;
 use self::readers::find::Searches;
@@ -63,9 +66,10 @@ use self::state::applied::Applied;
 pub use self::state::{
     applied, base, catalog, clock, consumers, index, meta, schemas, search, succession,
 };
+use self::upkeep::Upkeep;
 use self::words::Errands;
 use crate::accounts::AllAccounts;
-use crate::log::{Recovered, Writer};
+use crate::log::{HardState, Recovered, Writer};
 use crate::planted::{Bug, planted};
 use crate::types::{DiskId, Index, NodeId, Term, Tick};
 
@@ -80,6 +84,10 @@ pub struct Node {
     writer: Writer,
     /// Writes that were not answered, with what may only be said when they are durable.
     pending: VecDeque<Pending>,
+    /// Term and vote, as Raft had them written last.
+    hard: HardState,
+    stall: Option<Stall>,
+    rejoin: Rejoin,
     disks: Disks,
     stranger: Option<Stranger>,
     /// What members said last of their logs, where a log had more than one founder.
@@ -116,6 +124,7 @@ pub struct Node {
     retention: Retention,
     snapshots: Snapshots,
     disk: Disk,
+    upkeep: Upkeep,
     health: Health,
 }
 
@@ -134,7 +143,7 @@ impl Node {
     pub fn new(config: Config, recovered: Recovered) -> Node {
         let commit_noted = recovered.commit.0;
         let applied = recovered.applied.clone();
-        let begins = recovered.begins;
+        let (begins, hard, upkeep) = (recovered.begins, recovered.hard, Upkeep::new(&recovered));
         let writer = Writer::new(config.layout(), config.opening, &recovered);
         let raft = ready::raft_node(&config, recovered);
         let mut node = Node {
@@ -144,6 +153,9 @@ impl Node {
             raft,
             writer,
             pending: VecDeque::new(),
+            hard,
+            stall: None,
+            rejoin: Rejoin::default(),
             disks: Disks::default(),
             stranger: None,
             founders_heard: BTreeMap::new(),
@@ -173,6 +185,7 @@ impl Node {
             retention: Retention::default(),
             snapshots: Snapshots::default(),
             disk: Disk::default(),
+            upkeep,
             health: Health::default(),
         };
         node.finish_purge(begins);
@@ -222,7 +235,9 @@ impl Node {
         }
         self.note_untold();
         self.pace_tick();
-        self.note_commit_when_idle();
+        if self.now.0.is_multiple_of(COMMIT_NOTE_TICKS) {
+            self.note_commit_when_idle();
+        }
         self.hand_over_tick();
         self.seek_way_to_source();
         self.failover_tick();
@@ -231,6 +246,7 @@ impl Node {
         self.expire_searches();
         self.replicas_tick();
         self.keep_what_is_needed();
+        self.upkeep_tick();
         self.health_tick();
     }
 
@@ -256,6 +272,10 @@ impl Node {
             DiskInput::File { token, file } => self.file_read(token, file),
             DiskInput::Files { token, files } => self.files_read(token, files),
             DiskInput::Body { token, body } => self.body_read(token, body),
+            DiskInput::Unreadable { span, text } => self.unreadable(span, text),
+            DiskInput::IndexFailed(why) => self.index_failed(why),
+            DiskInput::Unindexed(changes) => self.upkeep.unindexed = changes,
+            DiskInput::Done(done) => self.chore_done(done),
         }
     }
 

@@ -17,6 +17,7 @@ use super::state::catalog::{SourceDefinition, SourceFacts, SourceVariables};
 use super::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use crate::accounts::AllAccounts;
 use crate::gtid::GtidSet;
+use crate::log::{Chore, Done, Settled};
 use crate::planted::{Bug, planted};
 pub use crate::replica::DumpRequest;
 pub use crate::source::{Failure, StoredFile};
@@ -331,6 +332,8 @@ pub enum DiskEffect {
         /// The record.
         span: Span,
     },
+    /// Carry this out when the index has all earlier puts, and answer `Done`.
+    Chore(Box<(Chore, Settled)>),
 }
 
 /// From the disk.
@@ -343,7 +346,7 @@ pub enum DiskInput {
     },
     /// The disk is full (writes are retried by the shell until there is space) or no longer full.
     Full(bool),
-    /// Stored bytes do not match their checksum, or cannot be read: the node stops serving.
+    /// The log cannot be written: the node neither votes nor serves any more.
     Damaged {
         /// Segment, offset, what was found.
         text: String,
@@ -385,6 +388,19 @@ pub enum DiskInput {
     },
     /// So many bytes can still be written; told now and then.
     Free(u64),
+    /// A body that somebody wanted does not match its checksum, or cannot be read.
+    Unreadable {
+        /// The body.
+        span: Span,
+        /// Segment, offset, what was found.
+        text: String,
+    },
+    /// The index failed, for this reason. It drops puts and questions until a chore has made it anew.
+    IndexFailed(String),
+    /// So many changes wait for the index; told while they are many, and once after that.
+    Unindexed(usize),
+    /// Answer to `Chore`.
+    Done(Done),
 }
 
 /// Whether client connections are served now. Told whenever it changes, first right after start.

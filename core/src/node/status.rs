@@ -261,7 +261,7 @@ pub struct ConsumerStatus {
 }
 
 /// A node's disk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskStatus {
     /// `ok`, `nearly full`, `full` or `damaged`.
     pub state: String,
@@ -269,4 +269,62 @@ pub struct DiskStatus {
     pub error: Option<String>,
     /// The segment being written.
     pub segment: u64,
+    /// The parts of the log that cannot be read. The node votes, and serves the rest.
+    #[serde(default)]
+    pub damage: Vec<DamageStatus>,
+    /// Repairs since the start.
+    #[serde(default)]
+    pub repaired: u64,
+    /// What was repaired last.
+    #[serde(default)]
+    pub last_repaired: Option<DamageStatus>,
+    /// The search for damage.
+    #[serde(default)]
+    pub scrub: ScrubStatus,
+}
+
+/// A damaged part of a node's log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamageStatus {
+    /// The segment of the first bad record.
+    pub segment: u64,
+    /// Where the record begins.
+    pub offset: u64,
+    /// What is wrong with it.
+    pub what: String,
+    /// The first entry in or behind the damage.
+    pub first: u64,
+    /// The last one.
+    pub last: u64,
+    /// The transactions that cannot be read.
+    pub gtids: GtidSet,
+    /// Whether all members, and the archive, say that they have no copy.
+    pub lost: bool,
+}
+
+impl std::fmt::Display for DamageStatus {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "segment {0} ({0:016x}.seg) at offset {1}, ",
+            self.segment, self.offset
+        )?;
+        match self.first == self.last {
+            true => write!(f, "entry {}: {}", self.first, self.what),
+            false => write!(f, "entries {} to {}: {}", self.first, self.last, self.what),
+        }
+    }
+}
+
+/// The scrub, which reads a node's whole log again and again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScrubStatus {
+    /// Seconds in which it finds any damage.
+    pub within_s: u64,
+    /// How much of the log this pass has read.
+    pub percent: u64,
+    /// Passes that have ended.
+    pub passes: u64,
+    /// When the last one ended, in seconds since 1970.
+    pub ended_unix_s: Option<u64>,
 }

@@ -24,7 +24,8 @@ use super::members::MemberChange;
 use super::port::{AdminEffect, Effect};
 use super::raft::peer::{Envelope, NOTE};
 use super::state::succession::Server;
-use crate::types::{Index, NodeId};
+use crate::log::Spare;
+use crate::types::{DiskId, Index, NodeId};
 use crate::version::Version;
 
 /// Tokens from here on stand for requests of other nodes. Those of a shell are below.
@@ -57,6 +58,18 @@ pub(super) enum Word {
         /// Why it was not done; None: it is done.
         refused: Option<String>,
     },
+    /// It cannot read these entries.
+    Want { first: Index, last: Index },
+    /// Answer to `Want`: all that it has of them.
+    Spares { first: Index, spares: Vec<Spare> },
+    /// The leader hears nothing of a member, which it knows by this disk.
+    Missed {
+        member: NodeId,
+        disk: Option<DiskId>,
+        is_voter: bool,
+    },
+    /// Answer to `Missed`: that member's disk was replaced.
+    Emptied(NodeId),
 }
 
 /// What only the leader carries out.
@@ -160,8 +173,22 @@ impl Node {
                 self.source_answered_voter(envelope.from, ms);
             }
             Ok(Word::Reached) if is_member => self.reached_by(envelope.from),
+            Ok(Word::Want { first, last }) if is_member => {
+                self.wanted_by(envelope.from, first, last)
+            }
+            Ok(Word::Spares { first, spares }) if is_member => {
+                self.spares_came(Some(envelope.from), first, Some(spares))
+            }
+            Ok(Word::Missed {
+                member,
+                disk,
+                is_voter,
+            }) => self.hear_missed(envelope.from, member, disk, is_voter),
+            Ok(Word::Emptied(member)) => self.hear_emptied(envelope.from, member),
             Ok(
                 Word::Ask { .. }
+                | Word::Want { .. }
+                | Word::Spares { .. }
                 | Word::TryReach
                 | Word::Reached
                 | Word::Measure

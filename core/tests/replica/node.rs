@@ -84,6 +84,7 @@ pub(crate) fn status() -> Status {
             state: "ok".to_owned(),
             error: None,
             segment: 1,
+            ..DiskStatus::default()
         },
         speaks: 2,
         retention: Default::default(),

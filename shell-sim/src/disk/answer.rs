@@ -46,6 +46,7 @@ impl Disk {
                 DiskInput::Files { token, files }
             }
             DiskEffect::ReadBody { .. }
+            | DiskEffect::Chore(_)
             | DiskEffect::Create { .. }
             | DiskEffect::Write { .. }
             | DiskEffect::Forget { .. }

@@ -1,5 +1,5 @@
 //! What a disk does to bytes that it said were durable: it gives others in their place. The files keep
-//! what was written, so that a disk can be mended, and a flaw lies over them.
+//! what was written, so that a disk can be mended, and a flaw lies over them. So does what a repair writes.
 //!
 //! Only what the log can know to be missing is taken away: records of which a later one, itself durable,
 //! says that they were. What was written last and lost without such a witness is a torn tail to any log.
@@ -17,6 +17,8 @@ const RECENT: usize = 12;
 /// Bytes that are read in place of those that were written.
 #[derive(Clone, Debug)]
 pub struct Flaw {
+    /// A repair wrote them.
+    is_patch: bool,
     segment: SegmentId,
     from: u64,
     bytes: Vec<u8>,
@@ -43,13 +45,60 @@ pub struct Known {
     pub from: u64,
     /// One past its last.
     pub to: u64,
+    /// None: the segment's header.
+    pub kind: Option<Kind>,
 }
 
 impl Segments {
     /// What is read is what was written.
     pub fn mend(&mut self) {
         self.flaws.clear();
+        self.lose_no_more();
+    }
+
+    /// Each `fdatasync` keeps all sectors from now on.
+    pub fn lose_no_more(&mut self) {
         self.lose_next = None;
+    }
+
+    /// A repair writes these bytes.
+    pub(super) fn patch(&mut self, (segment, from): (SegmentId, u64), bytes: Vec<u8>) {
+        self.flaws.push(Flaw {
+            is_patch: true,
+            segment,
+            from,
+            bytes,
+        });
+        self.is_patching = true;
+    }
+
+    /// No crash tears them any more.
+    pub fn patches_are_durable(&mut self) {
+        self.is_patching = false;
+    }
+
+    /// A crash keeps any of the sectors of a patch that is under way.
+    pub(super) fn tear_patch(&mut self, rng: &mut Rng) {
+        let is_patching = std::mem::take(&mut self.is_patching);
+        let Some(mut patch) = self.flaws.pop_if(|last| is_patching && last.is_patch) else {
+            return;
+        };
+        while !patch.bytes.is_empty() {
+            let from = ((patch.to() - 1) / SECTOR_BYTES * SECTOR_BYTES).max(patch.from);
+            let bytes = patch.bytes.split_off((from - patch.from) as usize);
+            if rng.chance(500_000) {
+                self.flaws.push(Flaw {
+                    from,
+                    bytes,
+                    ..patch
+                });
+            }
+        }
+    }
+
+    /// Whether a repair wrote anything.
+    pub fn is_patched(&self) -> bool {
+        self.flaws.iter().any(|flaw| flaw.is_patch)
     }
 
     /// Whether anything is not what was written.
@@ -119,6 +168,7 @@ impl Segments {
         let bytes = match harm {
             Harm::Misdirected => self.sectors_of(rng, known, zeros.len()).unwrap_or(zeros),
             Harm::Bits | Harm::Zeroed => zeros,
+            Harm::Torn => vec![u8::MAX; zeros.len()],
         };
         self.flaw(record.segment, from, bytes);
         true
@@ -132,8 +182,9 @@ impl Segments {
         (bytes.len() == len).then(|| bytes.to_vec())
     }
 
-    fn flaw(&mut self, segment: SegmentId, from: u64, bytes: Vec<u8>) {
+    pub(super) fn flaw(&mut self, segment: SegmentId, from: u64, bytes: Vec<u8>) {
         self.flaws.push(Flaw {
+            is_patch: false,
             segment,
             from,
             bytes,
@@ -227,7 +278,7 @@ impl Segments {
         };
         self.flaws = flaws
             .iter()
-            .filter(|flaw| is_noticed(flaw))
+            .filter(|flaw| flaw.is_patch || is_noticed(flaw))
             .cloned()
             .collect();
     }
@@ -274,6 +325,7 @@ fn records(segment: SegmentId, file: &[u8]) -> (Vec<Known>, u64) {
         segment,
         from: 0,
         to: SEGMENT_HEADER_LEN,
+        kind: None,
     });
     let mut at = SEGMENT_HEADER_LEN;
     while let Some(header) = file.get(at as usize..).and_then(RecordHeader::parse) {
@@ -290,6 +342,7 @@ fn records(segment: SegmentId, file: &[u8]) -> (Vec<Known>, u64) {
             segment,
             from: at,
             to,
+            kind: Some(header.kind),
         });
         durable = durable.max(header.durable);
         if header.kind == Kind::Seal {

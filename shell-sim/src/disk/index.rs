@@ -18,6 +18,8 @@ pub struct Index {
     checkpoints: BTreeMap<EntryIndex, Box<Checkpoint>>,
     /// For each batch since the last flush: what was there before it.
     undo: Vec<Vec<Undo>>,
+    /// The entry whose row fails its checksum, whatever became of its bytes.
+    rotten: Option<EntryIndex>,
 }
 
 #[derive(Debug)]
@@ -88,6 +90,19 @@ impl Index {
             }
         }
         self.undo.clear();
+    }
+
+    /// A row goes bad. False: there is none.
+    pub fn rot(&mut self, rng: &mut Rng) -> bool {
+        let nth = rng.below(self.rows.len().max(1) as u64);
+        self.rotten = self.rows.keys().nth(nth as usize).copied();
+        self.rotten.is_some()
+    }
+
+    /// Whether that row is among `from..to`.
+    pub fn is_rotten(&self, from: EntryIndex, to: EntryIndex) -> bool {
+        self.rotten
+            .is_some_and(|at| (from..to).contains(&at) && self.rows.contains_key(&at))
     }
 
     /// Rows of `from..to`.

@@ -2,6 +2,8 @@
 //! is never synced.
 
 mod answer;
+mod atlas;
+mod chores;
 mod flaws;
 mod image;
 mod index;
@@ -13,6 +15,7 @@ use kingbus_core::log::{RECORD_HEADER_LEN, check_body};
 use kingbus_core::node::index::{Content, IndexOp, Row};
 use kingbus_core::types::{SegmentId, Span};
 
+pub use self::chores::ROTTEN;
 pub use self::index::Index;
 pub use self::segments::Segments;
 use crate::rng::Rng;
@@ -47,8 +50,12 @@ pub struct Disk {
     pub stuck: u32,
     /// Reads fail, or give something else.
     pub bad_reads: Option<BadReads>,
-    /// The index failed: it takes and answers nothing before the next start, and is made anew then.
+    /// The index failed: it takes and answers nothing before it is made anew.
     pub index_gone: bool,
+    /// What the node noted of damage and of its scrub.
+    notes: Vec<u8>,
+    /// Whether the node has ever read back some of its log.
+    pub has_checked: bool,
     /// Reads are fast.
     pub healed: bool,
     /// Answer before the bytes are durable: a planted defect.
@@ -68,6 +75,8 @@ impl Disk {
             stuck: 0,
             bad_reads: None,
             index_gone: false,
+            notes: Vec::new(),
+            has_checked: false,
             healed: false,
             lies: false,
         }
@@ -147,10 +156,7 @@ impl Disk {
         let fails = self.bad_reads == Some(BadReads::Failing)
             && !self.index_gone
             && self.rng.chance(INDEX_FAILING_PPM);
-        if fails {
-            self.index_gone = true;
-            self.index = Index::default();
-        }
+        self.index_gone |= fails;
         fails
     }
 

@@ -3,7 +3,7 @@
 
 use kingbus_core::gtid::Uuid;
 use kingbus_core::log::{Damage, Recovered, Recovery, beginning};
-use kingbus_core::node::index::IndexOp;
+use kingbus_core::node::index::{Checkpoint, IndexOp};
 use kingbus_core::types::SegmentId;
 use kingbus_core::version::Version;
 
@@ -39,19 +39,19 @@ impl Disk {
         beginning.map_or(SegmentId(0), |beginning| beginning.first)
     }
 
-    fn ids(&self) -> Vec<SegmentId> {
+    pub(super) fn ids(&self) -> Vec<SegmentId> {
         let list = self.segments.list().into_iter();
         list.map(|(id, _)| id).collect()
     }
 
-    /// Recovers, with a program that knows so many versions. An error where nothing but unsynced writes was
-    /// lost is a defect.
-    pub fn open(
-        &mut self,
+    /// What a recovery from this checkpoint gives, and what it has for the index. Changes nothing.
+    pub fn recover(
+        &self,
         cluster: Uuid,
         checkpoint_bytes: u64,
         knows: Version,
-    ) -> Result<Opened, Damage> {
+        checkpoint: Option<Checkpoint>,
+    ) -> Result<(Recovered, Vec<Vec<IndexOp>>), Damage> {
         let failing = self.bad_reads == Some(BadReads::Failing);
         let segments = &self.segments;
         let mut read = |id, offset: u64, len: usize| match failing {
@@ -59,7 +59,6 @@ impl Disk {
             false => Ok(segments.read(id, offset, len as u64)),
         };
         let beginning = beginning(cluster, &self.ids(), &mut read);
-        let checkpoint = self.index.last_checkpoint();
         let mut recovery = Recovery::new(cluster, checkpoint_bytes, beginning, checkpoint, knows);
         let list = self.segments.list();
         let last = list.last().map(|(id, _)| *id);
@@ -72,7 +71,24 @@ impl Disk {
             let mut sink = |batch: Vec<IndexOp>| ops.push(batch);
             recovery.segment(id, len, Some(id) == last, &mut read, &mut sink)?;
         }
-        let recovered = recovery.finish(self.index.last_row())?;
+        Ok((recovery.finish(self.index.last_row())?, ops))
+    }
+
+    /// Recovers, with a program that knows so many versions. An error where nothing but unsynced writes was
+    /// lost is a defect.
+    pub fn open(
+        &mut self,
+        cluster: Uuid,
+        checkpoint_bytes: u64,
+        knows: Version,
+    ) -> Result<Opened, Damage> {
+        let (mut recovered, ops) = self.recover(
+            cluster,
+            checkpoint_bytes,
+            knows,
+            self.index.last_checkpoint(),
+        )?;
+        recovered.notes = self.notes.clone().into();
         for batch in &ops {
             self.index.put(batch.clone());
         }

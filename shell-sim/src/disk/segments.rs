@@ -22,6 +22,8 @@ pub struct Segments {
     answered: u64,
     /// What lies over the files.
     pub(super) flaws: Vec<Flaw>,
+    /// The last of them is a patch that is not durable yet.
+    pub(super) is_patching: bool,
     /// The next `fdatasync` loses a sector; true: it lands in another place.
     pub(super) lose_next: Option<(Rng, bool)>,
     /// A sector was lost; true: it landed in another place.
@@ -266,6 +268,7 @@ impl Segments {
     /// Any part of the unsynced writes may survive: some whole, the rest not at all or by sectors.
     /// `keep_later`: the first one not, and all others.
     pub fn crash(&mut self, rng: &mut Rng, survive_ppm: u64, keep_later: bool) -> (u64, u64) {
+        self.tear_patch(rng);
         let mut lost = 0;
         let pending = std::mem::take(&mut self.pending);
         let writes = pending.len() as u64;

@@ -201,9 +201,14 @@ impl Oracles {
     }
 
     /// A leader says what is committed.
-    pub fn leader_commits(&mut self, node: usize, index: Index) -> Result<(), Violation> {
+    pub fn leader_commits(
+        &mut self,
+        node: usize,
+        index: Index,
+        term: u64,
+    ) -> Result<(), Violation> {
         let known = (&self.logs, &self.members);
-        self.committed.leader_commits(node, index, known)
+        self.committed.leader_commits(node, (index, term), known)
     }
 
     /// A running node applies an entry.

@@ -1,6 +1,7 @@
 //! When everything is everywhere and all time-outs have passed, a node leaves its disk alone and holds
 //! nothing. Promise 7 needs that: what stays behind adds up.
 
+use kingbus_core::log::Chore;
 use kingbus_core::node::bounds::Bound;
 use kingbus_core::node::port::DiskEffect;
 
@@ -18,9 +19,10 @@ const KEPT: [&str; 8] = [
     "bytes on their way to a replica",
 ];
 
-/// An idle node wants something of its disk. Only limits of retention have a leader look at its files.
+/// An idle node wants something of its disk. Only the scrub and limits of retention are reasons for that.
 pub fn uses_no_disk(node: usize, effect: &DiskEffect, has_limits: bool) -> Result<(), Violation> {
-    match has_limits {
+    let scrubs = matches!(effect, DiskEffect::Chore(given) if matches!(given.0, Chore::Check(..) | Chore::Note(_)));
+    match has_limits || scrubs {
         true => Ok(()),
         false => wrong(format!(
             "node {} wants {:.200}",

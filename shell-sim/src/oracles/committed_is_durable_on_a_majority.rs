@@ -4,7 +4,7 @@
 use kingbus_core::types::Index;
 
 use super::Violation;
-use super::configurations::{Configurations, id, text};
+use super::configurations::{Configurations, text};
 use super::logs::Logs;
 
 /// What is known to be committed.
@@ -36,20 +36,18 @@ impl Committed {
         }
     }
 
-    /// A leader says that entry `index` is committed.
+    /// The leader of a term says that entry `index` is committed.
     pub(super) fn leader_commits(
         &mut self,
         node: usize,
-        index: Index,
+        (index, term): (Index, u64),
         (logs, members): (&Logs, &Configurations),
     ) -> Result<(), Violation> {
         if index.0 <= self.last {
             return Ok(());
         }
-        let Some(term) = logs.of(node).written.term_at(index.0) else {
-            let text = format!("node {} commits entry {index}, which it has not", id(node));
-            return Err(Violation::new("committed_is_durable_on_a_majority", text));
-        };
+        // An entry that it has not written yet is its own, and waits for the next segment.
+        let term = logs.of(node).written.term_at(index.0).unwrap_or(term);
         let until = members.applied_by(node);
         self.commits(node, (index, term), until, (logs, members))
     }

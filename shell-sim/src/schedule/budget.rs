@@ -18,6 +18,7 @@ impl What {
             | Hardware::LoseWrite { target, .. }
             | Hardware::Wipe { target } => Some(*target),
             Hardware::StuckDisk { .. }
+            | Hardware::Rot { .. }
             | Hardware::BadReads { .. }
             | Hardware::Disconnect { .. }
             | Hardware::ClockJump { .. }

@@ -24,6 +24,15 @@ pub enum Hardware {
         /// At so many places, or in so many sectors.
         count: u64,
     },
+    /// One stored structure goes bad. Any number of nodes may be struck so.
+    Rot {
+        /// The node.
+        target: Target,
+        /// Which.
+        structure: Structure,
+        /// How.
+        harm: Harm,
+    },
     /// The next `fdatasync` of a node says that a sector is durable which it has lost.
     LoseWrite {
         /// The node.
@@ -75,6 +84,38 @@ pub enum Harm {
     Zeroed,
     /// Sectors hold what was meant for another place of the log.
     Misdirected,
+    /// From some place on, bytes read as those of an erased flash page.
+    Torn,
+}
+
+/// What a node stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names of docs/internals/log.md")]
+pub enum Structure {
+    SegmentHeader,
+    HardState,
+    Beginning,
+    EntryHeader,
+    EntryBody,
+    Padding,
+    Seal,
+    Index,
+    Notes,
+}
+
+impl Structure {
+    /// All of them, in their order, with their names.
+    pub const ALL: [(Structure, &str); 9] = [
+        (Structure::SegmentHeader, "segment-header"),
+        (Structure::HardState, "hard-state"),
+        (Structure::Beginning, "beginning"),
+        (Structure::EntryHeader, "entry-header"),
+        (Structure::EntryBody, "entry-body"),
+        (Structure::Padding, "padding"),
+        (Structure::Seal, "seal"),
+        (Structure::Index, "index"),
+        (Structure::Notes, "notes"),
+    ];
 }
 
 /// What becomes of reads for a while; what is stored stays whole.
@@ -103,6 +144,15 @@ impl fmt::Display for Hardware {
                 };
                 write!(f, "{what} {target}")
             }
+            Hardware::Rot {
+                target,
+                structure,
+                harm,
+            } => write!(
+                f,
+                "rot {target} {} {harm}",
+                Structure::ALL[*structure as usize].1
+            ),
             Hardware::Wipe { target } => write!(f, "wipe {target}"),
             Hardware::BadReads { target, how } => write!(f, "bad-reads {target} {how}"),
             Hardware::Disconnect { from, to, moment } => {
@@ -120,6 +170,7 @@ impl Hardware {
         let what = match name {
             "stuck-disk" => words.target().map(|target| Hardware::StuckDisk { target }),
             "corrupt" => corrupt(words),
+            "rot" => rot(words),
             "lose-write" | "misdirect-write" => {
                 let elsewhere = name == "misdirect-write";
                 let target = words.target();
@@ -136,11 +187,26 @@ impl Hardware {
     }
 }
 
-fn corrupt(words: &mut Words<'_>) -> Result<Hardware, String> {
-    let target = words.target()?;
+fn rot(words: &mut Words<'_>) -> Result<Hardware, String> {
+    let (target, word) = (words.target()?, words.word("what goes bad")?);
+    let found = Structure::ALL.into_iter().find(|(_, name)| *name == word);
+    let names = || Structure::ALL.map(|(_, name)| name).join(", ");
+    let (structure, _) = found.ok_or_else(|| format!("'{word}' is none of {}", names()))?;
+    Ok(Hardware::Rot {
+        target,
+        structure,
+        harm: harm(words)?,
+    })
+}
+
+fn harm(words: &mut Words<'_>) -> Result<Harm, String> {
     let word = words.word("what becomes of it")?;
     let harm = Harm::ALL.into_iter().find(|harm| harm.to_string() == word);
-    let harm = harm.ok_or_else(|| format!("'{word}' is not bits, zeroed or misdirected"))?;
+    harm.ok_or_else(|| format!("'{word}' is not bits, zeroed, misdirected or torn"))
+}
+
+fn corrupt(words: &mut Words<'_>) -> Result<Hardware, String> {
+    let (target, harm) = (words.target()?, harm(words)?);
     let count = words.number("how much of it")?;
     Ok(Hardware::Corrupt {
         target,
@@ -165,6 +231,7 @@ impl fmt::Display for Harm {
             Harm::Bits => "bits",
             Harm::Zeroed => "zeroed",
             Harm::Misdirected => "misdirected",
+            Harm::Torn => "torn",
         })
     }
 }
@@ -180,7 +247,7 @@ impl fmt::Display for BadReads {
 
 impl Harm {
     /// All of them.
-    pub const ALL: [Harm; 3] = [Harm::Bits, Harm::Zeroed, Harm::Misdirected];
+    pub const ALL: [Harm; 4] = [Harm::Bits, Harm::Zeroed, Harm::Misdirected, Harm::Torn];
 }
 
 impl BadReads {

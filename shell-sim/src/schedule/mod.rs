@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use armed::Armed;
 pub use fault::{Change, Fault, IndexLoss, Moment, Sides, Target, What};
-pub use hardware::{BadReads, Hardware, Harm};
+pub use hardware::{BadReads, Hardware, Harm, Structure};
 pub use limits::NODES_MAX;
 pub use members::address;
 pub use near::unknown;

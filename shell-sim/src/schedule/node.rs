@@ -2,13 +2,13 @@
 
 use kingbus_core::gtid::Uuid;
 use kingbus_core::node::Config;
-use kingbus_core::node::config::Conduct;
+use kingbus_core::node::config::{Conduct, SCRUB_S_DEFAULT};
 use kingbus_core::node::limits::Limits;
 use kingbus_core::node::members::Members;
 use kingbus_core::types::NodeId;
 use kingbus_core::version::Version;
 
-use super::Schedule;
+use super::{Hardware, Schedule, What};
 use crate::rng::Rng;
 
 /// The cluster's UUID.
@@ -42,9 +42,22 @@ impl Schedule {
             },
             conduct: Conduct {
                 learner_bytes_s: settings.learner_kib_s << 10,
+                scrub_s: if self.faults.iter().any(|fault| spoils(&fault.what)) {
+                    settings.scrub_s
+                } else {
+                    SCRUB_S_DEFAULT
+                },
                 ..Conduct::default()
             },
             knows: Version::LAST,
         }
     }
+}
+
+fn spoils(what: &What) -> bool {
+    what.damages().is_some()
+        || matches!(
+            what,
+            What::Hardware(Hardware::Rot { .. } | Hardware::BadReads { .. })
+        )
 }

@@ -1,6 +1,7 @@
 //! Disks that cannot be trusted: what a node must do about it, and the operator who starts it again.
 
 use bytes::Bytes;
+use kingbus_core::log::{RECORD_HEADER_LEN, RecordHeader, record_start};
 use kingbus_core::node::port::{DiskInput, Input};
 use kingbus_core::node::status::Status;
 use kingbus_core::types::Span;
@@ -18,6 +19,9 @@ use crate::trace::Note;
 
 /// An operator looks after a node that does not trust its disk after so long.
 const RESTART_US: u64 = 2_000_000;
+
+/// Of the failed reads of a disk that is unwell, those after which it takes no write either.
+const BROKEN_PPM: u64 = 300_000;
 
 /// A network that loses more is not well.
 pub(super) const LOSS_PPM_MAX: u64 = 20_000;
@@ -58,32 +62,62 @@ impl World {
                     "peer" => "unreadable_for_a_peer",
                     _ => "unreadable_for_a_cursor",
                 });
-                self.after(0, Event::Harmed { node, life, text });
+                self.after(
+                    0,
+                    Event::Harmed {
+                        node,
+                        life,
+                        span,
+                        text,
+                    },
+                );
                 None
             }
         }
     }
 
-    /// The index fails: a shell deletes it, and it is made anew at the next start.
-    pub(super) fn index_given_up(&mut self, node: usize, life: u64) -> Result<(), Violation> {
-        self.probes.hit("index_given_up");
-        self.harmed(node, life, "the index cannot be read".to_owned())
-    }
-
-    /// A node learns that its disk cannot be trusted.
-    pub(super) fn harmed(&mut self, node: usize, life: u64, text: String) -> Result<(), Violation> {
+    /// A node learns that a body cannot be read, or that its disk fails altogether.
+    pub(super) fn harmed(
+        &mut self,
+        node: usize,
+        life: u64,
+        span: Span,
+        text: String,
+    ) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         if !host.is(life) {
             return Ok(());
         }
+        if host.disk.bad_reads.is_some() && host.rng.chance(BROKEN_PPM) {
+            self.gives_up(node, &text);
+            return self.input(node, life, Input::Disk(DiskInput::Damaged { text }));
+        }
+        let head = host
+            .disk
+            .segments
+            .range(span.segment, record_start(span).1, RECORD_HEADER_LEN);
+        if RecordHeader::parse(&head)
+            .is_some_and(|header| header.index >= self.oracles.state.next(node))
+        {
+            host.upkeep.may_give_up = Some(life);
+        }
+        self.input(
+            node,
+            life,
+            Input::Disk(DiskInput::Unreadable { span, text }),
+        )
+    }
+
+    fn gives_up(&mut self, node: usize, text: &str) {
+        let host = &mut self.hosts[node];
+        let life = host.life;
         if !host.damaged {
             host.damaged = true;
             self.after(RESTART_US, Event::Restart { node, life });
             let leads = self.is_leader(node);
             self.probes.hit_if(leads, "leader_found_damage");
-            self.noticed(node, &text);
+            self.noticed(node, text);
         }
-        self.input(node, life, Input::Disk(DiskInput::Damaged { text }))
     }
 
     fn noticed(&mut self, node: usize, text: &str) {
@@ -105,7 +139,11 @@ impl World {
         let bad_reads = disk.bad_reads == Some(BadReads::Failing);
         match disk.open(CLUSTER, checkpoint_bytes, knows) {
             Ok(opened) => {
-                let flaw = flaw.map(|flaw| format!("{flaw:?}"));
+                let is_known = opened.recovered.passed.is_some();
+                self.probes.hit_if(is_known, "damage_passed_at_start");
+                let flaw = flaw
+                    .filter(|_| !is_known && !disk.segments.is_patched())
+                    .map(|flaw| format!("{flaw:?}"));
                 damage_is_noticed(node, flaw).map(|()| Some(opened))
             }
             Err(damage) if damage.later => cannot_read(node, &format!("cannot start: {damage}")),
@@ -122,7 +160,8 @@ impl World {
         }
     }
 
-    /// An operator starts a node again that does not trust its disk, in case it was the reading only.
+    /// An operator starts a node again that does not trust its disk, in case it was the reading only. After
+    /// the faults, the operator first puts back what is missing.
     pub(super) fn restart(&mut self, node: usize, life: u64) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         if host.life != life || !host.damaged {
@@ -131,6 +170,10 @@ impl World {
         if host.paused > 0 {
             self.after(RESTART_US, Event::Restart { node, life });
             return Ok(());
+        }
+        if self.healed_us.is_some() {
+            self.probes.hit("damaged_node_mended");
+            host.disk.segments.mend();
         }
         if host.node.is_some() {
             self.take_down(node);
@@ -143,20 +186,14 @@ impl World {
         Ok(())
     }
 
-    /// An operator puts back what is missing on a disk, and starts the node again if it does not trust
-    /// the disk.
+    /// A disk works again. Its flaws stay, for the node to repair, unless the node has given up.
     pub(super) fn heal_disk(&mut self, node: usize) -> Result<(), Violation> {
         let disk = &mut self.hosts[node].disk;
         disk.bad_reads = None;
-        disk.segments.mend();
+        disk.segments.lose_no_more();
         disk.stuck = disk.stuck.min(1);
         self.unstick(node)?;
-        let host = &self.hosts[node];
-        if host.damaged {
-            self.probes.hit("damaged_node_mended");
-            return self.restart(node, host.life);
-        }
-        Ok(())
+        self.restart(node, self.hosts[node].life)
     }
 
     /// A leader with a stuck disk goes, where the others are well and nothing happens to them.
@@ -184,8 +221,11 @@ impl World {
     }
 
     /// What a node says of its disk is so.
-    pub(super) fn says_damaged(&self, node: usize, status: &Status) -> Result<(), Violation> {
+    pub(super) fn says_damaged(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let says = status.disk.state == "damaged";
+        if says && self.hosts[node].upkeep.may_give_up == Some(self.hosts[node].life) {
+            self.gives_up(node, status.disk.error.as_deref().unwrap_or_default());
+        }
         let host = &self.hosts[node];
         match host.damaged || (host.wiped && says) {
             true => a_damaged_node_says_so(status),

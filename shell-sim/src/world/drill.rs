@@ -1,6 +1,7 @@
 //! Promise 8: what goes bad in what was durable is noticed when the node starts.
 
 use super::{CLUSTER, World};
+use crate::disk::Disk;
 use crate::oracles::{Violation, damage_is_noticed};
 use crate::rng::Rng;
 use crate::schedule::Harm;
@@ -13,8 +14,8 @@ const DRILL_PPM: u64 = 100_000;
 const COUNT_MAX: u64 = 4;
 
 impl World {
-    /// Now and then something that the node will read is bad when it starts. It must refuse its disk;
-    /// then the disk is mended.
+    /// Now and then something that the node will read is bad when it starts. It must refuse its disk, or
+    /// know of the damage and have the right state. Then the disk is mended.
     pub(super) fn drill(&mut self, node: usize) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         let number = ((node as u64) << 32) | host.life;
@@ -30,14 +31,35 @@ impl World {
             disk.segments.mend();
             return Ok(());
         };
-        let opened = disk.open(
-            CLUSTER,
-            self.schedule.settings.checkpoint_bytes,
-            Version::LAST,
-        );
+        let recover = |disk: &Disk| {
+            let checkpoint = disk.index.last_checkpoint();
+            let (found, _) = disk
+                .recover(
+                    CLUSTER,
+                    self.schedule.settings.checkpoint_bytes,
+                    Version::LAST,
+                    checkpoint,
+                )
+                .ok()?;
+            Some((
+                found.passed,
+                (
+                    found.hard,
+                    found.end,
+                    found.disk,
+                    found.begins,
+                    found.applied,
+                    found.metas,
+                ),
+            ))
+        };
+        let found = recover(disk);
         disk.segments.mend();
         self.probes.hit("rot");
-        let missed = opened.is_ok().then(|| {
+        let is_wrong = found.is_some_and(|(passed, state)| {
+            passed.is_none() || recover(disk) != Some((None, state))
+        });
+        let missed = is_wrong.then(|| {
             let (segment, from) = (flaw.segment, flaw.from);
             format!("a bad record in segment {segment} at {from}: {harm} {count}")
         });

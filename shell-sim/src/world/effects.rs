@@ -5,7 +5,7 @@ use kingbus_core::chunk::Part;
 use kingbus_core::log::{Kind, RecordHeader};
 use kingbus_core::node::index::{Content, IndexOp, Row};
 use kingbus_core::node::port::{
-    AdminEffect, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
 };
 use kingbus_core::types::SegmentId;
 
@@ -74,8 +74,18 @@ impl World {
         match effect {
             AdminEffect::Status { status, .. } => self.status(node, life, &status),
             AdminEffect::Found { token, found } => self.consumer_found(token, Some(*found)),
-            AdminEffect::Files { .. } | AdminEffect::Schemas { .. } => {
-                unreachable!("no operator here asks what is in the store")
+            AdminEffect::Want { first, .. } => {
+                let input = Box::new(Input::Admin(AdminInput::Spares {
+                    first,
+                    spares: Some(Vec::new()),
+                }));
+                self.after(0, Event::Input { node, life, input });
+                Ok(())
+            }
+            AdminEffect::Files { .. }
+            | AdminEffect::Schemas { .. }
+            | AdminEffect::Renumber { .. } => {
+                unreachable!("no operator here asks for this")
             }
             AdminEffect::Done { token } => self.operator_answered(node, token, None),
             AdminEffect::Refused { token, text } => {
@@ -140,6 +150,7 @@ impl World {
                 sync,
             } => self.write(node, (seq, segment, offset, parts, sync)),
             DiskEffect::Index(ops) => self.index(node, ops),
+            DiskEffect::Chore(given) => self.chore(node, life, *given),
             DiskEffect::Forget { before } => self.segments_forgotten(node, before),
             question @ (DiskEffect::ReadRows { .. }
             | DiskEffect::ReadCheckpoint { .. }
@@ -171,11 +182,14 @@ impl World {
             return Ok(());
         }
         if !matches!(question, DiskEffect::ReadBody { .. }) {
-            let disk = &mut self.hosts[node].disk;
-            if disk.index_fails() {
-                return self.index_given_up(node, life);
+            let host = &mut self.hosts[node];
+            // A shell answers in order: no failure overtakes the news that the index is whole.
+            if host.upkeep.busy != Some(life) && host.disk.index_fails() {
+                self.probes.hit("index_given_up");
+                let failed = DiskInput::IndexFailed("it cannot be read".to_owned());
+                return self.input(node, life, Input::Disk(failed));
             }
-            if disk.index_gone {
+            if host.disk.index_gone {
                 return Ok(());
             }
         }

@@ -3,8 +3,9 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use kingbus_core::log::Done;
 use kingbus_core::node::port::{DiskEffect, Input, Order};
-use kingbus_core::types::{Epoch, ReplicaId};
+use kingbus_core::types::{Epoch, ReplicaId, Span};
 
 /// An event. Nodes go by their number from 0; `life` counts a node's starts: what is meant for an
 /// earlier one is dropped.
@@ -30,10 +31,17 @@ pub enum Event {
         life: u64,
         question: DiskEffect,
     },
-    /// A node learns that its disk cannot be trusted.
+    /// A chore is over.
+    Done {
+        node: usize,
+        life: u64,
+        done: Box<Done>,
+    },
+    /// A node learns that a body cannot be read.
     Harmed {
         node: usize,
         life: u64,
+        span: Span,
         text: String,
     },
     /// An operator starts a node again that does not trust its disk.
@@ -159,6 +167,7 @@ impl Event {
             | Event::Input { node, .. }
             | Event::Answer { node, .. }
             | Event::Harmed { node, .. }
+            | Event::Done { node, .. }
             | Event::SourceLogin { node, .. }
             | Event::SourceLook { node, .. }
             | Event::Order { node, .. }

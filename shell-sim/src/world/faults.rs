@@ -1,12 +1,10 @@
 //! Faults begin, strike and end.
 
-use kingbus_core::version::Version;
-
 use kingbus_core::node::port::Input;
+use kingbus_core::version::Version;
 
 use super::{Event, World};
 use crate::oracles::{Calm, Violation};
-
 use crate::schedule::{Fault, IndexLoss, Moment, Sides, Target, What};
 use crate::trace::Note;
 

@@ -5,8 +5,9 @@ use kingbus_core::types::TICK_MS;
 
 use super::World;
 use crate::oracles::Violation;
+use crate::probe::cell;
 use crate::rng::Rng;
-use crate::schedule::{Hardware, Moment};
+use crate::schedule::{Hardware, Moment, Structure};
 
 impl World {
     pub(super) fn hardware(
@@ -34,6 +35,17 @@ impl World {
             Hardware::LoseWrite { target, elsewhere } => {
                 let node = self.resolve(target);
                 self.hosts[node].disk.segments.lose_next(rng, elsewhere);
+            }
+            Hardware::Rot {
+                target,
+                structure,
+                harm,
+            } => {
+                let node = self.resolve(target);
+                let host = &mut self.hosts[node];
+                let done = host.disk.rot(&mut rng, structure, harm);
+                host.upkeep.noted.take_if(|_| structure == Structure::Notes);
+                self.probes.hit_if(done, cell(structure, harm));
             }
             Hardware::Wipe { target } => {
                 let node = self.resolve(target);
@@ -103,6 +115,7 @@ impl World {
             }
             Hardware::Corrupt { .. }
             | Hardware::LoseWrite { .. }
+            | Hardware::Rot { .. }
             | Hardware::Wipe { .. }
             | Hardware::Disconnect { .. }
             | Hardware::ClockJump { .. } => {}

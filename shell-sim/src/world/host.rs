@@ -9,6 +9,7 @@ use kingbus_core::version::Version;
 
 use super::TICK_US;
 use super::event::Event;
+use super::upkeep::Upkeep;
 use crate::disk::Disk;
 use crate::oracles::{Paced, Told};
 use crate::rng::Rng;
@@ -30,6 +31,8 @@ pub struct Host {
     pub disk: Disk,
     /// It was told that its disk cannot be trusted, or found it out at its start.
     pub damaged: bool,
+    /// Scrub and repair.
+    pub upkeep: Upkeep,
     /// Whether its disk was emptied.
     pub wiped: bool,
     /// Another node went on without it: it never starts again.
@@ -112,6 +115,7 @@ impl Host {
             knows: world.knows_first(number),
             disk: Disk::new(seed, number),
             damaged: false,
+            upkeep: Upkeep::default(),
             wiped: false,
             lost: false,
             paced: Paced::default(),
@@ -154,7 +158,11 @@ impl Host {
     pub fn is_well(&self) -> bool {
         let writes = self.disk.stuck == 0 && !self.disk.full && self.disk.slow_us < SLOW_US_MAX;
         let runs = self.node.is_some() && self.paused == 0 && self.stopped == 0;
-        runs && !self.damaged && !self.wiped && writes
+        runs && !self.damaged
+            && !self.wiped
+            && !self.disk.index_gone
+            && !self.upkeep.is_helpless
+            && writes
     }
 
     /// Whether it runs and belongs to this start.

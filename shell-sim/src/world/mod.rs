@@ -22,6 +22,7 @@ mod retention;
 mod sources;
 mod standby;
 mod start;
+mod upkeep;
 mod upstream;
 mod wipe;
 
@@ -261,7 +262,13 @@ impl World {
                 life,
                 question,
             } => self.answer(node, life, question),
-            Event::Harmed { node, life, text } => self.harmed(node, life, text),
+            Event::Harmed {
+                node,
+                life,
+                span,
+                text,
+            } => self.harmed(node, life, span, text),
+            Event::Done { node, life, done } => self.chore_done(node, life, *done),
             Event::Restart { node, life } => self.restart(node, life),
             Event::Crash { node, life, fault } => self.crash_planned(node, life, fault),
             Event::Start { node } => self.start(node),
@@ -379,6 +386,10 @@ impl World {
             host.confirmed_us.get_or_insert(self.now_us);
         }
         if ticks {
+            host.upkeep
+                .heartbeat
+                .iter_mut()
+                .for_each(|(_, ticks)| *ticks += 1);
             host.paced.tick(self.schedule.settings.learner_kib_s << 10);
         }
         if let Some(recorded) = &mut self.recorded {

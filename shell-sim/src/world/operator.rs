@@ -144,6 +144,7 @@ impl World {
         self.oracles.status(node, life, status)?;
         self.notices_wipe(node, status);
         self.says_damaged(node, status)?;
+        self.watch_upkeep(node, status)?;
         self.says_what_is_acknowledged(node, life, status)?;
         self.naming.look(status, &self.sources);
         self.says_why(node, status)?;
@@ -253,6 +254,7 @@ impl World {
         let replicas = self.replicas.iter_mut();
         lacks(&self.sources, &self.oracles, &self.wishes, said, replicas)
             .or_else(|| self.consumer_lacks())
+            .or_else(|| self.lacks_repair())
     }
 
     /// Whether the run may stop.

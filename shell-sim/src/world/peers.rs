@@ -39,8 +39,10 @@ impl World {
         match kind {
             MessageType::MsgAppend | MessageType::MsgHeartbeat => {
                 self.probe_leader(node, term);
+                self.hosts[node].upkeep.heartbeat = Some((term, 0));
                 let first = self.oracles.leads(node, term)?;
-                self.oracles.leader_commits(node, envelope.leader_commit)?;
+                self.oracles
+                    .leader_commits(node, envelope.leader_commit, term)?;
                 if first {
                     self.led_since_us = self.now_us;
                     self.hosts[node].paced = Paced::default();

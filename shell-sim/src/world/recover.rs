@@ -28,6 +28,7 @@ impl World {
         }
         self.hosts[survivor].armed.clear();
         self.hosts[survivor].disk.bad_reads = None;
+        self.hosts[survivor].disk.segments.mend();
         let joint = self.oracles.members.last().is_joint();
         self.probes.hit_if(joint, "recovered_inside_a_change");
         while !self.write_alone(survivor)? {

@@ -264,6 +264,10 @@ impl World {
         id: ReplicaId,
         text: &str,
     ) -> Result<(), Violation> {
+        if text.contains("no copy is left") {
+            self.probes.hit("replica_told_of_a_loss");
+            return self.end_replica(node, id, "lost");
+        }
         if text.contains("same server_uuid") {
             self.probes.hit("replica_came_again");
             return self.end_replica(node, id, "came again");

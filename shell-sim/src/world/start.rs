@@ -103,6 +103,7 @@ impl World {
         let life = host.life;
         let first_tick = host.rng.range(1, TICK_US);
         self.after(first_tick, Event::Tick { node, life });
+        self.remembers_damage(node)?;
         self.drain(node, life)
     }
 

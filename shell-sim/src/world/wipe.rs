@@ -25,6 +25,7 @@ impl World {
         let host = &mut self.hosts[node];
         host.disk.lose_all(self.schedule.seed, node as u64 + 1);
         host.wiped = true;
+        host.upkeep.noted = None;
         self.oracles.wiped(node);
         let node = node as u64 + 1;
         let text = "its disk is empty".to_owned();

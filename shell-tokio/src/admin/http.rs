@@ -351,6 +351,12 @@ pub(super) async fn purge(State(port): State<Port>, body: Bytes) -> Response {
         .await
 }
 
+pub(super) async fn rejoin(State(port): State<Port>) -> Response {
+    info!("an operator lets this node come back with a new disk");
+    port.done(|requests| async move { requests.rejoin().await })
+        .await
+}
+
 pub(super) async fn hand_over(State(port): State<Port>) -> Response {
     info!("an operator has this node hand over");
     port.done(|requests| async move { requests.hand_over().await })

@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use kingbus_core::node::status::MemberStatus;
+use kingbus_core::node::status::{MemberStatus, Status};
 
 use super::cli::{pretty, say};
 use super::client::{Client, Method, note};
@@ -17,6 +17,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// A node that runs says how it is in this time.
 const HEARD_MAX: Duration = Duration::from_secs(10);
+
+/// A leader gives a new number to a node that it misses in this time.
+const RENUMBERED_MAX: Duration = Duration::from_secs(30);
 
 /// What is done with members.
 #[derive(Debug, Subcommand)]
@@ -80,6 +83,11 @@ pub enum MembersCommand {
         /// Where other nodes reach the new one
         address: String,
     },
+    /// Bring back this node after its disk was replaced: it takes a new number, gets the log, and votes again
+    Rejoin {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
 }
 
 impl MembersCommand {
@@ -101,6 +109,7 @@ impl MembersCommand {
                 new,
                 address,
             } => return replace(&node.client()?, old, new, address),
+            MembersCommand::Rejoin { node } => return rejoin(&node.client()?),
             MembersCommand::Add {
                 node,
                 id,
@@ -160,6 +169,28 @@ fn replace(client: &Client, old: u64, new: u64, address: String) -> Result<(), S
     })?;
     say(&format!(
         "done: node {new} is there in the place of node {old}, which can be stopped\n"
+    ))
+}
+
+/// Waits until the node has its new number. It does the rest by itself.
+fn rejoin(client: &Client) -> Result<(), String> {
+    let (old, begun) = (client.get::<Status>("/status")?.node, Instant::now());
+    client.ask(Method::Post(serde_json::json!({})), "/v1/rejoin")?;
+    while begun.elapsed() < RENUMBERED_MAX {
+        sleep(PAUSE);
+        // It does not answer while it starts again.
+        if let Ok(Status { node, .. }) = client.get("/status")
+            && node != old
+        {
+            return say(&format!(
+                "done: node {old} is node {node} now. It gets the log and checks it; a former voter then votes \
+                 again. `kingbus status` shows how far it is\n"
+            ));
+        }
+    }
+    Err(format!(
+        "no leader has called for node {old} yet, and it goes on waiting. It must still be a member, at the same \
+         address, and a majority of the voters must run without it: look at `kingbus status` on another node"
     ))
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kingbus_core::node::health::report::NodeReport;
-use kingbus_core::node::status::Status;
+use kingbus_core::node::status::{DiskStatus, Status};
 
 use super::history::source_lag;
 use crate::counters::{
@@ -63,6 +63,7 @@ pub(super) fn text(status: &Status) -> String {
     consumers(&mut page, status);
     clients(&mut page);
     archive(&mut page);
+    damage(&mut page, &status.disk);
     members(&mut page, status);
     page.times("fdatasync_seconds", "Time to make the log durable", &SYNC);
     page.times(
@@ -133,6 +134,34 @@ fn source(page: &mut Page, status: &Status) {
         "source_quiet_seconds",
         "For how long no transaction came",
         status.quiet_ms as f64 / 1e3,
+    );
+}
+
+fn damage(page: &mut Page, disk: &DiskStatus) {
+    let entries: u64 = disk
+        .damage
+        .iter()
+        .map(|damage| damage.last + 1 - damage.first)
+        .sum();
+    page.one(
+        "damaged_entries",
+        "Entries in the damaged parts of this node's log",
+        entries,
+    );
+    page.counter(
+        "repairs_total",
+        "Damaged parts of the log that were written anew",
+        disk.repaired,
+    );
+    page.one(
+        "scrub_progress_ratio",
+        "How much of the log the scrub's pass has read",
+        disk.scrub.percent as f64 / 1e2,
+    );
+    page.counter(
+        "scrub_passes_total",
+        "Passes of the scrub over the whole log",
+        disk.scrub.passes,
     );
 }
 

@@ -6,9 +6,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kingbus_core::accounts::AccountChange;
+use kingbus_core::log::Spare;
 use kingbus_core::node::catalog::SourceDefinition;
 use kingbus_core::node::config::Conduct;
 use kingbus_core::node::consumers::ConsumerChange;
+use kingbus_core::node::index::{BinlogFile, Row};
 use kingbus_core::node::limits::Limits;
 use kingbus_core::node::members::MemberChange;
 use kingbus_core::node::port::{AdminEffect, AdminInput, Sought};
@@ -16,11 +18,12 @@ use kingbus_core::node::schemas::{NewSchemas, Schemas};
 use kingbus_core::node::status::{FoundTransaction, ListedFile, Status};
 use kingbus_core::node::succession::{Server, SuccessionChange};
 use kingbus_core::types::Index;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::history::History;
 use crate::driver::Inbox;
+use crate::rejoin::Number;
 
 /// The node answers, or refuses, in this time; its own bound is below it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -53,6 +56,10 @@ pub struct Requests {
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Answer>>>,
     /// What the node did lately.
     pub history: History,
+    /// What it wanted of the archive last.
+    pub wanted: watch::Sender<Option<(Index, BinlogFile, Vec<Row>)>>,
+    /// The number under which it is to start again.
+    pub renumbered: watch::Sender<Option<Number>>,
 }
 
 impl Requests {
@@ -63,6 +70,8 @@ impl Requests {
             last: AtomicU64::new(0),
             waiting: Mutex::default(),
             history: History::default(),
+            wanted: watch::Sender::default(),
+            renumbered: watch::Sender::default(),
         }
     }
 
@@ -213,6 +222,17 @@ impl Requests {
         let _ = self.inbox.admin(AdminInput::Archive { trouble }).await;
     }
 
+    /// What the archive has of the entries that the node wanted.
+    pub async fn spares(&self, first: Index, spares: Option<Vec<Spare>>) {
+        // A node that is gone repairs nothing.
+        let _ = self.inbox.admin(AdminInput::Spares { first, spares }).await;
+    }
+
+    /// Lets this node come back under a new number. Error: why not, and what to do.
+    pub async fn rejoin(&self) -> Result<(), String> {
+        self.request(|token| AdminInput::Rejoin { token }).await
+    }
+
     async fn request(&self, request: impl FnOnce(u64) -> AdminInput) -> Result<(), String> {
         match self.ask(request).await {
             Some(Answer::Done) => Ok(()),
@@ -246,6 +266,17 @@ impl Requests {
             AdminEffect::Schemas { token, schemas } => (token, Answer::Schemas(schemas)),
             AdminEffect::Done { token } => (token, Answer::Done),
             AdminEffect::Refused { token, text } => (token, Answer::Refused(text)),
+            AdminEffect::Want { first, file, rows } => {
+                self.wanted.send_replace(Some((first, *file, rows)));
+                return;
+            }
+            AdminEffect::Renumber { node, votes } => {
+                self.renumbered.send_replace(Some(Number {
+                    node: node.0,
+                    votes,
+                }));
+                return;
+            }
         };
         if let Some(to) = self.waiting().remove(&token) {
             // Who asked may not want to know any more.

@@ -8,7 +8,7 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 
 use super::http::{
     Port, delete_source, hand_over, healthz, history, livez, members, metrics, pause, post_members,
-    purge, put_source, resume, source, status,
+    purge, put_source, rejoin, resume, source, status,
 };
 use super::{changes, consumers, databus, files, page, retention, schema, succession, users, v1};
 
@@ -314,6 +314,12 @@ pub fn second() -> Vec<Route> {
             v1::hand_over,
             "Operation",
             "Begins to have another voter lead",
+        ),
+        route(
+            "POST /v1/rejoin",
+            rejoin,
+            DONE,
+            "Lets this node, whose disk was replaced, come back under a new number",
         ),
         route(
             "GET /v1/members",

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use kingbus_core::node::health::finding::{FindingStatus, Urgency};
 use kingbus_core::node::health::report::Report;
 use kingbus_core::node::limits::Limits;
-use kingbus_core::node::status::{MemberStatus, ReplicaStatus, SourceStatus, Status};
+use kingbus_core::node::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
 
 use super::http::NodeStatus;
 use super::v1::leaders_source;
@@ -82,6 +82,9 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
             None => status.disk.state.clone(),
         },
     );
+    if status.disk.scrub.within_s > 0 {
+        line("scrub", scrub(&status.disk));
+    }
     // A program of the first version does not say.
     if status.speaks > 0 {
         line("keeps", retention(status));
@@ -216,6 +219,20 @@ fn version(status: &Status) -> String {
     });
     let older: String = older.collect();
     format!("version {speaks}, and {knows} when all members know it{older}")
+}
+
+fn scrub(disk: &DiskStatus) -> String {
+    let ended = match disk.scrub.ended_unix_s {
+        Some(unix_s) => format!(
+            "the last pass ended {:.19}Z",
+            crate::moment::text(unix_s * 1_000_000)
+        ),
+        None => "no pass has ended yet".to_owned(),
+    };
+    format!(
+        "{} % read, {ended}; repairs since the start: {}",
+        disk.scrub.percent, disk.repaired
+    )
 }
 
 /// How much binlog is kept, and who says so.

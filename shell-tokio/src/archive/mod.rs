@@ -12,6 +12,7 @@ mod keeper;
 mod key;
 mod place;
 mod recall;
+mod spares;
 mod upload;
 mod watch;
 
@@ -27,6 +28,7 @@ pub use self::bucket::{Bucket, Manifests};
 pub use self::download::Download;
 pub use self::key::Key;
 pub use self::recall::recall;
+pub use self::spares::give_spares;
 pub use self::watch::{Waiting, watch};
 use crate::admin::requests::{Requests, SILENT};
 use crate::config::{self, Config};

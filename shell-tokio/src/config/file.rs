@@ -53,6 +53,7 @@ pub(super) fn parse(
         certificates: RefCell::default(),
     };
     let file: File = toml::from_str(text).map_err(|error| at.unreadable(text, &error))?;
+    let rejoins = file.cluster.as_ref().is_some_and(|cluster| cluster.rejoin);
     let cluster = file
         .cluster
         .map(|section| at.cluster(section))
@@ -61,6 +62,8 @@ pub(super) fn parse(
     let conduct = Conduct {
         serves_alone: file.replicas.serve_without_leader,
         learner_bytes_s: at.join_rate(file.join_bytes_per_second)?,
+        scrub_s: at.scrub_s(file.scrub_within)?,
+        rejoins,
         requires_archive: file
             .archive
             .as_ref()
@@ -164,6 +167,19 @@ impl Reading<'_> {
             )
         };
         size.map(Some).ok_or_else(wrong)
+    }
+
+    fn scrub_s(&self, given: Option<String>) -> Result<u64, ConfigError> {
+        let Some(text) = given else {
+            return Ok(Conduct::default().scrub_s);
+        };
+        let wrong = || {
+            self.error(
+                "scrub_within",
+                format!("`{text}` is not a time, such as \"14d\" or \"12h\""),
+            )
+        };
+        Ok(typed::span(&text).ok_or_else(wrong)?.as_secs())
     }
 
     fn join_rate(&self, given: Option<toml::Value>) -> Result<u64, ConfigError> {

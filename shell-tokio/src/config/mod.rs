@@ -223,7 +223,7 @@ impl Config {
                 _ => format!("cannot be read: {error}. Name the configuration with --config FILE"),
             },
         })?;
-        Config::parse(file, &text, &|name| std::env::var(name).ok())
+        Config::parse(file, &text, &|name| std::env::var(name).ok()).map(Config::renumbered)
     }
 
     /// Reads a file's text; `env` looks up environment variables.

@@ -31,6 +31,9 @@ pub(super) struct File {
     /// sends it.
     /// Default: `"100MiB"`
     pub(super) join_bytes_per_second: Option<toml::Value>,
+    /// The time in which this node finds any damage on its disk. It reads its log three times in it.
+    /// Default: `"2 weeks"`
+    pub(super) scrub_within: Option<String>,
     /// Where the SRV records of candidates are asked for, such as `["127.0.0.1:8600"]`; three at most.
     /// Default: those of `/etc/resolv.conf`
     #[serde(default)]
@@ -286,6 +289,10 @@ pub(super) struct ClusterSection {
     /// Default: `false`
     #[serde(default)]
     pub(super) join: bool,
+    /// When its disk was replaced, this node comes back by itself, as by `kingbus members rejoin`.
+    /// Default: `false`
+    #[serde(default)]
+    pub(super) rejoin: bool,
 }
 
 #[derive(Deserialize)]

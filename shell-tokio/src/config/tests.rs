@@ -125,6 +125,10 @@ fn errors_name_the_key_and_the_remedy() {
         &["segment_mib", "8 to 4096"],
     );
     refused(
+        &format!("scrub_within = \"0d\"\n{ALONE}"),
+        &["scrub_within", "not a time"],
+    );
+    refused(
         &format!("join_bytes_per_second = 1000\n{ALONE}"),
         &["join_bytes_per_second", "1MB or more"],
     );

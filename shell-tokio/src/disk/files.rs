@@ -103,7 +103,7 @@ impl Files {
         for segment in segments {
             os::remove_file(self.path(*segment))?;
             // Last, so that nobody holds it again.
-            self.held().remove(segment);
+            self.let_go(*segment);
         }
         if segments.is_empty() {
             return Ok(());
@@ -126,15 +126,26 @@ impl Files {
         if let Some(file) = self.held().get(&segment) {
             return Ok(file.clone());
         }
-        let file = patiently(|| {
+        let file = Arc::new(self.open_anew(segment, false)?);
+        self.hold(segment, file.clone());
+        Ok(file)
+    }
+
+    /// The file that has the segment's name now: one that is held open may have been deleted or replaced.
+    pub(super) fn open_anew(&self, segment: SegmentId, creates: bool) -> io::Result<File> {
+        patiently(|| {
             OpenOptions::new()
                 .read(true)
                 .write(true)
+                .create(creates)
+                .truncate(false)
                 .open(self.path(segment))
-        })?;
-        let file = Arc::new(file);
-        self.hold(segment, file.clone());
-        Ok(file)
+        })
+    }
+
+    /// Holds a segment open no longer.
+    pub(super) fn let_go(&self, segment: SegmentId) {
+        self.held().remove(&segment);
     }
 
     fn hold(&self, segment: SegmentId, file: Arc<File>) {

@@ -14,13 +14,14 @@ mod index_thread;
 mod log_thread;
 mod purge_thread;
 mod reader;
+pub(crate) mod shelf;
 mod shortage;
 mod space;
 mod windows;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use kingbus_core::checksum::crc32c;
@@ -32,9 +33,10 @@ use tokio::sync::mpsc::{self, UnboundedSender};
 pub use self::cache::{CACHE_BYTES_MAX, Cache};
 pub use self::files::Files;
 use self::index::Index;
-use self::index_thread::IndexJob;
+use self::index_thread::IndexThread;
 use self::log_thread::{LogJob, LogThread};
 pub use self::reader::{Reader, Unreadable};
+use self::shelf::Shelf;
 use self::space::Space;
 use crate::os;
 
@@ -85,7 +87,11 @@ pub struct Disk {
     files: Arc<Files>,
     cache: Arc<Cache>,
     log: UnboundedSender<LogJob>,
-    index: UnboundedSender<IndexJob>,
+    index: UnboundedSender<DiskEffect>,
+    /// Changes in that queue, and how many the node knows of.
+    unindexed: Arc<AtomicUsize>,
+    unindexed_told: usize,
+    answers: Answers,
     /// For the index, which is told of it now and then, and before a question: nobody waits for a put, and a
     /// thread that is woken by each takes the processor from those who wait for a commit.
     puts: Vec<IndexOp>,
@@ -105,16 +111,27 @@ impl Disk {
         let (index_to, index_jobs) = mpsc::unbounded_channel();
         let (purge, purged) = mpsc::unbounded_channel();
         let space = Space::new(answers.clone());
-        let shared = (space.clone(), stop.clone());
+        let unindexed = Arc::<AtomicUsize>::default();
         let thread = LogThread::new(
             files.clone(),
             cache.clone(),
             answers.clone(),
             purge,
-            shared.clone(),
+            (space.clone(), stop.clone()),
         );
         let looks = space::watch(files.folder().to_owned(), answers.clone());
-        let of_index = index_thread::run(index, index_jobs, reader.clone(), answers, shared);
+        let of_index = IndexThread {
+            shelf: Shelf {
+                files: files.clone(),
+                index,
+                is_gone: false,
+            },
+            reader: reader.clone(),
+            answers: answers.clone(),
+            space,
+            stop: stop.clone(),
+            unindexed: unindexed.clone(),
+        };
         let threads = [
             os::spawn("log", async {
                 // A leader's thread has the other nodes to tell, too, when it has woken this one.
@@ -123,7 +140,7 @@ impl Disk {
             }),
             os::spawn("index", async {
                 tokio::spawn(looks);
-                of_index.await;
+                of_index.run(index_jobs).await;
             }),
             os::spawn("purge", purge_thread::run(files.clone(), purged)),
         ];
@@ -132,6 +149,9 @@ impl Disk {
             cache,
             log,
             index: index_to,
+            unindexed,
+            unindexed_told: 0,
+            answers,
             puts: Vec::new(),
             ticks: 0,
             stop,
@@ -168,42 +188,14 @@ impl Disk {
                 self.puts.extend(ops);
                 self.puts.len() < PUTS_MAX || self.put()
             }
-            DiskEffect::ReadRows {
-                token,
-                from,
-                to,
-                rows_max,
-            } => self.ask(IndexJob::Rows {
-                token,
-                from,
-                to,
-                rows_max,
-            }),
-            DiskEffect::ReadCheckpoint { token, at } => {
-                self.ask(IndexJob::Checkpoint { token, at })
-            }
-            DiskEffect::FindCheckpoint {
-                token,
-                has,
-                from,
-                to,
-            } => self.ask(IndexJob::FindCheckpoint {
-                token,
-                has,
-                from,
-                to,
-            }),
-            DiskEffect::ReadFile { token, at } => self.ask(IndexJob::File { token, at }),
-            DiskEffect::ReadFiles {
-                token,
-                from,
-                files_max,
-            } => self.ask(IndexJob::Files {
-                token,
-                from,
-                files_max,
-            }),
-            DiskEffect::ReadBody { token, span } => self.ask(IndexJob::Body { token, span }),
+            // The index has everything that was to be put before.
+            DiskEffect::ReadRows { .. }
+            | DiskEffect::ReadCheckpoint { .. }
+            | DiskEffect::FindCheckpoint { .. }
+            | DiskEffect::ReadFile { .. }
+            | DiskEffect::ReadFiles { .. }
+            | DiskEffect::ReadBody { .. }
+            | DiskEffect::Chore(_) => self.put() && self.index.send(effect).is_ok(),
         }
     }
 
@@ -216,16 +208,17 @@ impl Disk {
     /// Tells the index what is to be put into it. False: its thread is gone.
     fn put(&mut self) -> bool {
         self.ticks = 0;
+        let waiting =
+            self.unindexed.fetch_add(self.puts.len(), Ordering::Relaxed) / PUTS_MAX * PUTS_MAX;
+        if std::mem::replace(&mut self.unindexed_told, waiting) != waiting {
+            // Without a node there is nobody left to tell.
+            let _ = self.answers.send(DiskInput::Unindexed(waiting));
+        }
         if self.puts.is_empty() {
             return true;
         }
         let puts = std::mem::take(&mut self.puts);
-        self.index.send(IndexJob::Put(puts)).is_ok()
-    }
-
-    /// Asks the index, which then has everything that was to be put before.
-    fn ask(&mut self, job: IndexJob) -> bool {
-        self.put() && self.index.send(job).is_ok()
+        self.index.send(DiskEffect::Index(puts)).is_ok()
     }
 
     /// Carries out what was given, unless the disk is full, and ends the threads.
@@ -251,6 +244,7 @@ mod tests {
         let (log, _log_jobs) = mpsc::unbounded_channel();
         let (index, mut jobs) = mpsc::unbounded_channel();
         let ended = || os::spawn("nothing", async {});
+        let (answers, mut answered) = mpsc::unbounded_channel();
         let mut disk = Disk {
             files: Arc::new(Files::open(folder.path()).expect("opened")),
             cache: Arc::new(Cache::new(0)),
@@ -258,11 +252,14 @@ mod tests {
             index,
             puts: Vec::new(),
             ticks: 0,
+            unindexed: Arc::default(),
+            unindexed_told: 0,
+            answers,
             stop: Arc::default(),
             threads: [ended(), ended(), ended()],
         };
         let change = || DiskEffect::Index(vec![IndexOp::Forget(LogIndex(1))]);
-        let is_put = |job| matches!(job, Ok(IndexJob::Put(ops)) if ops.len() == 2);
+        let is_put = |job| matches!(job, Ok(DiskEffect::Index(ops)) if ops.len() == 2);
         assert!(disk.carry_out(change()) && disk.carry_out(change()));
         for _ in 1..PUTS_TICKS {
             assert!(disk.tick() && jobs.try_recv().is_err());
@@ -273,6 +270,17 @@ mod tests {
         let (token, at) = (1, LogIndex(1));
         assert!(disk.carry_out(DiskEffect::ReadFile { token, at }));
         assert!(is_put(jobs.try_recv()));
-        assert!(matches!(jobs.try_recv(), Ok(IndexJob::File { .. })));
+        assert!(matches!(jobs.try_recv(), Ok(DiskEffect::ReadFile { .. })));
+
+        // Nobody takes them from the queue: the node hears how many wait, and when that is over.
+        let many = vec![IndexOp::Forget(kingbus_core::types::Index(1)); PUTS_MAX];
+        assert!(disk.carry_out(DiskEffect::Index(many)) && disk.put());
+        assert!(matches!(
+            answered.try_recv(),
+            Ok(DiskInput::Unindexed(PUTS_MAX))
+        ));
+        disk.unindexed.store(0, Ordering::Relaxed);
+        assert!(disk.put());
+        assert!(matches!(answered.try_recv(), Ok(DiskInput::Unindexed(0))));
     }
 }

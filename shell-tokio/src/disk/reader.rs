@@ -161,6 +161,8 @@ impl Shared {
         len: usize,
     ) -> Result<Stored, Unreadable> {
         let read = self.read_file(span, &mut buffer.bytes, len);
+        // A bad sector may lie behind this record.
+        let read = read.or_else(|_| self.read_file(span, &mut buffer.bytes, record_bytes(span)));
         self.told(span, read.and_then(|()| self.windows.put(span, buffer)))
     }
 
@@ -196,8 +198,10 @@ impl Shared {
                     start_of(span),
                     self.files.path(span.segment).display()
                 );
+                // Somebody may put a sound copy in its place.
+                self.files.let_go(span.segment);
                 // Without a node there is nobody left to tell.
-                let _ = self.answers.send(DiskInput::Damaged { text });
+                let _ = self.answers.send(DiskInput::Unreadable { span, text });
             }
             Unreadable
         })
@@ -286,7 +290,7 @@ mod tests {
         .expect("written");
         assert_eq!(reader.read_blocking(span(64, 4)), Err(Unreadable));
         match told.try_recv() {
-            Ok(DiskInput::Damaged { text }) => {
+            Ok(DiskInput::Unreadable { text, .. }) => {
                 assert!(
                     text.contains("segment 3") && text.contains("offset 64"),
                     "{text}"

@@ -188,10 +188,15 @@ impl OfflineNode {
                 return Err(self.status().source.error.unwrap_or(text));
             }
             match timeout(Duration::from_millis(TICK_MS), self.answers.recv()).await {
-                Ok(Some(DiskInput::Damaged { text })) => self.failure = Some(text),
+                Ok(Some(DiskInput::Damaged { text } | DiskInput::IndexFailed(text))) => {
+                    self.failure = Some(text)
+                }
                 Ok(Some(answer)) => self.step(Input::Disk(answer)),
                 Ok(None) => self.failure = Some("the disk does not answer".to_owned()),
-                Err(_) => self.step(Input::Tick),
+                Err(_) => {
+                    self.disk.tick();
+                    self.step(Input::Tick);
+                }
             }
         }
     }

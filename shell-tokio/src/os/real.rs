@@ -12,6 +12,7 @@ pub use std::fs::{
 };
 
 use axum::serve::Listener;
+use kingbus_core::log::BLOCK_BYTES;
 use rand::distr::{Distribution, StandardUniform};
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use rustix::io::Errno;
@@ -43,6 +44,23 @@ pub fn settle(file: &File) -> io::Result<()> {
     // Advice: a system that does not take it reads what it has.
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
     Ok(())
+}
+
+/// Has the page cache forget a part of a file, and read no more of it than is asked for. It is advice.
+pub fn uncache(file: &File, offset: u64, len: usize) {
+    use rustix::fs::{Advice, fadvise};
+    // Only whole pages are forgotten.
+    let (from, to) = (
+        offset / BLOCK_BYTES * BLOCK_BYTES,
+        (offset + len as u64).next_multiple_of(BLOCK_BYTES),
+    );
+    let _ = fadvise(file, 0, None, Advice::Random);
+    let _ = fadvise(
+        file,
+        from,
+        std::num::NonZeroU64::new(to - from),
+        Advice::DontNeed,
+    );
 }
 
 /// Opens a file for writes past the page cache. An error of kind `InvalidInput`: the file system has no

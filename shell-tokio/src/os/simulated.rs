@@ -102,6 +102,9 @@ pub fn settle(file: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// The model's files have no page cache.
+pub fn uncache(_file: &File, _offset: u64, _len: usize) {}
+
 /// The model's files have no page cache to pass by.
 pub fn open_direct(_path: &Path) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())

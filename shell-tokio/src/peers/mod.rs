@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kingbus_core::node::members::Members;
+use kingbus_core::node::members::rejoin::configured;
 use kingbus_core::node::peer::{Envelope, Frame};
 use kingbus_core::types::NodeId;
 use kingbus_core::version::Version;
@@ -68,6 +69,7 @@ struct Caller {
 }
 
 struct Peer {
+    is_member: bool,
     address: String,
     queue: mpsc::Sender<Frame>,
     state: Arc<State>,
@@ -117,7 +119,8 @@ impl Peers {
         for member in members.iter().filter(|member| member.id != caller.own.node) {
             self.peers
                 .entry(member.id)
-                .or_insert_with(|| caller.call(member.id, &member.address));
+                .or_insert_with(|| caller.call(member.id, &member.address))
+                .is_member = true;
         }
     }
 
@@ -134,8 +137,18 @@ impl Peers {
         if !self.peers.contains_key(&id) {
             // Not a member, as far as this node knows: it can be answered if it called.
             let caller = self.caller.as_ref()?;
-            let address = caller.heard.address(id)?;
+            // A member whose disk was replaced once more has the number of its configuration again.
+            let member = self
+                .peers
+                .iter()
+                .find(|(member, _)| configured(**member) == id);
+            let address = member
+                .map(|(_, peer)| peer.address.clone())
+                .or_else(|| caller.heard.address(id))?;
             self.peers.insert(id, caller.call(id, &address));
+        }
+        if configured(id) != id && self.peers[&id].state.connected.load(Ordering::Relaxed) {
+            self.stop_calling_before(id);
         }
         let peer = self.peers.get_mut(&id)?;
         assert!(!peer.queue.is_closed(), "a link ends when nobody queues");
@@ -150,6 +163,14 @@ impl Peers {
             peer.reported = Some(Instant::now());
         }
         unreachable.then_some(id)
+    }
+
+    /// A member that came back answers: nobody is at its address under its former number.
+    fn stop_calling_before(&mut self, member: NodeId) {
+        let before = configured(member);
+        if self.peers.get(&before).is_some_and(|peer| !peer.is_member) {
+            self.peers.remove(&before);
+        }
     }
 }
 
@@ -177,6 +198,7 @@ impl Caller {
             queue,
             state,
             reported: None,
+            is_member: false,
         }
     }
 }

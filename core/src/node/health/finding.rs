@@ -61,11 +61,15 @@ pub enum Kind {
     NodeDoubled,
     /// Closed binlog files do not get into the archive.
     NotArchived,
+    /// A part of a node's log waits for its repair.
+    DataDamaged,
+    /// Nobody has a copy of such a part.
+    DataLost,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Kind; 22] = [
+    pub const ALL: [Kind; 24] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskDamaged,
@@ -88,6 +92,8 @@ impl Kind {
         Kind::CandidateDiverged,
         Kind::NodeDoubled,
         Kind::NotArchived,
+        Kind::DataDamaged,
+        Kind::DataLost,
     ];
 
     /// Its name, which is also the heading of its section in `docs/findings.md`.
@@ -132,8 +138,8 @@ impl Kind {
                 "disk-damaged",
                 Warning,
                 "The node neither votes nor serves replicas.",
-                "Look at the disk and at the log of the machine. Remove the node, and add it again with an \
-                 empty data folder and a new number.",
+                "Look at the disk and at the log of the machine. Start the node with an empty data folder, \
+                 and run `kingbus members rejoin` there.",
             ),
             Kind::DiskFull => (
                 "disk-full",
@@ -255,6 +261,21 @@ impl Kind {
                 "The cluster may count a copy of binlog, or a vote, that only one of the two has.",
                 "Stop the one that you did not mean to run. A node is restored from a copy of its disk only \
                  while the original is gone for good.",
+            ),
+            Kind::DataDamaged => (
+                "data-damaged",
+                Warning,
+                "The node votes, and serves all but this part. It repairs the part from another node or from \
+                 the archive.",
+                "If this lasts, start the nodes that are down, or make room. Replace a disk that does it again.",
+            ),
+            Kind::DataLost => (
+                "data-lost",
+                Critical,
+                "No node and no archive has this part. A replica that needs it gets error 1236, and a new node \
+                 does not get past it.",
+                "Put back a copy of the segment, or purge up to the next binlog file. Make anew the replicas \
+                 that lack these transactions.",
             ),
             Kind::NotArchived => (
                 "not-archived",

@@ -62,6 +62,11 @@ impl Node {
                 format!("node {id}: {}", self.nearly_full()),
             );
         }
+        for (kind, is_lost) in [(Kind::DataDamaged, false), (Kind::DataLost, true)] {
+            if let Some(text) = self.damage(is_lost).filter(|_| damaged.is_none()) {
+                add(kind, format!("node {id}: {text}"));
+            }
+        }
         let outside = self.role() == OUTSIDE;
         if damaged.is_none() && outside {
             let text = format!("node {id} is not a member of the cluster");
@@ -108,6 +113,25 @@ impl Node {
         }
         all.extend(self.replicas_ahead());
         all
+    }
+
+    /// The damage of which no copy is left, or the rest.
+    fn damage(&self, is_lost: bool) -> Option<String> {
+        let mut all = self.upkeep.flaws.status();
+        all.retain(|damage| damage.lost == is_lost);
+        let (first, others) = all.split_first()?;
+        let (mut text, mut gtids) = (first.to_string(), first.gtids.clone());
+        others.iter().for_each(|other| gtids.union(&other.gtids));
+        if !others.is_empty() {
+            text += &format!(", and {} more", others.len());
+        }
+        if !gtids.is_empty() {
+            text += &format!(
+                ". These transactions cannot be read: {}",
+                shortened(gtids.to_string())
+            );
+        }
+        Some(text)
     }
 
     fn wrong_with_source(&self) -> Vec<(Kind, String)> {
@@ -191,6 +215,7 @@ impl Node {
                 false => self.ms_since(self.currency.caught_up().unwrap_or(Tick(0))),
             },
             disk: self.disk_status().state,
+            checked: self.is_checked(),
             kept_bytes,
             free_bytes,
             full_in_s,
@@ -229,6 +254,8 @@ impl Kind {
             | Kind::NotArchived => true,
             Kind::NodeUnreachable
             | Kind::DiskDamaged
+            | Kind::DataDamaged
+            | Kind::DataLost
             | Kind::DiskFull
             | Kind::DiskNearlyFull
             | Kind::NotServing

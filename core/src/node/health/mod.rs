@@ -78,6 +78,7 @@ impl Node {
         }
         let report = Word::Report(Box::new(self.report()), self.pulse());
         self.say(&report, others.copied());
+        self.call_the_missed();
     }
 
     /// A member says how it is.
@@ -95,6 +96,11 @@ impl Node {
         let heard = self.health.heard.get(&id);
         let lately = |at: Tick| self.ms_since(at) <= SILENT_MS_MAX;
         id == self.config.id || heard.is_some_and(|(at, report)| report.is_some() && lately(*at))
+    }
+
+    /// What a member said last.
+    pub(super) fn report_of(&self, id: NodeId) -> Option<&Report> {
+        self.health.heard.get(&id)?.1.as_ref()
     }
 
     /// What the others said lately, and when.

@@ -26,6 +26,9 @@ pub struct Report {
     pub behind_ms: u64,
     /// `ok`, `nearly full`, `full` or `damaged`.
     pub disk: String,
+    /// Of a learner: whether it has read back what it was given, and knows of no damage.
+    #[serde(default)]
+    pub checked: bool,
     /// Bytes of binlog on the disk.
     pub kept_bytes: u64,
     /// Bytes that the disk has left.
@@ -56,6 +59,7 @@ impl Report {
             transactions: 0,
             behind_ms: 0,
             disk: "damaged".to_owned(),
+            checked: false,
             kept_bytes: 0,
             free_bytes: None,
             full_in_s: None,

@@ -5,6 +5,7 @@
 
 pub(super) mod alone;
 pub(super) mod reconfigure;
+pub mod rejoin;
 pub(super) mod stranger;
 pub(super) mod versions;
 pub(super) mod wiped;

@@ -79,7 +79,7 @@ impl Node {
     }
 
     /// Proposes a change of the members; returns what they are in the end.
-    fn propose_change(&mut self, changes: &[MemberChange]) -> Result<Members, String> {
+    pub(super) fn propose_change(&mut self, changes: &[MemberChange]) -> Result<Members, String> {
         if self.reconfiguring.asked.is_some() {
             return Err(super::MembersError::Running.to_string());
         }
@@ -143,7 +143,7 @@ impl Node {
     }
 
     /// Whether a node answered the leader lately; its first report can be a second away.
-    fn answers(&self, id: NodeId) -> bool {
+    pub(super) fn answers(&self, id: NodeId) -> bool {
         let progress = self.raft.raft.prs().get(id.0);
         progress.is_some_and(|progress| progress.recent_active)
     }
@@ -162,12 +162,24 @@ impl Node {
         let matched = progress.map_or(0, |progress| progress.matched);
         let lacks = self.log().last().0.saturating_sub(matched);
         if lacks <= PROMOTED_BEHIND_MAX {
-            return Ok(());
+            return self.has_checked(id);
         }
         Err(format!(
             "node {id} lacks {lacks} entries of the log; promote it when it has caught up (at most \
              {PROMOTED_BEHIND_MAX} behind)"
         ))
+    }
+
+    /// A new disk may not keep what it is given. Nodes of the first version do not say how they are.
+    fn has_checked(&self, id: NodeId) -> Result<(), String> {
+        let is_checked = self.report_of(id).is_some_and(|report| report.checked);
+        match is_checked || self.applied.speaks < Version::SECOND || planted(Bug::PromotedUnchecked)
+        {
+            true => Ok(()),
+            false => Err(format!(
+                "node {id} is checking what it was given; promote it when it has caught up"
+            )),
+        }
     }
 
     /// Proposes an entry that changes the configuration; false when it is not taken now.

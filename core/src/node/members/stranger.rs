@@ -54,7 +54,7 @@ impl Node {
         is_past && self.is_learner(envelope.from)
     }
 
-    fn is_learner(&self, id: NodeId) -> bool {
+    pub(in crate::node) fn is_learner(&self, id: NodeId) -> bool {
         let member = self.members().get(id);
         member.is_some_and(|member| member.role == Role::Learner && !member.outgoing)
     }

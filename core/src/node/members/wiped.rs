@@ -23,8 +23,8 @@ use crate::planted::{Bug, planted};
 use crate::types::{DiskId, Index, NodeId};
 
 /// What an operator can do.
-const COME_BACK: &str = "Remove this node from the cluster, and add it again under a new number with an \
-                         empty data folder";
+const COME_BACK: &str = "With an empty data folder, `kingbus members rejoin` on this node brings it back \
+                         under a new number";
 
 /// What members said in one term.
 #[derive(Debug, Default, Serialize)]

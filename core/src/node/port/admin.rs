@@ -4,15 +4,17 @@ use serde::{Deserialize, Serialize};
 
 use super::Sought;
 use crate::accounts::AccountChange;
+use crate::log::Spare;
 use crate::node::catalog::SourceDefinition;
 use crate::node::config::Conduct;
 use crate::node::consumers::ConsumerChange;
+use crate::node::index::{BinlogFile, Row};
 use crate::node::limits::Limits;
 use crate::node::members::MemberChange;
 use crate::node::schemas::{NewSchemas, Schemas};
 use crate::node::status::{FoundTransaction, ListedFile, Status};
 use crate::node::succession::{Server, SuccessionChange};
-use crate::types::Index;
+use crate::types::{Index, NodeId};
 
 /// From the operator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -141,6 +143,18 @@ pub enum AdminInput {
         /// None: keep none any more.
         new: Option<NewSchemas>,
     },
+    /// Answer to [`AdminEffect::Want`].
+    Spares {
+        /// Of the question.
+        first: Index,
+        /// What the archive has; None: it cannot be asked now.
+        spares: Option<Vec<Spare>>,
+    },
+    /// This node's disk was replaced: it is to come back under a new number.
+    Rejoin {
+        /// For the answer.
+        token: u64,
+    },
 }
 
 /// To the operator.
@@ -187,5 +201,21 @@ pub enum AdminEffect {
         token: u64,
         /// Why, and what to do.
         text: String,
+    },
+    /// No member has given these entries. Answer `Spares`, also where there is no archive.
+    Want {
+        /// For the answer.
+        first: Index,
+        /// Their binlog file.
+        file: Box<BinlogFile>,
+        /// The entries, ascending.
+        rows: Vec<Row>,
+    },
+    /// Delete the log, in which nothing is applied, and start again as a node that joins.
+    Renumber {
+        /// Its number.
+        node: NodeId,
+        /// Whether it is to be promoted.
+        votes: bool,
     },
 }

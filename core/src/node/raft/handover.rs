@@ -74,10 +74,10 @@ impl Node {
 
     /// Asks the follower that has most to lead, and asks again if that came to nothing.
     fn hand_over_if_stuck(&mut self) {
-        let stuck = self
-            .pending
-            .front()
-            .is_some_and(|oldest| oldest.since.after_ms(DISK_STUCK_MS) < self.now);
+        let since = self.pending.front().map(|oldest| oldest.since);
+        let since = since.or(self.stall.as_ref().map(|stall| stall.since));
+        let stuck = since.is_some_and(|since| since.after_ms(DISK_STUCK_MS) < self.now)
+            || self.waits_for_index();
         let stuck = stuck && !planted(Bug::StuckLeaderStays);
         if self.is_leader() && (stuck || self.leaves_for_space()) {
             self.hand_over();

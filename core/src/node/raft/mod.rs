@@ -7,3 +7,4 @@ pub mod peer;
 pub(super) mod raft_log;
 pub(super) mod ready;
 pub(super) mod snapshot;
+pub(super) mod stall;

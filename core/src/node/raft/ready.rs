@@ -10,8 +10,7 @@ use super::snapshot::{self, snapshot_of};
 use crate::log::{HardState, Recovered, SegmentStart};
 use crate::node::Node;
 use crate::node::config::{
-    COMMIT_NOTE_TICKS, COMMITTED_BYTES_MAX, Config, ELECTION_TICKS, HEARTBEAT_TICKS,
-    INFLIGHT_MESSAGES_MAX,
+    COMMITTED_BYTES_MAX, Config, ELECTION_TICKS, HEARTBEAT_TICKS, INFLIGHT_MESSAGES_MAX,
 };
 use crate::node::fingerprint;
 use crate::node::health::pulse::SPREAD_TICKS_MAX;
@@ -235,8 +234,11 @@ impl Node {
             self.fix_election_timeout();
             self.fetch_wanted();
             self.count_majority();
-            if !self.raft.has_ready() || !self.make_room() {
+            if !self.raft.has_ready() {
                 break;
+            }
+            if !self.make_room() {
+                return self.speak_while_stalled();
             }
             self.ready();
         }
@@ -264,12 +266,17 @@ impl Node {
         room
     }
 
+    /// Seals the segment, or begins the next one when the seal is durable.
+    pub(in crate::node) fn rotate(&mut self) {
+        let mut effects = Vec::new();
+        if self.writer.end_segment(&mut effects) {
+            self.begin_segment(0, &mut effects);
+        }
+        self.out.extend(effects.into_iter().map(Effect::Disk));
+    }
+
     /// Begins a segment for entries whose records take at most `entries_len` bytes.
-    pub(in crate::node) fn begin_segment(
-        &mut self,
-        entries_len: u64,
-        effects: &mut Vec<DiskEffect>,
-    ) {
+    fn begin_segment(&mut self, entries_len: u64, effects: &mut Vec<DiskEffect>) {
         let start = SegmentStart {
             hard: self.hard_state(),
             commit: self.applied.index,
@@ -297,7 +304,9 @@ impl Node {
             vote: hs.vote,
         });
         let entries = ready.take_entries();
-        let unsure = hard.is_some() || self.is_unsure_of_term();
+        // Raft has a hard state for a new commit index, too, which no message waits for.
+        let is_new = hard.is_some_and(|hard| std::mem::replace(&mut self.hard, hard) != hard);
+        let unsure = is_new || self.is_unsure_of_term();
         let (now, mut later) = if unsure {
             (Vec::new(), messages)
         } else {
@@ -326,7 +335,7 @@ impl Node {
         self.pending.push_back(Pending {
             ready: number,
             seq,
-            hard: hard.is_some(),
+            hard: is_new,
             messages: later,
             snapshot: snapshot.as_ref().map(|s| s.get_metadata().index),
             since: self.now,
@@ -351,7 +360,7 @@ impl Node {
 
     /// The answer to a heartbeat waits for the disk like any other, since the leader sends more for it. That
     /// this node is there does not wait: a leader that hears of no majority for half a second gives up.
-    fn say_alive(&mut self, waiting: &[Message]) {
+    pub(super) fn say_alive(&mut self, waiting: &[Message]) {
         let answers = waiting
             .iter()
             .filter(|message| message.msg_type == MessageType::MsgHeartbeatResponse);
@@ -448,6 +457,7 @@ impl Node {
     /// All writes up to `seq` are durable.
     pub(in crate::node) fn written(&mut self, seq: u64) {
         self.writer.written(seq);
+        self.stall.take_if(|_| self.writer.all_durable());
         self.settle(seq);
         self.purge_durable(seq);
     }
@@ -516,8 +526,7 @@ impl Node {
     /// An idle log learns its commit index too, so that its last entries are told from a torn tail.
     pub(in crate::node) fn note_commit_when_idle(&mut self) {
         let idle = self.pending.is_empty() && self.disk.damaged.is_none();
-        let due = self.now.0.is_multiple_of(COMMIT_NOTE_TICKS);
-        if !idle || !due || self.commit_noted == self.applied.index.0 {
+        if !idle || self.commit_noted == self.applied.index.0 {
             return;
         }
         let mut effects = Vec::new();

@@ -10,13 +10,13 @@ use crate::node::port::{DiskEffect, Effect};
 use crate::node::raft::raft_log::{FETCH_ROWS_MAX, Wanted};
 use crate::node::state::index::{BinlogFile, Checkpoint, Row};
 use crate::node::{Node, fingerprint};
-use crate::types::ReplicaId;
+use crate::types::{ReplicaId, Span};
 
 /// Questions without an answer so far.
 #[derive(Default, Serialize)]
 pub(in crate::node) struct Reads {
     last: u64,
-    waiting: BTreeMap<u64, Asker>,
+    waiting: BTreeMap<u64, (Asker, DiskEffect)>,
     /// Of these, for Raft.
     for_raft: usize,
 }
@@ -27,22 +27,26 @@ impl Reads {
         self.waiting.len()
     }
 
+    fn answered(&mut self, token: u64) -> Option<Asker> {
+        self.waiting.remove(&token).map(|(asker, _)| asker)
+    }
+
     /// The replica is gone: nobody waits for its answer.
     pub(in crate::node) fn forget(&mut self, gone: ReplicaId) {
         self.waiting
-            .retain(|_, asker| !matches!(asker, Asker::Replica(replica) if *replica == gone));
+            .retain(|_, (asker, _)| !matches!(asker, Asker::Replica(replica) if *replica == gone));
     }
 
     /// The search is over. The disk never answers for a body that was purged meanwhile.
     pub(in crate::node) fn forget_search(&mut self, over: u64) {
         self.waiting
-            .retain(|_, asker| !matches!(asker, Asker::Search(search) if *search == over));
+            .retain(|_, (asker, _)| !matches!(asker, Asker::Search(search) if *search == over));
     }
 
     /// The same for the search of what can be purged.
     pub(in crate::node) fn forget_retention(&mut self) {
         self.waiting
-            .retain(|_, asker| !matches!(asker, Asker::Retention));
+            .retain(|_, (asker, _)| !matches!(asker, Asker::Retention));
     }
 }
 
@@ -67,8 +71,7 @@ impl Node {
         replica: ReplicaId,
         question: impl FnOnce(u64) -> DiskEffect,
     ) {
-        let token = self.token(Asker::Replica(replica));
-        self.out.push_back(Effect::Disk(question(token)));
+        self.ask_disk(Asker::Replica(replica), question);
     }
 
     /// Asks the disk where the log's first entry lies.
@@ -76,9 +79,7 @@ impl Node {
         &mut self,
         question: impl FnOnce(u64) -> DiskEffect,
     ) -> u64 {
-        let token = self.token(Asker::Purge);
-        self.out.push_back(Effect::Disk(question(token)));
-        token
+        self.ask_disk(Asker::Purge, question)
     }
 
     /// Asks the disk for a list of files.
@@ -87,8 +88,7 @@ impl Node {
         listing: u64,
         question: impl FnOnce(u64) -> DiskEffect,
     ) {
-        let token = self.token(Asker::Listing(listing));
-        self.out.push_back(Effect::Disk(question(token)));
+        self.ask_disk(Asker::Listing(listing), question);
     }
 
     /// Asks the disk on behalf of a search.
@@ -97,8 +97,7 @@ impl Node {
         search: u64,
         question: impl FnOnce(u64) -> DiskEffect,
     ) {
-        let token = self.token(Asker::Search(search));
-        self.out.push_back(Effect::Disk(question(token)));
+        self.ask_disk(Asker::Search(search), question);
     }
 
     /// Asks the disk what can be purged.
@@ -106,15 +105,40 @@ impl Node {
         &mut self,
         question: impl FnOnce(u64) -> DiskEffect,
     ) -> u64 {
-        let token = self.token(Asker::Retention);
-        self.out.push_back(Effect::Disk(question(token)));
-        token
+        self.ask_disk(Asker::Retention, question)
     }
 
-    fn token(&mut self, asker: Asker) -> u64 {
+    fn ask_disk(&mut self, asker: Asker, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
         self.reads.last += 1;
-        self.reads.waiting.insert(self.reads.last, asker);
+        let question = question(self.reads.last);
+        self.out.push_back(Effect::Disk(question.clone()));
+        self.reads
+            .waiting
+            .insert(self.reads.last, (asker, question));
         self.reads.last
+    }
+
+    /// An index that was being made anew has dropped its questions.
+    pub(in crate::node) fn ask_index_again(&mut self) {
+        let questions = self.reads.waiting.values().map(|(_, question)| question);
+        let of_index =
+            questions.filter(|question| !matches!(question, DiskEffect::ReadBody { .. }));
+        self.out.extend(of_index.cloned().map(Effect::Disk));
+    }
+
+    /// Tells all who wait for a body why it does not come.
+    pub(in crate::node) fn body_failed(&mut self, failed: Span, why: &str) {
+        let waiting = self.reads.waiting.extract_if(.., |_, (_, question)| {
+            matches!(question, DiskEffect::ReadBody { span, .. } if *span == failed)
+        });
+        for (_, (asker, _)) in waiting.collect::<Vec<_>>() {
+            match asker {
+                Asker::Replica(replica) => self.send_away(replica, failed),
+                Asker::Search(search) => self.end_search_with(search, Err(why.to_owned())),
+                Asker::Retention => self.age_unreadable(why),
+                Asker::Raft(_) | Asker::Purge | Asker::Listing(_) => {}
+            }
+        }
     }
 
     /// Asks for the older entries that Raft wants to send. Raft may want the same again before the answer:
@@ -125,19 +149,18 @@ impl Node {
                 continue;
             }
             self.reads.for_raft += 1;
-            let token = self.token(Asker::Raft(context));
             let rows_max = FETCH_ROWS_MAX;
-            self.out.push_back(Effect::Disk(DiskEffect::ReadRows {
+            self.ask_disk(Asker::Raft(context), |token| DiskEffect::ReadRows {
                 token,
                 from,
                 to,
                 rows_max,
-            }));
+            });
         }
     }
 
     pub(in crate::node) fn rows_read(&mut self, token: u64, rows: Vec<Row>) {
-        match self.reads.waiting.remove(&token) {
+        match self.reads.answered(token) {
             Some(Asker::Raft(context)) => {
                 self.reads.for_raft -= 1;
                 // Without rows they were purged meanwhile; Raft then sends a snapshot.
@@ -159,7 +182,7 @@ impl Node {
         token: u64,
         checkpoint: Option<Box<Checkpoint>>,
     ) {
-        match self.reads.waiting.remove(&token) {
+        match self.reads.answered(token) {
             Some(Asker::Replica(replica)) => {
                 self.with_cursor(replica, |cursor, _| cursor.checkpoint_read(checkpoint));
             }
@@ -171,7 +194,7 @@ impl Node {
     }
 
     pub(in crate::node) fn file_read(&mut self, token: u64, file: Option<BinlogFile>) {
-        match self.reads.waiting.remove(&token) {
+        match self.reads.answered(token) {
             Some(Asker::Replica(replica)) => {
                 self.with_cursor(replica, |cursor, _| cursor.file_read(file));
             }
@@ -182,7 +205,7 @@ impl Node {
     }
 
     pub(in crate::node) fn files_read(&mut self, token: u64, files: Vec<BinlogFile>) {
-        match self.reads.waiting.remove(&token) {
+        match self.reads.answered(token) {
             Some(Asker::Retention) => self.files_found(token, files),
             Some(Asker::Listing(listing)) => self.listing_found(listing, files),
             Some(Asker::Replica(replica)) => {
@@ -193,7 +216,7 @@ impl Node {
     }
 
     pub(in crate::node) fn body_read(&mut self, token: u64, body: Bytes) {
-        match self.reads.waiting.remove(&token) {
+        match self.reads.answered(token) {
             Some(Asker::Replica(replica)) => {
                 self.with_cursor(replica, |cursor, _| cursor.body_read(body));
             }

@@ -470,7 +470,11 @@ impl Node {
         self.search_rows_from(token, Step::Ends(found), behind);
     }
 
-    fn end_search_with(&mut self, token: u64, found: Result<Box<FoundTransaction>, String>) {
+    pub(super) fn end_search_with(
+        &mut self,
+        token: u64,
+        found: Result<Box<FoundTransaction>, String>,
+    ) {
         let search = self.searches.0.remove(&token).expect("it is running");
         self.reads.forget_search(token);
         let is_stale = search.first != self.applied.first() && !planted(Bug::SearchIgnoresPurge);

@@ -12,7 +12,7 @@ use crate::node::port::{DumpRequest, Effect, ReplicaEffect, ReplicaInput};
 use crate::node::status::ReplicaStatus;
 use crate::planted::{Bug, planted};
 use crate::replica::dump_errors::{FATAL_ERROR_READING_BINLOG, purged_text};
-use crate::types::{Coordinate, Index, ReplicaId, TICK_MS};
+use crate::types::{Coordinate, Index, ReplicaId, Span, TICK_MS};
 
 /// Cursors by connection.
 #[derive(Debug, Default, Serialize)]
@@ -111,6 +111,17 @@ impl Node {
         }
     }
 
+    /// A dump needs a body that cannot be read. Another node has it, or this one soon, unless it is lost.
+    pub(super) fn send_away(&mut self, replica: ReplicaId, span: Span) {
+        self.replicas.cursors.remove(&replica);
+        match self.upkeep.flaws.refusal(span) {
+            Some(text) => self.refuse(replica, text),
+            None => self
+                .out
+                .push_back(Effect::Replica(ReplicaEffect::Close { replica })),
+        }
+    }
+
     fn refuse(&mut self, replica: ReplicaId, text: String) {
         let (code, state) = (FATAL_ERROR_READING_BINLOG, "HY000");
         self.out.push_back(Effect::Replica(ReplicaEffect::Refuse {
@@ -198,11 +209,15 @@ impl Node {
         self.replicas.cursors = cursors;
     }
 
-    fn carry_out(&mut self, replica: ReplicaId, cursor: &Cursor, acts: &mut Vec<Act>) {
+    fn carry_out(&mut self, replica: ReplicaId, cursor: &mut Cursor, acts: &mut Vec<Act>) {
         let is_all = cursor.at_end(&self.view());
         for act in acts.drain(..) {
             match act {
                 Act::Send { head, body } => {
+                    if let Some(text) = body.and_then(|body| self.upkeep.flaws.refusal(body.span)) {
+                        cursor.ended = true;
+                        return self.refuse(replica, text);
+                    }
                     let send = ReplicaEffect::Send {
                         replica,
                         head,

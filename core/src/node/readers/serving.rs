@@ -121,6 +121,9 @@ impl Node {
         if let Some(text) = &self.versions.outdated {
             return Some(text.clone());
         }
+        if let Some(text) = self.lacks_index() {
+            return Some(text);
+        }
         if self.reconfiguring.gone || self.members().get(self.config.id).is_none() {
             return Some("this node is not a member of the cluster".to_owned());
         }

@@ -141,6 +141,19 @@ impl Node {
         self.ask_age(ages);
     }
 
+    /// The head of a file cannot be read. A limit does without it, or damage would let the disks fill.
+    pub(in crate::node) fn age_unreadable(&mut self, why: &str) {
+        match std::mem::take(&mut self.retention.stage) {
+            Stage::Ages(mut ages) if matches!(ages.wish, Wish::Limit(_)) => {
+                ages.files.remove(usize::midpoint(ages.low, ages.high));
+                ages.high -= 1;
+                self.ask_age(ages);
+            }
+            Stage::Ages(ages) => self.refuse_wish(ages.wish, why),
+            other => self.retention.stage = other,
+        }
+    }
+
     /// Purges what was found to be old.
     fn ages_known(&mut self, mut ages: Ages) {
         if planted(Bug::YoungFilePurged) && ages.low < ages.files.len() {

@@ -38,6 +38,11 @@ enum Stage {
 }
 
 impl Purge {
+    /// Whether no segment waits to be deleted.
+    pub(in crate::node) fn is_idle(&self) -> bool {
+        matches!(self.stage, Stage::Idle)
+    }
+
     /// Whether a segment must be begun, also when there is room in this one.
     pub(in crate::node) fn rotates(&self) -> bool {
         matches!(self.stage, Stage::Rotating { .. })
@@ -48,6 +53,13 @@ impl Purge {
         match self.stage {
             Stage::Rotating { first } => first,
             Stage::Idle | Stage::Asking { .. } | Stage::Begun { .. } => now,
+        }
+    }
+
+    /// The index was made anew, perhaps from a later beginning than it was asked for.
+    pub(in crate::node) fn ask_anew(&mut self) {
+        if let Stage::Asking { .. } = self.stage {
+            self.stage = Stage::Idle;
         }
     }
 
@@ -80,13 +92,7 @@ impl Node {
                     self.purge.stage = Stage::Asking { token };
                 }
             }
-            Stage::Rotating { .. } => {
-                let mut effects = Vec::new();
-                if self.writer.end_segment(&mut effects) {
-                    self.begin_segment(0, &mut effects);
-                }
-                self.out.extend(effects.into_iter().map(Effect::Disk));
-            }
+            Stage::Rotating { .. } => self.rotate(),
             Stage::Asking { .. } | Stage::Begun { .. } => {}
         }
     }

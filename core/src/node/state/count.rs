@@ -33,7 +33,8 @@ pub(crate) fn count(applied: &mut Applied, meta: &mut Meta, place: Place<'_>) ->
 }
 
 impl Place<'_> {
-    fn checkpoint(&self, applied: &Applied, span: Span) -> IndexOp {
+    /// The checkpoint behind the last applied entry. `span` is of that entry, or of the next one.
+    pub(crate) fn checkpoint(&self, applied: &Applied, span: Span) -> IndexOp {
         let mut applied = applied.clone();
         if planted(Bug::CheckpointForgetsOpen) {
             applied.open = None;

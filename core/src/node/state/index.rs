@@ -28,6 +28,16 @@ pub struct Row {
     pub content: Content,
 }
 
+impl Row {
+    /// Its binlog, if that is part of the stream.
+    pub fn chunk(&self) -> Option<&ChunkRow> {
+        match &self.content {
+            Content::Chunk(chunk) if !chunk.void => Some(chunk),
+            Content::Chunk(_) | Content::Empty | Content::Command | Content::Members => None,
+        }
+    }
+}
+
 /// What an entry carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {

@@ -1,6 +1,8 @@
 //! Disks that fail: what was durable goes bad, reads go wrong, `fdatasync` does not come back.
 
-use super::super::{BadReads, Fault, Hardware, Harm, IndexLoss, Moment, Settings, Target, What};
+use super::super::{
+    BadReads, Fault, Hardware, Harm, IndexLoss, Moment, Settings, Structure, Target, What,
+};
 use crate::rng::Rng;
 
 /// Faults of this kind in one schedule at most.
@@ -8,6 +10,10 @@ const FAULTS_MAX: u64 = 6;
 
 /// Schedules with any of them.
 const SCHEDULES_PPM: u64 = 400_000;
+
+/// Schedules in which single structures go bad, and how many at most.
+const ATLAS_PPM: u64 = 150_000;
+const ROTS_MAX: u64 = 16;
 
 /// Schedules in which bodies are long that elsewhere are not.
 const PADDED_PPM: u64 = 300_000;
@@ -90,6 +96,37 @@ pub(super) fn ghosts(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Faul
         one(both_ms, soon(), die(Target::Leader)),
         one(again_ms, soon(), die(node)),
     ]
+}
+
+/// Now and then structures of any kind go bad, on any of the nodes.
+pub(super) fn atlas(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault> {
+    let rng = &mut Rng::new(seed, "atlas", 0);
+    if !rng.chance(ATLAS_PPM) {
+        return Vec::new();
+    }
+    settings.scrub_s = *rng.pick(&[2, 3, 6]);
+    let drawn = (0..rng.range(1, ROTS_MAX)).flat_map(|_| {
+        let (target, structure, harm) = (
+            Target::Node(rng.range(1, nodes)),
+            rng.pick(&Structure::ALL).0,
+            *rng.pick(&Harm::ALL),
+        );
+        let what = What::Hardware(Hardware::Rot {
+            target,
+            structure,
+            harm,
+        });
+        let fault = Fault {
+            at_ms: rng.range(600, settings.faults_ms),
+            for_ms: 0,
+            what,
+        };
+        match rng.chance(200_000) {
+            true => then_crash(rng, fault, target),
+            false => vec![fault],
+        }
+    });
+    drawn.collect()
 }
 
 /// Faults of disks.

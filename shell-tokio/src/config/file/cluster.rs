@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use kingbus_core::node::members::rejoin::REJOIN_STEP;
+
 use super::Reading;
 use crate::config::sections::ClusterSection;
 use crate::config::{Cluster, ConfigError};
@@ -33,6 +35,12 @@ impl Reading<'_> {
             return Err(self.error("cluster.nodes", text));
         }
         let id = self.own_id(section.id)?;
+        if section.rejoin && id >= REJOIN_STEP {
+            return Err(self.error(
+                "cluster.rejoin",
+                format!("needs a cluster.id below {REJOIN_STEP}"),
+            ));
+        }
         let Some(own) = nodes.get(&id) else {
             let text = format!("node {id} is not among cluster.nodes; add it there");
             return Err(self.error("cluster.id", text));

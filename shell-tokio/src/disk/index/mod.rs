@@ -75,6 +75,18 @@ impl Index {
         Index::with_volumes_of(folder, VOLUME_BYTES)
     }
 
+    /// An empty one in the place of whatever is in `folder`.
+    pub fn anew(folder: &Path) -> Result<Index, IndexError> {
+        if folder.exists() {
+            // The newest first: what a crash leaves is an index that is behind.
+            for number in volume::list(folder)?.into_iter().rev() {
+                fs::remove_file(volume::path(folder, number))?;
+            }
+            fs::remove_dir_all(folder)?;
+        }
+        Index::open(folder)
+    }
+
     fn with_volumes_of(folder: &Path, volume_bytes: u32) -> Result<Index, IndexError> {
         fs::create_dir_all(folder)?;
         if folder.join(OF_FIRST).exists() {

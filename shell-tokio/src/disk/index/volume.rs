@@ -311,6 +311,17 @@ impl Reading<'_> {
 
     /// How many items of a kind have a key below this one.
     pub(super) fn below(&self, kind: usize, key: u64) -> io::Result<usize> {
+        let below = self.search(kind, key)?;
+        if let Tables::Full(_) = self.tables {
+            // A rotten key in a table ends the search right beside it.
+            self.values(kind, below.saturating_sub(1), 2, |_, _| {
+                io::Result::Ok(true)
+            })?;
+        }
+        Ok(below)
+    }
+
+    fn search(&self, kind: usize, key: u64) -> io::Result<usize> {
         let (mut low, mut high) = (0, self.count(kind));
         // Most rows have the key after that of the row before.
         let guess = match self.tables {
@@ -376,7 +387,7 @@ pub(super) fn list(folder: &Path) -> io::Result<Vec<u64>> {
     Ok(all)
 }
 
-fn path(folder: &Path, number: u64) -> PathBuf {
+pub(super) fn path(folder: &Path, number: u64) -> PathBuf {
     folder.join(format!("{number:08}.volume"))
 }
 

@@ -142,7 +142,7 @@ pub(in crate::node) struct Cursor {
     asked: Option<Question>,
     /// For so many ticks.
     asked_ticks: u64,
-    ended: bool,
+    pub(super) ended: bool,
 }
 
 /// Whether a step was made.

@@ -145,7 +145,9 @@ impl Writing {
                 | AdminEffect::Status { .. }
                 | AdminEffect::Files { .. }
                 | AdminEffect::Found { .. }
-                | AdminEffect::Schemas { .. },
+                | AdminEffect::Schemas { .. }
+                | AdminEffect::Want { .. }
+                | AdminEffect::Renumber { .. },
             )
             | Effect::Serving(_)
             | Effect::Members(_)
@@ -195,6 +197,8 @@ impl Writing {
             | DiskEffect::ReadFile { .. }
             | DiskEffect::ReadFiles { .. }
             | DiskEffect::ReadBody { .. } => unreachable!("nobody reads or purges"),
+            // No scrub while the log is made.
+            DiskEffect::Chore(_) => {}
         }
     }
 

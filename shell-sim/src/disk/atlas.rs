@@ -1,0 +1,77 @@
+//! Each harm in each stored structure, so that no pair is left to chance.
+
+use kingbus_core::log::{Kind, RECORD_HEADER_LEN};
+use kingbus_core::types::SegmentId;
+
+use super::Disk;
+use super::flaws::Known;
+use crate::rng::Rng;
+use crate::schedule::{Harm, Structure};
+
+impl Disk {
+    /// Harms one such structure. False: there is none, or it is as before.
+    pub fn rot(&mut self, rng: &mut Rng, structure: Structure, harm: Harm) -> bool {
+        let known = self.segments.known(SegmentId(0));
+        if known.is_empty() {
+            return false;
+        }
+        let read = |part: &Known| {
+            self.segments
+                .read(part.segment, part.from, part.to - part.from)
+                .to_vec()
+        };
+        let parts: Vec<Known> = known
+            .iter()
+            .filter_map(|record| part(*record, structure))
+            .collect();
+        // One of the same kind is the hardest to tell from the right one.
+        let other = read(rng.pick(if parts.len() > 1 { &parts } else { &known }));
+        match structure {
+            Structure::Index => self.index.rot(rng),
+            Structure::Notes => spoil(&mut self.notes, rng, harm, &other),
+            _ if parts.is_empty() => false,
+            _ => {
+                let part = rng.pick(&parts);
+                let mut bytes = read(part);
+                let is_changed = spoil(&mut bytes, rng, harm, &other);
+                self.segments.flaw(part.segment, part.from, bytes);
+                is_changed
+            }
+        }
+    }
+}
+
+/// The bytes of a record that are this structure.
+fn part(record: Known, structure: Structure) -> Option<Known> {
+    let body = record.from + RECORD_HEADER_LEN;
+    match (structure, record.kind) {
+        (Structure::EntryHeader, Some(Kind::Entry)) => Some(Known { to: body, ..record }),
+        (Structure::EntryBody, Some(Kind::Entry)) if body < record.to => Some(Known {
+            from: body,
+            ..record
+        }),
+        (Structure::SegmentHeader, None)
+        | (Structure::HardState, Some(Kind::HardState))
+        | (Structure::Beginning, Some(Kind::Beginning))
+        | (Structure::Padding, Some(Kind::Padding))
+        | (Structure::Seal, Some(Kind::Seal)) => Some(record),
+        _ => None,
+    }
+}
+
+fn spoil(bytes: &mut [u8], rng: &mut Rng, harm: Harm, other: &[u8]) -> bool {
+    if bytes.is_empty() {
+        return false;
+    }
+    let (before, at) = (bytes.to_vec(), rng.below(bytes.len() as u64) as usize);
+    match harm {
+        Harm::Bits => bytes[at] ^= 1 << rng.below(8),
+        Harm::Zeroed => bytes.fill(0),
+        Harm::Misdirected => bytes
+            .iter_mut()
+            .zip(other)
+            .for_each(|(byte, other)| *byte = *other),
+        Harm::Torn => bytes[at..].fill(u8::MAX),
+    }
+    bytes != before
+}

@@ -1,0 +1,105 @@
+//! The disk as the core's chores see it, and as an oracle sees what they leave.
+
+use bytes::Bytes;
+use kingbus_core::log::{Chore, Done, Place, Settled, Store, check_body};
+use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_core::types::{Index as EntryIndex, SegmentId};
+use kingbus_core::version::Version;
+
+use super::{Disk, FAILING_PPM, INPUT_OUTPUT_ERROR, Index};
+use crate::schedule::{BadReads, CLUSTER, Settings};
+
+/// What a read of the index says that meets a rotten item.
+pub const ROTTEN: &str = "an item is not what was written";
+
+impl Disk {
+    /// Carries out a chore at once. A crash before the node has the answer may tear what it wrote.
+    pub fn chore(&mut self, chore: Chore, log: &Settled) -> Done {
+        self.has_checked |= matches!(chore, Chore::Check(..));
+        self.segments.patches_are_durable();
+        chore.carry_out(log, self)
+    }
+
+    /// Whether an applied entry is there, and can be read.
+    pub fn has_sound(&self, entry: EntryIndex) -> bool {
+        self.index.rows(entry, entry.next(), 1).iter().any(|row| {
+            let (head, body) = self.segments.read_record(row.span);
+            row.span.len == 0 || check_body(row.span, &head, &body).is_ok()
+        })
+    }
+
+    /// Why the segments alone do not give the log that was written.
+    pub fn unsound(&self, world: &Settings) -> Option<String> {
+        if !self.segments.is_flawed() {
+            return None;
+        }
+        let ops = match self.recover(CLUSTER, world.checkpoint_bytes, Version::LAST, None) {
+            Ok((_, ops)) => ops,
+            Err(damage) => return Some(damage.to_string()),
+        };
+        ops.iter().flatten().find_map(|op| {
+            let IndexOp::Row(row) = op else { return None };
+            let is_same = self
+                .index
+                .rows(row.index, row.index.next(), 1)
+                .iter()
+                .all(|known| known == row)
+                && self.segments.read_record(row.span).1 == self.segments.bytes(row.span);
+            (!is_same).then(|| format!("entry {} is not what was written", row.index))
+        })
+    }
+}
+
+impl Store for Disk {
+    fn segments(&mut self) -> Result<Vec<SegmentId>, String> {
+        Ok(self.ids())
+    }
+
+    fn read(&mut self, (segment, offset): Place, len: usize) -> Result<Bytes, String> {
+        match self.bad_reads == Some(BadReads::Failing) && self.rng.chance(FAILING_PPM) {
+            true => Err(INPUT_OUTPUT_ERROR.to_owned()),
+            false => Ok(self.segments.read(segment, offset, len as u64)),
+        }
+    }
+
+    fn write(&mut self, at: Place, parts: &[Bytes]) -> Result<(), String> {
+        if self.full || self.stuck > 0 {
+            return Err(INPUT_OUTPUT_ERROR.to_owned());
+        }
+        self.segments.patch(at, parts.concat());
+        Ok(())
+    }
+
+    fn rows(&mut self, from: EntryIndex, to: EntryIndex) -> Result<Vec<Row>, String> {
+        match self.index.is_rotten(from, to) {
+            true => Err(ROTTEN.to_owned()),
+            false => Ok(self.index.rows(from, to, usize::MAX)),
+        }
+    }
+
+    fn checkpoint(&mut self, at: EntryIndex) -> Result<Option<Checkpoint>, String> {
+        Ok(self.index.checkpoint(at).map(|checkpoint| *checkpoint))
+    }
+
+    fn file(&mut self, at: EntryIndex) -> Result<Option<BinlogFile>, String> {
+        Ok(self.index.file(at))
+    }
+
+    fn clear_index(&mut self) -> Result<(), String> {
+        (self.index, self.index_gone) = (Index::default(), true);
+        Ok(())
+    }
+
+    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String> {
+        self.index.put(ops);
+        Ok(())
+    }
+
+    fn resume_index(&mut self) {
+        self.index_gone = false;
+    }
+
+    fn keep_notes(&mut self, notes: &[u8]) {
+        self.notes = notes.to_vec();
+    }
+}

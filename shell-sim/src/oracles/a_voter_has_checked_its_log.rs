@@ -1,0 +1,14 @@
+//! A learner is promoted only when it has read back what it was given (docs/internals/repair.md).
+
+use super::Violation;
+
+/// The learner with this number has become a voter.
+pub fn a_voter_has_checked_its_log(id: u64, has_checked: bool) -> Result<(), Violation> {
+    match has_checked {
+        true => Ok(()),
+        false => Err(Violation::new(
+            "a_voter_has_checked_its_log",
+            format!("node {id} votes, and has read nothing back"),
+        )),
+    }
+}

@@ -1,0 +1,257 @@
+//! Scrub, repair and a new index: the chores of a node, what must come of them, and the operator who has a
+//! backup where no copy is left.
+
+use kingbus_core::log::{Chore, Done, Settled};
+use kingbus_core::node::port::{DiskInput, Input};
+use kingbus_core::node::status::Status;
+use kingbus_core::types::{Index, NodeId};
+
+use super::{Event, World};
+use crate::disk::ROTTEN;
+use crate::oracles::{
+    Violation, a_crash_is_not_damage, a_voter_has_checked_its_log, damage_is_found_in_time,
+    damage_is_remembered, heartbeats_go_on, only_what_nobody_has_is_lost,
+};
+
+/// An operator puts back what nobody has so long after the faults.
+const BACKUP_US: u64 = 15_000_000;
+
+/// What is known of the upkeep of one node.
+#[derive(Default)]
+pub struct Upkeep {
+    /// The life that waits for a chore.
+    pub busy: Option<u64>,
+    /// The life that has met damage which it cannot go on with.
+    pub may_give_up: Option<u64>,
+    /// How many flaws its notes have, unless they went bad.
+    pub noted: Option<usize>,
+    /// The term of its last heartbeat, and its ticks since then.
+    pub heartbeat: Option<(u64, u64)>,
+    /// Whether it says that it has damage of which no other member has a copy. Who lacks that part waits.
+    pub is_helpless: bool,
+    /// When it last said that it is at work on damage.
+    knew_us: u64,
+    /// Its first damage, and a member that has had a copy ever since that was found.
+    witness: Option<((u64, u64), Option<usize>)>,
+    /// Whether its disk ever had a flaw, or failed to read, when it was asked for a copy.
+    was_unsound: bool,
+    /// Its learners when it last led and had applied everything, and the term.
+    learners: (u64, Vec<u64>),
+}
+
+impl World {
+    pub(super) fn chore(
+        &mut self,
+        node: usize,
+        life: u64,
+        (chore, log): (Chore, Settled),
+    ) -> Result<(), Violation> {
+        if let Chore::Note(_) = chore {
+            self.hosts[node].upkeep.noted = Some(self.fill(node, "flaws"));
+        }
+        let host = &mut self.hosts[node];
+        let is_unsound = host.disk.segments.is_flawed() || host.disk.bad_reads.is_some();
+        host.upkeep.was_unsound |= is_unsound;
+        host.upkeep.busy = Some(life);
+        self.probes.hit_if(
+            matches!(&chore, Chore::Patch(_, _, spares) if !spares.is_empty()),
+            "patched_with_a_copy",
+        );
+        self.probes.hit_if(
+            matches!(&chore, Chore::Patch(_, _, spares) if spares.is_empty()),
+            "patched_without_a_copy",
+        );
+        let done = host.disk.chore(chore, &log);
+        match &done {
+            Done::Checked(checked) if !checked.flaws.is_empty() && !is_unsound => {
+                return a_crash_is_not_damage(node, &format!("{:?}", checked.flaws));
+            }
+            Done::IndexFailed(why) if why != ROTTEN => return a_crash_is_not_damage(node, why),
+            Done::Stuck(..) if is_unsound => host.upkeep.may_give_up = Some(life),
+            Done::Reindexed(None) => self.probes.hit("index_made_anew_while_running"),
+            Done::Reindexed(Some(_)) => self.probes.hit("index_made_in_parts"),
+            _ => {}
+        }
+        let us = host.disk.read_us(&self.schedule.settings);
+        self.after(
+            us,
+            Event::Done {
+                node,
+                life,
+                done: Box::new(done),
+            },
+        );
+        Ok(())
+    }
+
+    pub(super) fn chore_done(
+        &mut self,
+        node: usize,
+        life: u64,
+        done: Done,
+    ) -> Result<(), Violation> {
+        let host = &mut self.hosts[node];
+        if host.is(life) {
+            host.upkeep.busy = None;
+            host.disk.segments.patches_are_durable();
+        }
+        self.input(node, life, Input::Disk(DiskInput::Done(done)))
+    }
+
+    /// How much a running node has in one of its queues.
+    fn fill(&self, node: usize, name: &str) -> usize {
+        let bounds = self.hosts[node].node.as_ref().expect("it runs").bounds();
+        bounds
+            .iter()
+            .find(|bound| bound.name == name)
+            .expect("a queue's name")
+            .used
+    }
+
+    /// A node has just started.
+    pub(super) fn remembers_damage(&mut self, node: usize) -> Result<(), Violation> {
+        let Some(noted) = self.hosts[node].upkeep.noted else {
+            return Ok(());
+        };
+        self.probes.hit_if(noted > 0, "started_with_known_damage");
+        damage_is_remembered(node, noted, self.fill(node, "flaws"))
+    }
+
+    /// Holds what a node says against its disk, and against the others.
+    pub(super) fn watch_upkeep(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
+        self.watch_leader(node, status)?;
+        self.watch_losses(node, status)?;
+        self.hosts[node].upkeep.is_helpless = !self.can_be_repaired(node, status);
+        let host = &mut self.hosts[node];
+        if !status.disk.damage.is_empty() || host.disk.index_gone || host.damaged || host.given_up {
+            host.upkeep.knew_us = self.now_us;
+        }
+        let Some(healed_us) = self.healed_us else {
+            return Ok(());
+        };
+        let for_us = self.now_us - healed_us.max(host.started_us).max(host.upkeep.knew_us);
+        let settings = &self.schedule.settings;
+        let flaw = || {
+            host.upkeep.knew_us = self.now_us;
+            let is_rotten = host
+                .disk
+                .index
+                .is_rotten(Index(status.first), Index(status.applied + 1));
+            is_rotten
+                .then(|| ROTTEN.to_owned())
+                .or_else(|| host.disk.unsound(settings))
+        };
+        damage_is_found_in_time(node, for_us, settings.scrub_s, flaw)?;
+        if healed_us + BACKUP_US < self.now_us && self.hosts[node].upkeep.is_helpless {
+            self.probes.hit("last_copy_put_back");
+            self.hosts[node].disk.segments.mend();
+            self.healed_us = Some(self.now_us);
+        }
+        Ok(())
+    }
+
+    fn can_be_repaired(&self, node: usize, status: &Status) -> bool {
+        let helps = |other: &usize| *other == node || status.speaks > 1 && self.takes_part(*other);
+        let mut entries = status
+            .disk
+            .damage
+            .iter()
+            .flat_map(|damage| damage.first..=damage.last.min(status.applied));
+        !self.hosts[node].disk.segments.is_flawed()
+            || entries.all(|entry| {
+                (0..self.hosts.len())
+                    .filter(helps)
+                    .any(|other| self.hosts[other].disk.has_sound(Index(entry)))
+            })
+    }
+
+    fn takes_part(&self, node: usize) -> bool {
+        let is_member = self
+            .oracles
+            .members
+            .last()
+            .get(NodeId(node as u64 + 1))
+            .is_some();
+        is_member && !self.hosts[node].given_up
+    }
+
+    /// What a member has still to repair.
+    pub(super) fn lacks_repair(&self) -> Option<String> {
+        (0..self.hosts.len())
+            .filter(|node| self.takes_part(*node))
+            .find_map(|node| {
+                let disk = &self.hosts[node].disk;
+                let lacks_index = disk.index_gone
+                    || disk
+                        .index
+                        .is_rotten(self.oracles.purges.first(node), Index(u64::MAX));
+                let flaw = lacks_index
+                    .then(|| "its index".to_owned())
+                    .or_else(|| disk.unsound(&self.schedule.settings))?;
+                Some(format!("node {} has not repaired {flaw}", node + 1))
+            })
+    }
+
+    fn watch_losses(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
+        let before = self.hosts[node].upkeep.witness.take();
+        let Some(damage) = status.disk.damage.first() else {
+            return Ok(());
+        };
+        self.probes.hit_if(damage.lost, "no_copy_is_left");
+        self.probes
+            .hit_if(status.role == "leader", "leads_with_damage");
+        let entries = (damage.first, damage.last);
+        let has_copy = |other: &usize| {
+            let host = &self.hosts[*other];
+            let is_member = status
+                .members
+                .iter()
+                .any(|member| member.node == *other as u64 + 1);
+            *other != node
+                && is_member
+                && !host.upkeep.was_unsound
+                && host.disk.has_sound(Index(damage.last))
+        };
+        let witness = match before {
+            Some((of, witness)) if of == entries => witness.filter(has_copy),
+            Some(_) | None => (0..self.hosts.len())
+                .find(has_copy)
+                .filter(|_| !damage.lost),
+        };
+        self.hosts[node].upkeep.witness = Some((entries, witness));
+        only_what_nobody_has_is_lost(node, damage, witness)
+    }
+
+    fn watch_leader(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
+        let upkeep = &mut self.hosts[node].upkeep;
+        if status.role != "leader" || status.members.len() < 2 {
+            upkeep.heartbeat = None;
+            return Ok(());
+        }
+        let those = |role| {
+            status
+                .members
+                .iter()
+                .filter(move |member| member.role == role)
+                .map(|member| member.node)
+        };
+        let (term, learners) = &upkeep.learners;
+        let promoted =
+            those("voter").find(|voter| *term == status.term && learners.contains(voter));
+        if status.speaks > 1 && status.applied == status.last {
+            upkeep.learners = (status.term, those("learner").collect());
+        }
+        if let Some((_, ticks)) = upkeep.heartbeat.filter(|(term, _)| *term == status.term) {
+            let waiting = self.fill(node, "states that wait for the disk");
+            if waiting >= kingbus_core::node::config::PENDING_MAX / 2 {
+                // With all of them, no time passes for Raft.
+                self.hosts[node].upkeep.heartbeat = None;
+            } else {
+                heartbeats_go_on(node, ticks)?;
+            }
+        }
+        promoted.map_or(Ok(()), |id| {
+            a_voter_has_checked_its_log(id, self.hosts[id as usize - 1].disk.has_checked)
+        })
+    }
+}

@@ -1,0 +1,104 @@
+//! Takes from the archive what a repair needs and no node has.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_core::archive::Recut;
+use kingbus_core::log::Spare;
+use kingbus_core::node::index::{BinlogFile, Row};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::{Archive, Download, Trouble};
+use crate::admin::requests::{Requests, SILENT};
+
+/// A file stays open so long: large damage is asked for piece by piece.
+const OPEN_MAX: Duration = Duration::from_secs(10);
+
+/// A file that is being read.
+struct Open {
+    ordinal: u64,
+    download: Download,
+    recut: Recut,
+}
+
+/// Answers each of the node's wishes.
+pub async fn give_spares(archive: Arc<Archive>, requests: Arc<Requests>) {
+    let (mut wishes, mut open) = (requests.wanted.subscribe(), None);
+    wishes.mark_changed();
+    loop {
+        if timeout(OPEN_MAX, wishes.changed()).await.is_err() {
+            open = None;
+            continue;
+        }
+        let Some((first, file, rows)) = wishes.borrow_and_update().clone() else {
+            continue;
+        };
+        let found = spares(&archive, &requests, (&file, &rows), &mut open).await;
+        let spares = found.map(Some).unwrap_or_else(|trouble| {
+            open = None;
+            let is_lost = matches!(trouble, Trouble::Lost(_));
+            warn!(
+                "the archive does not help with a repair: {}",
+                String::from(trouble)
+            );
+            is_lost.then(Vec::new)
+        });
+        requests.spares(first, spares).await;
+    }
+}
+
+async fn spares(
+    archive: &Archive,
+    requests: &Requests,
+    (file, rows): (&BinlogFile, &[Row]),
+    open: &mut Option<Open>,
+) -> Result<Vec<Spare>, Trouble> {
+    let mut spares = Vec::new();
+    for row in rows {
+        let Some(chunk) = row.chunk() else { continue };
+        if !open
+            .as_mut()
+            .is_some_and(|open| open.ordinal == file.ordinal && open.recut.seek(chunk))
+        {
+            *open = begin(archive, requests, file).await?;
+        }
+        let Some(Open {
+            download, recut, ..
+        }) = open
+        else {
+            break;
+        };
+        recut.seek(chunk);
+        while !recut.has(chunk)
+            && let Some(block) = download.next().await?
+        {
+            recut.take(&block).map_err(Trouble::Lost)?;
+        }
+        spares.extend(recut.spare(file, row));
+    }
+    Ok(spares)
+}
+
+/// None: the file is not archived.
+async fn begin(
+    archive: &Archive,
+    requests: &Requests,
+    file: &BinlogFile,
+) -> Result<Option<Open>, Trouble> {
+    let status = requests
+        .status()
+        .await
+        .ok_or_else(|| Trouble::Away(SILENT.to_owned()))?;
+    let Some(seen) = archive.current(&status).await.map_err(Trouble::Away)? else {
+        return Ok(None);
+    };
+    let Some(manifest) = seen.inventory.get(&file.name) else {
+        return Ok(None);
+    };
+    Ok(Some(Open {
+        ordinal: file.ordinal,
+        download: Download::new(&seen.bucket, manifest)?,
+        recut: Recut::default(),
+    }))
+}

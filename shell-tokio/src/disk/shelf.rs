@@ -1,0 +1,104 @@
+//! Segments and index, as the core's chores use them.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kingbus_core::log::{Place, Store};
+use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_core::types::{Index as LogIndex, SegmentId};
+use tracing::{info, warn};
+
+use super::files::{self, Files};
+use super::index::Index;
+use crate::folder::Note;
+use crate::os::{self, File};
+
+/// Longer notes are cut, and fail their checksum.
+const NOTES_BYTES_MAX: usize = 16 << 20;
+
+/// What the thread of the index works on.
+pub(super) struct Shelf {
+    pub(super) files: Arc<Files>,
+    pub(super) index: Index,
+    /// The index has failed, or is being made anew.
+    pub(super) is_gone: bool,
+}
+
+fn notes_path(files: &Files) -> PathBuf {
+    files.folder().with_file_name("scrub")
+}
+
+/// What a node noted of damage and of its scrub; nothing if that cannot be read.
+pub(crate) fn notes(files: &Files) -> Bytes {
+    let read =
+        File::open(notes_path(files)).and_then(|file| files::read_at(&file, 0, NOTES_BYTES_MAX));
+    read.unwrap_or_default()
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+impl Store for Shelf {
+    fn segments(&mut self) -> Result<Vec<SegmentId>, String> {
+        Ok(self.files.list().map_err(text)?.into_keys().collect())
+    }
+
+    fn read(&mut self, (segment, offset): Place, len: usize) -> Result<Bytes, String> {
+        let file = self.files.open_anew(segment, false).map_err(text)?;
+        // The page cache would hide what the disk has, and is needed for other things.
+        os::uncache(&file, offset, len);
+        let read = files::read_at(&file, offset, len);
+        os::uncache(&file, offset, len);
+        read.map_err(text)
+    }
+
+    fn write(&mut self, (segment, offset): Place, parts: &[Bytes]) -> Result<(), String> {
+        let write = || -> io::Result<()> {
+            let file = self
+                .files
+                .open_anew(segment, !self.files.is_purged(segment))?;
+            files::write_at(&file, offset, parts)?;
+            self.files.let_go(segment);
+            self.files.settle(segment)
+        };
+        write().map_err(text)
+    }
+
+    fn rows(&mut self, from: LogIndex, to: LogIndex) -> Result<Vec<Row>, String> {
+        self.index
+            .rows(from, to, (to.0 - from.0) as usize)
+            .map_err(text)
+    }
+
+    fn checkpoint(&mut self, at: LogIndex) -> Result<Option<Checkpoint>, String> {
+        self.index.checkpoint(at).map_err(text)
+    }
+
+    fn file(&mut self, at: LogIndex) -> Result<Option<BinlogFile>, String> {
+        self.index.file(at).map_err(text)
+    }
+
+    fn clear_index(&mut self) -> Result<(), String> {
+        self.is_gone = true;
+        self.index = Index::anew(self.index.folder()).map_err(text)?;
+        Ok(())
+    }
+
+    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String> {
+        self.index.put(&ops).map_err(text)
+    }
+
+    fn resume_index(&mut self) {
+        self.is_gone = false;
+        info!("the index was made anew");
+    }
+
+    fn keep_notes(&mut self, notes: &[u8]) {
+        if let Err(text) = Note(notes_path(&self.files)).keep(notes) {
+            warn!("{text}");
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Damage on a node's disk is found and repaired, while the node votes and serves the rest.
+
+mod failing_disk;
+mod rejoin;
+mod rounds;
+
+use std::fs;
+use std::path::Path;
+
+use kingbus_tests::check::{assert_same_events, follow, replica_status};
+use kingbus_tests::dump::Dump;
+use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::mysqld::Server;
+use kingbus_tests::scratch::Scratch;
+use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::{disk, load, told};
+
+/// So that no test waits for two weeks.
+const EAGER: &str = "scrub_within = \"1s\"";
+
+/// Nodes with two segments. The first has the rows `mark-0` to `mark-9`, and a transaction in parts.
+fn stage(scratch: &Scratch, nodes: usize, prepare: impl Fn(&mut Node)) -> (Cluster, Server) {
+    let mut cluster = Cluster::prepare(scratch, nodes, false);
+    for node in &mut cluster.nodes {
+        node.configure("segment_mib = 8");
+        prepare(node);
+    }
+    cluster.start_all();
+    let source = Server::start(scratch, "source", &[]);
+    cluster.follow(source.port(), "earliest");
+    load::prepare(&source);
+    for mark in 0..10 {
+        insert(&cluster, &source, mark);
+    }
+    source.run(&[
+        "CREATE TABLE load_.big (id INT PRIMARY KEY, v LONGBLOB)",
+        "INSERT INTO load_.big VALUES (1, REPEAT('long', 2300000))",
+        "FLUSH BINARY LOGS",
+    ]);
+    insert(&cluster, &source, 10);
+    (cluster, source)
+}
+
+/// Commits a row, in an entry of its own, and waits until all running nodes have it.
+fn insert(cluster: &Cluster, source: &Server, mark: usize) {
+    source.run(&[&format!(
+        "INSERT INTO load_.rows_ VALUES (0, {mark}, 'mark-{mark}.')"
+    )]);
+    cluster.wait_executed(&source.executed(), seconds(60));
+}
+
+fn offset_of(segment: &Path, mark: usize) -> u64 {
+    let (bytes, mark) = (
+        fs::read(segment).expect("a segment"),
+        format!("mark-{mark}."),
+    );
+    bytes
+        .windows(mark.len())
+        .position(|bytes| bytes == mark.as_bytes())
+        .expect("it has the row") as u64
+}
+
+/// Flips a bit of a row in the first segment.
+fn spoil(node: &Node, mark: usize) {
+    let segment = &disk::segments(&node.data())[0];
+    disk::flip_bit(segment, offset_of(segment, mark));
+}
+
+fn number(node: &Node, pointer: &str) -> u64 {
+    wait::until(pointer, seconds(30), || {
+        node.status()?.pointer(pointer)?.as_u64()
+    })
+}
+
+fn wait_repaired(node: &Node) {
+    wait::until("it is repaired", seconds(60), || {
+        let disk = &node.status()?["disk"];
+        (disk["repaired"] != 0 && disk["damage"][0].is_null()).then_some(())
+    });
+}
+
+/// The segments alone have all of the source's bytes: no cache and no index helps.
+fn assert_sound(scratch: &Scratch, source: &Server, cluster: &mut Cluster) {
+    for node in &mut cluster.nodes {
+        node.kill();
+        fs::remove_dir_all(disk::index(&node.data())).expect("an index");
+    }
+    cluster.start_all();
+    cluster.wait_serving();
+    cluster.wait_executed(&source.executed(), seconds(60));
+    assert_same_events(scratch, source, cluster);
+}
+
+#[test]
+fn three_damaged_nodes_repair_each_other_for_a_new_one() {
+    let scratch = Scratch::new("three-damaged");
+    let (mut cluster, source) = stage(&scratch, 3, |_| {});
+    for (mark, node) in cluster.nodes.iter_mut().enumerate() {
+        node.stop();
+        spoil(node, mark);
+    }
+    cluster.start_all();
+    cluster.wait_serving();
+    // Nobody has scrubbed yet. The leader meets its damage when it reads all for the new node.
+    let (leader, address) = (cluster.leader(), cluster.join(&scratch));
+    let (text, done) =
+        cluster.nodes[leader].command(&["members", "add", "4", &address, "--voter"], None);
+    assert!(done, "{text}");
+    assert!(
+        number(&cluster.nodes[3], "/disk/scrub/passes") > 0,
+        "it votes, and has read nothing back"
+    );
+    for node in &cluster.nodes[..3] {
+        // The others meet theirs when a client reads.
+        wait::until("all can be read", seconds(60), || {
+            node.command(&["verify"], None).1.then_some(())
+        });
+        wait_repaired(node);
+    }
+    assert_sound(&scratch, &source, &mut cluster);
+}
+
+#[test]
+fn a_start_passes_over_damage_in_the_open_segment() {
+    let scratch = Scratch::new("open-segment");
+    let (mut cluster, source) = stage(&scratch, 3, |_| {});
+    insert(&cluster, &source, 11);
+    let node = &mut cluster.nodes[0];
+    node.stop();
+    let segment = disk::segments(&node.data()).pop().expect("a segment");
+    disk::flip_bit(&segment, offset_of(&segment, 10));
+    node.start();
+    wait_repaired(node);
+    assert_sound(&scratch, &source, &mut cluster);
+}
+
+#[test]
+fn what_nobody_has_is_named_and_never_crossed() {
+    let scratch = Scratch::new("lost");
+    let (mut cluster, source) = stage(&scratch, 3, |node| node.configure(EAGER));
+    let (all, uuid) = (
+        source.executed(),
+        source.row::<String>("SELECT @@server_uuid").expect("one"),
+    );
+    let last: u64 = all
+        .rsplit('-')
+        .next()
+        .and_then(|last| last.parse().ok())
+        .expect("one interval");
+    let lost = format!("{uuid}:{}", last - 7);
+    let segment = disk::segments(&cluster.nodes[2].data()).remove(0);
+    let backup = fs::read(&segment).expect("a segment");
+    cluster.nodes.iter_mut().for_each(Node::stop);
+    cluster.nodes.iter().for_each(|node| spoil(node, 5));
+
+    // The node that is down may have it. The damaged ones are a majority.
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    insert(&cluster, &source, 11);
+    let text = told::everywhere(&scratch, &cluster.nodes[0], "data-damaged");
+    assert!(
+        text.contains(&lost) && text.contains("0000000000000001.seg"),
+        "{text}"
+    );
+
+    // It is known after a restart, before any scrub.
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    let config = fs::read_to_string(node.config()).expect("it was written");
+    fs::write(node.config(), config.replace(EAGER, "")).expect("written");
+    cluster.start_all();
+    let node = &cluster.nodes[0];
+    assert_eq!(number(node, "/disk/damage/0/segment"), 1);
+
+    let replica = Server::start(&scratch, "replica", &[]);
+    wait::until("it is lost", seconds(90), || {
+        (node.status()?["disk"]["damage"][0]["lost"] == true).then_some(())
+    });
+    assert!(told::everywhere(&scratch, node, "data-lost").contains(&lost));
+    follow(&replica, &[node.port()]);
+    wait::until(
+        "the replica is told, and has all before it",
+        seconds(30),
+        || {
+            let error = replica_status(&replica, "Last_IO_Error");
+            (error.contains("1236")
+                && error.contains(&lost)
+                && replica.executed() == format!("{uuid}:1-{}", last - 8))
+            .then_some(())
+        },
+    );
+    Dump::start(node.port(), 77, &format!("{uuid}:1-{}", last - 7)).read_transactions(8);
+
+    // One copy from a backup is enough for all.
+    fs::write(&segment, backup).expect("written");
+    cluster.nodes[..2].iter().for_each(wait_repaired);
+    assert_sound(&scratch, &source, &mut cluster);
+}
+
+#[test]
+fn a_node_alone_is_repaired_from_the_archive() {
+    let scratch = Scratch::new("from-archive");
+    let section = format!("url = \"{}\"\n", scratch.folder("archive").display());
+    let (mut cluster, source) = stage(&scratch, 1, |node| {
+        node.configure(EAGER);
+        node.archive(&section);
+    });
+    let node = &cluster.nodes[0];
+    wait::until("it is archived", seconds(60), || {
+        node.log().find("binlog.000001 is archived")
+    });
+    // All binlog in the segment: the head of the file, whole transactions and parts. Every other one loses its
+    // header, too.
+    let segment = disk::segments(&node.data()).remove(0);
+    let before = fs::read(&segment).expect("a segment");
+    let bodies = |bytes: &[u8]| {
+        let all = rounds::records(bytes)
+            .into_iter()
+            .map(|header| (header.offset, rounds::body(bytes, &header).to_vec()));
+        all.filter(|(_, body)| kingbus_core::chunk::Chunk::parse(body).is_ok())
+            .collect::<Vec<_>>()
+    };
+    for (nth, (offset, _)) in bodies(&before).iter().enumerate() {
+        disk::flip_bit(&segment, offset + if nth % 2 == 0 { 100 } else { 20 });
+    }
+    rounds::wait_clean(node);
+    assert!(bodies(&before) == bodies(&fs::read(&segment).expect("a segment")));
+    assert_sound(&scratch, &source, &mut cluster);
+}
