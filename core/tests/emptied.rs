@@ -136,7 +136,7 @@ fn is_out(two: &mut Two, why: &str) {
     assert_eq!((&*status.role, &*status.disk.state), ("damaged", "damaged"));
     let text = status.disk.error.expect("it says why");
     assert!(text.contains(why), "{text}");
-    assert!(text.contains("add it again under a new number"), "{text}");
+    assert!(text.contains("kingbus members rejoin"), "{text}");
     for _ in 0..500 {
         let said = [two.told(Input::Tick), two.told(says(1, 1, 0, heartbeat(5)))];
         assert_eq!(said.concat(), []);

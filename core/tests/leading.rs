@@ -6,6 +6,7 @@ use kingbus_core::compression::Wanted;
 use kingbus_core::node::Node;
 use kingbus_core::node::catalog::{Sealed, SourceDefinition, Start};
 use kingbus_core::node::config::PROMOTED_BEHIND_MAX;
+use kingbus_core::node::health::report::Report;
 use kingbus_core::node::members::{Member, MemberChange, Members, Role};
 use kingbus_core::node::peer::{Envelope, NOTE};
 use kingbus_core::node::port::{
@@ -97,7 +98,8 @@ impl Leader {
             _ => return None,
         };
         let context = match msg_type {
-            NOTE | MessageType::MsgHeartbeatResponse => message.context.clone(),
+            NOTE => checked(&message.context).into(),
+            MessageType::MsgHeartbeatResponse => message.context.clone(),
             _ => Default::default(),
         };
         let NodeId(from) = asked.to;
@@ -134,6 +136,15 @@ impl Leader {
         };
         [to(MessageType::MsgAppend), to(NOTE)]
     }
+}
+
+/// The same word; a report says that the log was read back.
+fn checked(word: &[u8]) -> Vec<u8> {
+    let Ok(((0, mut report), rest)) = postcard::take_from_bytes::<(u8, Report)>(word) else {
+        return word.to_vec();
+    };
+    report.checked = true;
+    [&postcard::to_stdvec(&(0u8, report)).expect("encoded"), rest].concat()
 }
 
 /// What makes the leader write one entry.

@@ -169,11 +169,17 @@ impl Driver {
                 world.status(self.node, self.life, &status)
             }
             Effect::Admin(AdminEffect::Want { first, .. }) => {
-                self.soon.push_back(Input::Admin(AdminInput::Spares { first, spares: None }));
+                self.soon.push_back(Input::Admin(AdminInput::Spares {
+                    first,
+                    spares: None,
+                }));
                 Ok(())
             }
             Effect::Admin(
-                AdminEffect::Renumber { .. } | AdminEffect::Files { .. } | AdminEffect::Found { .. } | AdminEffect::Schemas { .. },
+                AdminEffect::Renumber { .. }
+                | AdminEffect::Files { .. }
+                | AdminEffect::Found { .. }
+                | AdminEffect::Schemas { .. },
             ) => {
                 unreachable!("no operator here asks what is in the store")
             }

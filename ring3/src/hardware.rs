@@ -38,12 +38,16 @@ impl World {
                 segments.corrupt(&mut rng, harm, count);
                 None
             }
-            Hardware::Rot { target, structure, harm } => {
+            Hardware::Rot {
+                target,
+                structure,
+                harm,
+            } => {
                 let node = self.resolve(target);
                 self.hosts[node].disk.rot(&mut rng, structure, harm);
                 None
             }
-Hardware::LoseWrite { target, elsewhere } => {
+            Hardware::LoseWrite { target, elsewhere } => {
                 let node = self.resolve(target);
                 let segments = &mut self.hosts[node].disk.segments;
                 segments.lose_next(rng, elsewhere);

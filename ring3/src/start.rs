@@ -56,7 +56,8 @@ impl World {
             }
             Err(damage) => return a_crash_is_not_damage(node, &damage.to_string()),
         };
-        let flaw = flaw.filter(|_| opened.recovered.passed.is_none() && !host.disk.segments.is_patched());
+        let flaw =
+            flaw.filter(|_| opened.recovered.passed.is_none() && !host.disk.segments.is_patched());
         damage_is_noticed(node, flaw.map(|flaw| format!("{flaw:?}")))?;
         let recovered = opened.recovered;
         self.applied_at_the_start(node, recovered.applied.index)?;

@@ -125,10 +125,17 @@ impl Naming {
         is_taken
     }
 
-    /// Looks which source is followed: of two requests the earlier one may win.
+    /// Looks which source is followed, and from where: of two requests the earlier one may win.
     pub fn look(&mut self, status: &Status, sources: &Sources) {
         let named = sources.primary().number.to_string();
-        if status.role == "leader" && status.source.host.as_ref().is_some_and(|is| *is != named) {
+        let is_other = status.source.host.as_ref().is_some_and(|is| *is != named);
+        let begins_too_early = status.first_file.is_none()
+            && status
+                .source
+                .error
+                .as_ref()
+                .is_some_and(|text| text.contains(crate::oracles::PURGED));
+        if status.role == "leader" && (is_other || begins_too_early) {
             self.done = false;
         }
     }

@@ -60,6 +60,8 @@ pub struct Settled {
     pub applied: Index,
     /// Everything before this place is durable, and no entry there is still to be applied.
     pub end: Place,
+    /// The segments before this one are sealed.
+    pub open: SegmentId,
 }
 
 /// The body of an entry, from another node or from the archive.
@@ -165,21 +167,27 @@ pub(super) fn batch(
         .next()
         .0
         .clamp(first.0, first.0 + CHORE_ROWS_MAX as u64);
-    let mut rows = store.rows(first, Index(to))?;
-    if !rows.iter().map(|row| row.index.0).eq(first.0..to) {
-        return Err(format!(
-            "it lacks rows of the entries {first} to {}",
-            to - 1
-        ));
+    let (mut rows, mut bytes, mut from) = (Vec::new(), 0, first.0);
+    while from < to {
+        // Of long entries, a few are enough.
+        let next = to.min(from + 4 + 2 * rows.len() as u64);
+        let more = store.rows(Index(from), Index(next))?;
+        if !more.iter().map(|row| row.index.0).eq(from..next) {
+            return Err(format!(
+                "it lacks rows of the entries {from} to {}",
+                next - 1
+            ));
+        }
+        for row in more {
+            let begins_file = row.chunk().is_some_and(|chunk| chunk.begins_file);
+            if row.index > first && (bytes >= CHORE_BYTES_MAX || begins_file) {
+                return Ok(rows);
+            }
+            bytes += u64::from(row.span.len);
+            rows.push(row);
+        }
+        from = next;
     }
-    let mut bytes = 0;
-    let taken = rows.iter().take_while(|row| {
-        let begins_file = row.chunk().is_some_and(|chunk| chunk.begins_file);
-        let fits = row.index == first || bytes < CHORE_BYTES_MAX && !begins_file;
-        bytes += u64::from(row.span.len);
-        fits
-    });
-    rows.truncate(taken.count());
     Ok(rows)
 }
 

@@ -57,8 +57,8 @@ pub(super) fn patch(
     };
     for stretch in &walk.stretches {
         match stretch {
-            Stretch::Entry(row) if row.span.segment < log.end.0 => patch.entry(row, spares),
-            Stretch::Gap(gap) if gap.from.0 < log.end.0 => patch.gap(gap),
+            Stretch::Entry(row) if row.span.segment < log.open => patch.entry(row, spares),
+            Stretch::Gap(gap) if gap.from.0 < log.open => patch.gap(gap),
             Stretch::Entry(_) | Stretch::Gap(_) => break,
         }
     }
@@ -160,7 +160,7 @@ impl Patch<'_> {
         }
     }
 
-    /// The header with the checksum that the next one names. If that is damaged too, it follows this one later.
+    /// The header with the checksum that the next one names. If that is damaged, it follows this one later.
     fn leading_to(&mut self, header: RecordHeader, next: Place) -> RecordHeader {
         match self.pages.header(next) {
             Ok(next) if !planted(Bug::PatchBreaksChain) => header.with_crc(next.previous),

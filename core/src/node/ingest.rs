@@ -243,7 +243,8 @@ impl Node {
             State::Confirming(_) | State::Confirmed(_)
         );
         if has_asked && !planted(Bug::OldConfirmationCounts) {
-            self.ingest.state = State::Waiting(self.now.after_ms(1));
+            // Nobody was asked at that tick, so no answer counts until the question is repeated.
+            self.ingest.state = State::Confirming(self.now.after_ms(1));
         }
     }
 

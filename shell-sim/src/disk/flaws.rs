@@ -30,6 +30,11 @@ impl Flaw {
         self.segment == segment
     }
 
+    /// Whether it lies over any of the bytes `from..to`.
+    pub(super) fn touches(&self, segment: SegmentId, from: u64, to: u64) -> bool {
+        self.segment == segment && from < self.to() && self.from < to
+    }
+
     fn to(&self) -> u64 {
         self.from + self.bytes.len() as u64
     }
@@ -259,7 +264,7 @@ impl Segments {
         let from = write.offset / SECTOR_BYTES * SECTOR_BYTES;
         let to = (write.offset + write.len).next_multiple_of(SECTOR_BYTES);
         self.flaws
-            .retain(|flaw| flaw.segment != write.segment || flaw.to() <= from || to <= flaw.from);
+            .retain(|flaw| !flaw.touches(write.segment, from, to));
     }
 
     /// After a crash: a flaw that nobody could notice was none.

@@ -176,10 +176,15 @@ impl Segments {
         let file_len = self.files.get(&segment).map_or(0, |file| file.len);
         let len = len.min(file_len.saturating_sub(offset));
         let bytes = self.range(segment, offset, len);
-        if bytes.len() as u64 == len && self.flaws.is_empty() {
+        if bytes.len() as u64 == len
+            && !self
+                .flaws
+                .iter()
+                .any(|flaw| flaw.touches(segment, offset, offset + len))
+        {
             return bytes;
         }
-        let mut bytes = bytes.to_vec();
+        let mut bytes = Vec::from(bytes);
         bytes.resize(len as usize, 0);
         self.overlay(segment, offset, &mut bytes);
         bytes.into()

@@ -21,7 +21,8 @@ const KEPT: [&str; 8] = [
 
 /// An idle node wants something of its disk. Only the scrub and limits of retention are reasons for that.
 pub fn uses_no_disk(node: usize, effect: &DiskEffect, has_limits: bool) -> Result<(), Violation> {
-    let scrubs = matches!(effect, DiskEffect::Chore(given) if matches!(given.0, Chore::Check(..) | Chore::Note(_)));
+    let scrubs = matches!(effect, DiskEffect::Chore(given)
+        if matches!(given.0, Chore::Check(..) | Chore::Note(_)));
     match has_limits || scrubs {
         true => Ok(()),
         false => wrong(format!(

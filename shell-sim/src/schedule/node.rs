@@ -8,7 +8,7 @@ use kingbus_core::node::members::Members;
 use kingbus_core::types::NodeId;
 use kingbus_core::version::Version;
 
-use super::{Hardware, Schedule, What};
+use super::{BadReads, Hardware, Schedule, What};
 use crate::rng::Rng;
 
 /// The cluster's UUID.
@@ -55,9 +55,16 @@ impl Schedule {
 }
 
 fn spoils(what: &What) -> bool {
-    what.damages().is_some()
-        || matches!(
-            what,
-            What::Hardware(Hardware::Rot { .. } | Hardware::BadReads { .. })
+    matches!(
+        what,
+        What::Hardware(
+            Hardware::Rot { .. }
+                | Hardware::Corrupt { .. }
+                | Hardware::LoseWrite { .. }
+                | Hardware::BadReads {
+                    how: BadReads::Failing,
+                    ..
+                }
         )
+    )
 }

@@ -95,7 +95,7 @@ settings! {
     read_us_max = 1_000,
     /// Of what a node wrote since its start, so many of the last bytes are read from memory.
     hot_bytes = 32 << 20,
-    /// Seconds in which the scrub finds damage, in a schedule in which a disk goes wrong.
+    /// Seconds in which the scrub finds damage, in a schedule in which stored bytes go bad or reads fail.
     scrub_s = 6,
 /// Rows of the index that one read gives at most.
     read_rows_max = 256,

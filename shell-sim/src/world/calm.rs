@@ -1,6 +1,7 @@
 //! Times without news: a majority that is left alone while faults last, and the rest after the end.
 
 use kingbus_core::node::bounds::Bound;
+use kingbus_core::node::index::IndexOp;
 use kingbus_core::node::members::Role;
 use kingbus_core::node::port::DiskEffect;
 use kingbus_core::types::NodeId;
@@ -21,6 +22,8 @@ pub(super) struct Rest {
     since_us: u64,
     /// For each node, the least that it held when it was idle: heartbeats come and go.
     least: Vec<Vec<Bound>>,
+    /// The nodes that have put a checkpoint behind their last entry since they are idle.
+    checkpointed: Vec<usize>,
 }
 
 impl World {
@@ -89,7 +92,11 @@ impl World {
             return Ok(true);
         }
         let (since_us, least) = (self.now_us, vec![Vec::new(); self.hosts.len()]);
-        let rest = self.rest.get_or_insert(Rest { since_us, least });
+        let rest = self.rest.get_or_insert(Rest {
+            since_us,
+            least,
+            checkpointed: Vec::new(),
+        });
         let Some(idle_us) = self.now_us.checked_sub(rest.since_us + SETTLED_US) else {
             return Ok(false);
         };
@@ -116,10 +123,20 @@ impl World {
         Ok(idle_us >= IDLE_US)
     }
 
-    pub(super) fn disturbs_rest(&self, node: usize, effect: &DiskEffect) -> Result<(), Violation> {
+    pub(super) fn disturbs_rest(
+        &mut self,
+        node: usize,
+        effect: &DiskEffect,
+    ) -> Result<(), Violation> {
         let settings = &self.schedule.settings;
-        match &self.rest {
+        match &mut self.rest {
             Some(rest) if rest.since_us + SETTLED_US < self.now_us => {
+                let is_checkpoint = matches!(effect, DiskEffect::Index(ops)
+                    if matches!(ops[..], [IndexOp::Checkpoint(_)]));
+                if is_checkpoint && !rest.checkpointed.contains(&node) {
+                    rest.checkpointed.push(node);
+                    return Ok(());
+                }
                 uses_no_disk(node, effect, settings.retain_bytes + settings.retain_s > 0)
             }
             Some(_) | None => Ok(()),

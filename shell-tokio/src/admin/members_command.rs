@@ -183,14 +183,15 @@ fn rejoin(client: &Client) -> Result<(), String> {
             && node != old
         {
             return say(&format!(
-                "done: node {old} is node {node} now. It gets the log and checks it; a former voter then votes \
-                 again. `kingbus status` shows how far it is\n"
+                "done: node {old} is node {node} now. It gets the log and checks it; a former voter then \
+                 votes again. `kingbus status` shows how far it is\n"
             ));
         }
     }
     Err(format!(
-        "no leader has called for node {old} yet, and it goes on waiting. It must still be a member, at the same \
-         address, and a majority of the voters must run without it: look at `kingbus status` on another node"
+        "no leader has called for node {old} yet, and it goes on waiting. It must still be a member, at the \
+         same address, and a majority of the voters must run without it: look at `kingbus status` on \
+         another node"
     ))
 }
 

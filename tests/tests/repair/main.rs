@@ -208,8 +208,8 @@ fn a_node_alone_is_repaired_from_the_archive() {
     wait::until("it is archived", seconds(60), || {
         node.log().find("binlog.000001 is archived")
     });
-    // All binlog in the segment: the head of the file, whole transactions and parts. Every other one loses its
-    // header, too.
+    // All binlog in the segment: the head of the file, whole transactions and parts. Every other one loses
+    // its header, too.
     let segment = disk::segments(&node.data()).remove(0);
     let before = fs::read(&segment).expect("a segment");
     let bodies = |bytes: &[u8]| {

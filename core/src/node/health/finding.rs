@@ -267,13 +267,14 @@ impl Kind {
                 Warning,
                 "The node votes, and serves all but this part. It repairs the part from another node or from \
                  the archive.",
-                "If this lasts, start the nodes that are down, or make room. Replace a disk that does it again.",
+                "If this lasts, start the nodes that are down, or make room. Replace a disk that does it \
+                 again.",
             ),
             Kind::DataLost => (
                 "data-lost",
                 Critical,
-                "No node and no archive has this part. A replica that needs it gets error 1236, and a new node \
-                 does not get past it.",
+                "No node and no archive has this part. A replica that needs it gets error 1236, and a new \
+                 node does not get past it.",
                 "Put back a copy of the segment, or purge up to the next binlog file. Make anew the replicas \
                  that lack these transactions.",
             ),
@@ -353,7 +354,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::NotArchived as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::DataLost as usize + 1, Kind::ALL.len());
     }
 
     /// `docs/findings.md` has the texts of the program, in sections that are named like the findings.

@@ -49,6 +49,8 @@ pub(super) struct Upkeep {
     pub(super) suspects: BTreeSet<Place>,
     /// The entry behind a check that ended in damage.
     trail: Option<Index>,
+    /// The entry behind the last patch. If its header failed to read just then, the chain is broken there.
+    seam: Option<Index>,
     pub(super) flaws: Flaws,
     repair: Option<Repair>,
     /// When the last repair ended.
@@ -152,6 +154,7 @@ impl Node {
             first_segment: self.purge.is_idle().then(|| self.writer.first_segment()),
             applied: self.applied.index,
             end: unapplied.map_or(durable, |meta| record_start(meta.row.span).min(durable)),
+            open: self.writer.segment(),
         })
     }
 
@@ -213,14 +216,15 @@ impl Node {
     }
 
     fn check_suspect(&mut self, log: Settled) {
-        let chore = match self
-            .upkeep
-            .trail
+        let (upkeep, behind) = (&mut self.upkeep, log.applied.next());
+        let range = upkeep
+            .seam
             .take()
-            .filter(|next| *next <= log.applied.next())
-        {
-            Some(next) => Some(Chore::Check(next.max(log.first), log.applied.next())),
-            None => self.upkeep.suspects.pop_first().map(Chore::CheckAt),
+            .map(|seam| (seam, seam))
+            .or_else(|| Some((upkeep.trail.take()?, behind)));
+        let chore = match range.filter(|(first, _)| *first <= behind) {
+            Some((first, last)) => Some(Chore::Check(first.max(log.first), last.max(log.first))),
+            None => upkeep.suspects.pop_first().map(Chore::CheckAt),
         };
         if let Some(chore) = chore {
             self.give_chore(Purpose::Suspect, log, chore);

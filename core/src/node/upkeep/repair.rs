@@ -180,8 +180,8 @@ impl Node {
         }
     }
 
-    /// Padding takes the place of hard states, and of replaced and purged entries. So all that supersedes them
-    /// must be durable in a later segment.
+    /// Padding takes the place of hard states, and of replaced and purged entries. So all that supersedes
+    /// them must be durable in a later segment.
     fn patch_when_sealed(&mut self, repair: &mut Repair, log: Settled) {
         let checked = repair
             .checked
@@ -193,6 +193,7 @@ impl Node {
         {
             Some((sealed, seq)) if self.writer.is_durable(seq) => {
                 let patch = Chore::Patch(checked.first, checked.last, repair.spares.clone());
+                self.upkeep.seam = Some(checked.last.next());
                 return self.give_chore(Purpose::Repair, sealed, patch);
             }
             Some(_) => return,

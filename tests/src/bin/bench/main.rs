@@ -18,6 +18,7 @@ mod latency;
 mod limits;
 mod memory;
 mod plain;
+mod scrub;
 mod simulator;
 mod targets;
 mod tib;
@@ -54,7 +55,7 @@ struct Arguments {
     /// fanout-tls (or
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
-    /// archive-restore), failover, succession, simulator or hour, which runs only when it is named;
+    /// archive-restore), scrub, failover, succession, simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
     #[arg(long, value_name = "PART")]
@@ -84,7 +85,7 @@ struct Arguments {
 }
 
 /// The parts, in their order.
-const PARTS: [&str; 31] = [
+const PARTS: [&str; 32] = [
     "limits",
     "small",
     "large",
@@ -105,6 +106,7 @@ const PARTS: [&str; 31] = [
     "archive-transfer",
     "archive-cost",
     "archive-restore",
+    "scrub",
     "failover",
     "succession",
     "simulator",
@@ -204,6 +206,7 @@ fn main() {
             "archive-transfer" => archive::transfer(&arguments, &mut figures),
             "archive-cost" => archive::cost(&arguments, &mut figures),
             "archive-restore" => archive::restore(&arguments, &mut figures),
+            "scrub" => scrub::cost(&arguments, &mut figures),
             "failover" => failover::failover(&arguments, &mut figures),
             "succession" => failover::succession(&arguments, &mut figures),
             "simulator" => simulator::simulator(&arguments, &mut figures),

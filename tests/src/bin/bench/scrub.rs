@@ -1,0 +1,70 @@
+//! What the scrub costs commits and readers: the same nodes with it and without, in turn.
+
+use std::fs;
+use std::time::Instant;
+
+use kingbus_core::node::config::SCRUB_S_DEFAULT;
+use kingbus_tests::dump::Dump;
+use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::scratch::Scratch;
+use kingbus_tests::wait::{self, seconds};
+
+use super::fanout::PLAIN;
+use super::figures::{Figures, rate};
+use super::{Arguments, latency};
+
+/// Each node scrubs as fast as it does by default with so much binlog.
+const LOG_BYTES: u64 = 1 << 40;
+
+pub fn cost(arguments: &Arguments, figures: &mut Figures) {
+    println!("with the scrub and without, in turn");
+    let (scratch, bytes) = (Scratch::new("scrub-cost"), arguments.backlog_bytes());
+    let (source, transactions) = latency::source(&scratch, bytes);
+    let mut cluster = Cluster::start(&scratch, 3);
+    cluster.follow(source.port(), "earliest");
+    cluster.wait_executed(&source.executed(), seconds(600));
+    // A node begins its scrub late, unless it is in a hurry.
+    scrub_within(&mut cluster, 1);
+    for node in &cluster.nodes {
+        wait::until("a pass has ended", seconds(600), || {
+            (node.status()?["disk"]["scrub"]["passes"] != 0).then_some(())
+        });
+    }
+    let mut ways = [
+        ("scrubbing: ", SCRUB_S_DEFAULT * bytes / LOG_BYTES),
+        ("resting: ", SCRUB_S_DEFAULT),
+    ];
+    let mut round = 0;
+    for _ in 0..if arguments.quick { 1 } else { arguments.rounds } {
+        for (way, within_s) in ways {
+            scrub_within(&mut cluster, within_s);
+            let load = latency::first_load(2, &mut round, PLAIN);
+            let [_, ms] = latency::through_nodes(&cluster, &source, load, 0).medians();
+            figures.add_one_of_many(&format!("{way}latency_200_ms"), "ms", ms);
+            let began = Instant::now();
+            for node in &cluster.nodes {
+                Dump::start(node.port(), 1, "").read_transactions(transactions);
+            }
+            figures.add_one_of_many(
+                &format!("{way}reader_mbs"),
+                "MB/s",
+                rate(3 * bytes, began.elapsed()),
+            );
+        }
+        ways.reverse();
+    }
+    figures.print_pairs("scrubbing: ", "resting: ");
+}
+
+fn scrub_within(cluster: &mut Cluster, within_s: u64) {
+    for node in &mut cluster.nodes {
+        let config = fs::read_to_string(node.config()).expect("it was written");
+        let rest = &config[config.find("data =").expect("it begins so")..];
+        fs::write(
+            node.config(),
+            format!("scrub_within = \"{within_s}s\"\n{rest}"),
+        )
+        .expect("written");
+        node.process().hang_up();
+    }
+}
