@@ -164,6 +164,9 @@ impl World {
                 }
                 None => self.consumer_leaves(),
             },
+            ReplicaEffect::Refuse { text, .. } if text.contains("no copy is left") => {
+                self.consumer_leaves()
+            }
             ReplicaEffect::Refuse { text, .. } => {
                 self.oracles.refuses(node, &request.executed, &text)?;
                 self.consumer.reloads = true;

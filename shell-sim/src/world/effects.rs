@@ -278,6 +278,7 @@ impl World {
         let restored = self.oracles.wrote(node, seq, offset, &written)?;
         if let Some(base) = restored {
             self.probes.hit("snapshot_restored");
+            self.hosts[node].refused &= base.applied.catalog.refusal.is_some();
             self.note(Note::Restored {
                 node: node as u64 + 1,
                 index: base.applied.index.0,

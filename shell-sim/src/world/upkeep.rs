@@ -123,7 +123,13 @@ impl World {
         self.watch_losses(node, status)?;
         self.hosts[node].upkeep.is_helpless = !self.can_be_repaired(node, status);
         let host = &mut self.hosts[node];
-        if !status.disk.damage.is_empty() || host.disk.index_gone || host.damaged || host.given_up {
+        // The scrub ends where entries wait to be applied.
+        if status.applied < status.last
+            || !status.disk.damage.is_empty()
+            || host.disk.index_gone
+            || host.damaged
+            || host.given_up
+        {
             host.upkeep.knew_us = self.now_us;
         }
         let Some(healed_us) = self.healed_us else {

@@ -69,6 +69,8 @@ impl Node {
         self.purge.begun(self.writer.last_seq(), base.first());
         self.commit_noted = base.applied.index.0;
         self.applied = base.state();
+        // An operator may have named a source in the entries that are left out. If not, it is judged again.
+        self.ingest.refusal = None;
         if planted(Bug::SnapshotForgetsFile) {
             self.applied.file = None;
         }

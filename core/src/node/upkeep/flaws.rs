@@ -144,9 +144,12 @@ impl Flaws {
             .range(lost.flaw.first..)
             .filter(|(_, known)| known.is_lost());
         behind.for_each(|(_, known)| gtids.union(&known.flaw.gtids));
+        let missing = match gtids.is_empty() {
+            true => "The head or the end of a binlog file is missing".to_owned(),
+            false => format!("The missing transactions are '{gtids}'"),
+        };
         Some(format!(
-            "The binlog is damaged, and no copy is left: see `kingbus status`. The missing transactions are \
-             '{gtids}'"
+            "The binlog is damaged, and no copy is left: see `kingbus status`. {missing}"
         ))
     }
 
