@@ -17,6 +17,9 @@ const SETTLED_US: u64 = 12_000_000;
 /// Idle nodes are watched for so long.
 const IDLE_US: u64 = 2_000_000;
 
+/// With an index that takes longer for a row, a voter that is behind holds a majority up for many seconds.
+const ROW_US_MAX: u64 = 100_000;
+
 /// The time since everything is everywhere.
 pub(super) struct Rest {
     since_us: u64,
@@ -82,7 +85,8 @@ impl World {
         let carries =
             settings.loss_ppm <= LOSS_PPM_MAX && settings.link_kib_s == 0 && settings.tail_ppm == 0;
         let is_majority = members.have_begun() && members.last().is_quorum(&ids);
-        (carries && is_majority && nodes.iter().all(is_well)).then_some(nodes)
+        let catches_up = settings.read_us_max / settings.read_rows_max.max(1) <= ROW_US_MAX;
+        (carries && catches_up && is_majority && nodes.iter().all(is_well)).then_some(nodes)
     }
 
     /// Everything is everywhere. Whether the run may end.

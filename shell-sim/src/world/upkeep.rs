@@ -204,8 +204,8 @@ impl World {
             return Ok(());
         };
         self.probes.hit_if(damage.lost, "no_copy_is_left");
-        self.probes
-            .hit_if(status.role == "leader", "leads_with_damage");
+        let leads = status.role == "leader";
+        self.probes.hit_if(leads, "leads_with_damage");
         let entries = (damage.first, damage.last);
         let has_copy = |other: &usize| {
             let host = &self.hosts[*other];

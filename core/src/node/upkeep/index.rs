@@ -87,7 +87,9 @@ impl Node {
     /// Puts a checkpoint behind the last applied entry.
     pub(in crate::node) fn checkpoint_now(&mut self) {
         let last = self.applied.index;
-        if std::mem::replace(&mut self.upkeep.checkpointed, last) < last
+        // A store without binlog may still begin elsewhere, and searches need executed sets that only grow.
+        if self.applied.file.is_some()
+            && std::mem::replace(&mut self.upkeep.checkpointed, last) < last
             && let Some(meta) = self.log().meta(last)
         {
             let place = Place {
