@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_core::chunk::Part;
+use kingbus_core::log::Done;
 use kingbus_core::node::index::{Content, IndexOp, Row};
 use kingbus_core::node::port::{DiskEffect, DiskInput, Input};
 use kingbus_core::types::SegmentId;
@@ -140,7 +141,10 @@ impl Driver {
             DiskEffect::Chore(given) => {
                 let done = host.disk.chore(given.0, &given.1);
                 host.disk.segments.patches_are_durable();
-                self.soon.push_back(Input::Disk(DiskInput::Done(done)));
+                self.soon.push_back(Input::Disk(match done {
+                    Done::Stuck(_, text) => DiskInput::Damaged { text },
+                    done => DiskInput::Done(done),
+                }));
                 Ok(())
             }
             DiskEffect::Forget { before } => world.delete(self.node, before),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kingbus_core::node::Node;
 use kingbus_core::node::port::{
-    AdminEffect, DiskInput, Effect, Input, Serving, SourceEffect, SourceInput,
+    AdminEffect, AdminInput, DiskInput, Effect, Input, Serving, SourceEffect, SourceInput,
 };
 use kingbus_core::types::Epoch;
 use kingbus_sim::oracles::{

@@ -97,7 +97,9 @@ impl Driver {
         }
         if leads {
             let commit = envelope.leader_commit;
-            world.oracles.leader_commits(self.node, commit)?;
+            world
+                .oracles
+                .leader_commits(self.node, commit, envelope.message.term)?;
         }
         if kind == MessageType::MsgRequestVoteResponse && !message.reject {
             let votes = &mut world.oracles.votes;
