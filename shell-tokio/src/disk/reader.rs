@@ -198,7 +198,10 @@ impl Shared {
                     start_of(span),
                     self.files.path(span.segment).display()
                 );
-                // Somebody may put a sound copy in its place.
+                // The disk may be right and the page cache wrong, or the file may have been replaced.
+                if let Ok(file) = self.files.get(span.segment) {
+                    os::uncache(&file, start_of(span), record_bytes(span));
+                }
                 self.files.let_go(span.segment);
                 // Without a node there is nobody left to tell.
                 let _ = self.answers.send(DiskInput::Unreadable { span, text });

@@ -12,6 +12,7 @@ use tracing::{info, warn};
 
 use super::files::{self, Files};
 use super::index::Index;
+use super::shortage::patiently;
 use crate::folder::Note;
 use crate::os::{self, File};
 
@@ -47,12 +48,14 @@ impl Store for Shelf {
     }
 
     fn read(&mut self, (segment, offset): Place, len: usize) -> Result<Bytes, String> {
+        // The page cache would hide what the disk has, and readers need what is in it.
+        match patiently(|| os::read_direct(&self.files.path(segment), offset, len)) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+            read => return read.map_err(text),
+        }
         let file = self.files.open_anew(segment, false).map_err(text)?;
-        // The page cache would hide what the disk has, and is needed for other things.
         os::uncache(&file, offset, len);
-        let read = files::read_at(&file, offset, len);
-        os::uncache(&file, offset, len);
-        read.map_err(text)
+        files::read_at(&file, offset, len).map_err(text)
     }
 
     fn write(&mut self, (segment, offset): Place, parts: &[Bytes]) -> Result<(), String> {

@@ -12,6 +12,7 @@ pub use std::fs::{
 };
 
 use axum::serve::Listener;
+use bytes::Bytes;
 use kingbus_core::log::BLOCK_BYTES;
 use rand::distr::{Distribution, StandardUniform};
 use rustix::fs::{FallocateFlags, Mode, OFlags};
@@ -46,7 +47,7 @@ pub fn settle(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Has the page cache forget a part of a file, and read no more of it than is asked for. It is advice.
+/// Has the page cache forget a part of a file. It is advice.
 pub fn uncache(file: &File, offset: u64, len: usize) {
     use rustix::fs::{Advice, fadvise};
     // Only whole pages are forgotten.
@@ -54,13 +55,42 @@ pub fn uncache(file: &File, offset: u64, len: usize) {
         offset / BLOCK_BYTES * BLOCK_BYTES,
         (offset + len as u64).next_multiple_of(BLOCK_BYTES),
     );
-    let _ = fadvise(file, 0, None, Advice::Random);
     let _ = fadvise(
         file,
         from,
         std::num::NonZeroU64::new(to - from),
         Advice::DontNeed,
     );
+}
+
+/// Up to `len` bytes as the disk has them; the page cache stays as it is. An error of kind `InvalidInput`:
+/// the file system has no such reads.
+pub fn read_direct(path: &Path, offset: u64, len: usize) -> io::Result<Bytes> {
+    let file = OpenOptions::new()
+        .read(true)
+        .custom_flags(OFlags::DIRECT.bits() as i32)
+        .open(path)?;
+    let (block, before) = (BLOCK_BYTES as usize, (offset % BLOCK_BYTES) as usize);
+    let whole = (before + len).next_multiple_of(block);
+    let mut memory = vec![0; whole + block];
+    let (start, from) = (memory.as_ptr().align_offset(block), offset - before as u64);
+    let due = file
+        .metadata()?
+        .len()
+        .saturating_sub(from)
+        .min((before + len) as u64) as usize;
+    let mut filled = 0;
+    while filled < due {
+        match read_at(
+            &file,
+            &mut memory[start + filled..start + whole],
+            from + filled as u64,
+        )? {
+            0 => break,
+            read => filled += read,
+        }
+    }
+    Ok(Bytes::from(memory).slice(start + before..start + filled.clamp(before, before + len)))
 }
 
 /// Opens a file for writes past the page cache. An error of kind `InvalidInput`: the file system has no

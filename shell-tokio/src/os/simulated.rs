@@ -102,6 +102,11 @@ pub fn settle(file: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// The model's file system has no such reads.
+pub fn read_direct(_path: &Path, _offset: u64, _len: usize) -> io::Result<bytes::Bytes> {
+    Err(io::ErrorKind::InvalidInput.into())
+}
+
 /// The model's files have no page cache.
 pub fn uncache(_file: &File, _offset: u64, _len: usize) {}
 
