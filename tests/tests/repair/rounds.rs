@@ -82,14 +82,20 @@ fn every_harm_in_every_structure_is_repaired_under_load() {
                 .iter()
                 .for_each(|(node, _)| drop(scope.spawn(|| wait_clean(node))))
         });
-        for (_, file) in struck
+        for (node, file) in struck
             .iter()
             .filter(|(_, file)| file.extension().is_some_and(|end| end == "seg"))
         {
             // A segment without entries is not missed.
             let last =
                 fs::read(file).map_or(Some(Kind::Seal), |bytes| Some(records(&bytes).last()?.kind));
-            assert_eq!(last, Some(Kind::Seal), "{} is not whole", file.display());
+            // Blocks that are alike can be swapped without harm: an open segment stays open then.
+            let is_open = disk::segments(&node.data()).last() == Some(file);
+            assert!(
+                is_open || last == Some(Kind::Seal),
+                "{} is not whole",
+                file.display()
+            );
         }
         if first % 20 == 18 {
             cluster.nodes[first % 3].kill();
