@@ -232,8 +232,8 @@ impl Base<'_> {
     async fn run_damaged(self, damage: &Damage, stop: impl Future<Output = ()>) {
         let text = format!(
             "{damage}. This node neither votes nor serves; the others go on without it while they are \
-             a majority. Put back an intact copy of that file, then restart. Or start it with an empty data \
-             folder, and run `kingbus members rejoin`"
+             a majority. Put back an intact copy of that file, then restart. If the others are a majority, \
+             you can also move the data folder aside, start the node, and run `kingbus members rejoin`"
         );
         error!("{text}");
         let status = damaged_status(self.config.node(), damage, &text);

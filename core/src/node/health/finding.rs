@@ -138,8 +138,9 @@ impl Kind {
                 "disk-damaged",
                 Warning,
                 "The node neither votes nor serves replicas.",
-                "Look at the disk and at the log of the machine. Start the node with an empty data folder, \
-                 and run `kingbus members rejoin` there.",
+                "Look at the disk and at the log of the machine. If the other nodes are a majority, move the \
+                 data folder aside, start the node, and run `kingbus members rejoin` there. Otherwise keep \
+                 the folder: it may have the only copy.",
             ),
             Kind::DiskFull => (
                 "disk-full",

@@ -34,8 +34,8 @@ impl Node {
     /// An operator wants this node back in its cluster.
     pub(in crate::node) fn rejoin_asked(&mut self, token: u64) {
         if self.applied.index > Index(0) {
-            let text = "this node has a log. If its disk cannot be trusted, stop it, replace or empty its \
-                        data folder, and start it again first";
+            let text = "this node has a log. If its disk cannot be trusted and the other nodes are a \
+                        majority, stop it, move its data folder aside, and start it again first";
             return self.refuse_request(token, text);
         }
         self.rejoin.is_asked = true;
