@@ -199,6 +199,7 @@ bugs! {
     OneMemberAsked = "one-member-asked": "A repair asks one member alone.",
     SilenceIsDenial = "silence-is-denial":
         "A member that does not answer is taken to have no copy.",
+    NewIndexMissesPurge = "new-index-misses-purge": "A new index begins with segments that are deleted.",
     NewIndexEndsEarly = "new-index-ends-early":
         "A new index lacks the entries whose commit is not written yet.",
     QuestionsNotRepeated = "questions-not-repeated":
@@ -236,6 +237,17 @@ bugs! {
     StaleNodeServes = "stale-node-serves": "A node without a leader serves.",
     AcknowledgementForgotten = "acknowledgement-forgotten":
         "Only the first acknowledgement of a replica is in the status.",
+    ServesOnlyWithAll = "serves-only-with-all": "A leader does not serve while a member is silent.",
+    ListingKept = "listing-kept": "A list of files keeps its place when it is made.",
+    AccountsToldOnce = "accounts-told-once": "The shell is not told when its accounts change.",
+
+    // Conversations.
+    SkipInChunkUntold = "skip-in-chunk-untold": "No heartbeat stands for what is left out inside of a chunk.",
+    AcknowledgedUncommitted = "acknowledged-uncommitted": "A commit acknowledges later chunks, too.",
+    SilenceUnnoticed = "silence-unnoticed": "A connection to the source never times out.",
+    HeartbeatPositionCut = "heartbeat-position-cut": "A heartbeat has only 32 bits of its position.",
+    HeartbeatsEnd = "heartbeats-end": "An idle replica gets heartbeats for half a minute only.",
+    NumberedOn = "numbered-on": "Packets are not numbered anew behind an event that asks for an answer.",
 }
 
 /// Whether this defect is planted on this thread.

@@ -271,7 +271,7 @@ impl Ends {
         if may {
             return Err(failure);
         }
-        world.judge::<()>(the_source_is_understood(&failure.text));
+        world.judge::<()>(Err(the_source_is_understood(failure.text.clone())));
         Ok(())
     }
 

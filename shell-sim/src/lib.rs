@@ -8,6 +8,7 @@ pub mod connection;
 pub mod disk;
 pub mod frames;
 pub mod lacks;
+pub mod mysql;
 pub mod network;
 pub mod operator;
 pub mod oracles;

@@ -31,6 +31,9 @@ pub const RETENTION_TOKEN: u64 = 1 << 43;
 /// The requests of a program that reads changes of rows have numbers from here on.
 pub const FIND_TOKENS: u64 = 1 << 44;
 
+/// Those of somebody who has logged in to a node have numbers from here on.
+pub const DBA_TOKENS: u64 = 1 << 45;
+
 /// A step that was refused so often is given up.
 const TRIES_MAX: u32 = 8;
 

@@ -4,7 +4,8 @@ use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::node::port::DumpRequest;
 use kingbus_core::types::{Coordinate, ReplicaId};
 
-use crate::oracles::{Have, ReplicaStream};
+use crate::mysql::client::{Client, REPLICA, Reply};
+use crate::oracles::{Have, OneHistory, ReplicaStream, Violation, clients_are_understood};
 use crate::rng::Rng;
 use crate::schedule::Settings;
 use crate::source::Source;
@@ -53,6 +54,67 @@ pub struct Conn {
     pub has: Option<Coordinate>,
     /// What it told the node of that.
     pub told: Option<Coordinate>,
+    /// The conversation, where all its bytes are played.
+    pub client: Option<Box<Client>>,
+    /// Whether a transaction has come since the node asked for an acknowledgement.
+    pub is_unasked: bool,
+}
+
+impl Conn {
+    /// Says all that comes before a dump. The node's session must make this request of it.
+    pub fn ask(&mut self, request: &DumpRequest, semi_sync: bool) -> Result<(), String> {
+        let Some(client) = &mut self.client else {
+            return Ok(());
+        };
+        if !client.log_in(REPLICA)? {
+            return Err("a replica is not let in".to_owned());
+        }
+        match client.dump(request, semi_sync)? {
+            asked if asked == *request => Ok(()),
+            asked => Err(format!("{request:?} is taken for {asked:?}")),
+        }
+    }
+
+    /// Bytes arrive. Returns the transactions that they complete.
+    pub fn read(
+        &mut self,
+        bytes: &[u8],
+        history: &OneHistory,
+        have: &mut Have,
+        semi_sync: bool,
+    ) -> Result<Vec<usize>, Violation> {
+        let mut got = Vec::new();
+        let Some(client) = &mut self.client else {
+            self.stream
+                .feed(bytes, history, have, &mut |at| got.push(at))?;
+            if semi_sync && !got.is_empty() {
+                self.has = Some(self.stream.place());
+            }
+            return Ok(got);
+        };
+        client.receive(bytes);
+        while let Some(Reply::Event(event, asks)) =
+            client.event().map_err(clients_are_understood)?
+        {
+            let before = got.len();
+            self.stream
+                .feed(&event, history, have, &mut |at| got.push(at))?;
+            let ends = got.len() > before;
+            // Of transactions in a row, only the last one has to ask.
+            if !ends && (asks || self.is_unasked && !self.stream.inside()) {
+                return Err(clients_are_understood(
+                    "the wrong event asks for an acknowledgement".to_owned(),
+                ));
+            }
+            self.is_unasked = semi_sync && ends && !asks;
+            if asks {
+                client
+                    .acknowledge(self.has.insert(self.stream.place()))
+                    .map_err(clients_are_understood)?;
+            }
+        }
+        Ok(got)
+    }
 }
 
 impl Replica {

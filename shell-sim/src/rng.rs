@@ -23,6 +23,14 @@ impl Rng {
         }
     }
 
+    /// The stream of something that this component makes.
+    pub fn fork(&mut self) -> Rng {
+        Rng {
+            key: self.draw(),
+            counter: 0,
+        }
+    }
+
     /// The next draw.
     pub fn draw(&mut self) -> u64 {
         self.counter += 1;

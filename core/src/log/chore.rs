@@ -92,6 +92,8 @@ pub enum Chore {
     Reindex {
         /// The last segment that earlier parts have read; None: this is the first part.
         read: Option<SegmentId>,
+        /// The end of what is durable.
+        durable: Place,
         /// Bytes of log between two checkpoints.
         checkpoint_bytes: u64,
     },
@@ -131,8 +133,9 @@ impl Chore {
             Chore::Lend(first, last, unapplied) => lend(log, store, (first, last), &unapplied),
             Chore::Reindex {
                 read,
+                durable,
                 checkpoint_bytes,
-            } => reindex::reindex(log, store, read, checkpoint_bytes),
+            } => reindex::reindex(log, store, read, durable, checkpoint_bytes),
             Chore::Note(notes) => {
                 store.keep_notes(&notes);
                 Ok(Done::Noted)

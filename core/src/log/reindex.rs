@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 
 use super::beginning::beginning;
-use super::chore::{CHORE_ROWS_MAX, Done, Settled, Store};
+use super::chore::{CHORE_ROWS_MAX, Done, Place, Settled, Store};
 use super::recovery::Recovery;
 use crate::planted::{Bug, planted};
 use crate::types::{Index, SegmentId};
@@ -18,15 +18,26 @@ pub(super) fn reindex(
     log: &Settled,
     store: &mut dyn Store,
     before: Option<SegmentId>,
+    durable: Place,
     checkpoint_bytes: u64,
 ) -> Result<Done, String> {
     if before.is_none() {
         store.clear_index()?;
     }
     let (mut ids, checkpoint) = (store.segments()?, store.checkpoint(Index(u64::MAX))?);
+    // The segment that tells of the last purge may lie behind entries that are not applied.
+    let durable = if planted(Bug::NewIndexMissesPurge) {
+        log.end
+    } else {
+        durable
+    };
+    ids.retain(|id| (*id, 0) < durable);
+    let begins = beginning(log.cluster, &ids, &mut |id, offset, len| {
+        store.read((id, offset), len)
+    });
     ids.retain(|id| (*id, 0) < log.end);
     let store = RefCell::new(store);
-    let mut read = |id, offset, len: usize| {
+    let read = |id, offset, len: usize| {
         let len = if id == log.end.0 {
             len.min(log.end.1.saturating_sub(offset) as usize)
         } else {
@@ -34,7 +45,6 @@ pub(super) fn reindex(
         };
         store.borrow_mut().read((id, offset), len)
     };
-    let begins = beginning(log.cluster, &ids, &mut read);
     let mut recovery = Recovery::new(
         log.cluster,
         checkpoint_bytes,

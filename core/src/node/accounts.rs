@@ -6,6 +6,7 @@ use super::Node;
 use super::port::{AdminEffect, Effect};
 use super::state::catalog::Command;
 use crate::accounts::AccountChange;
+use crate::planted::{Bug, planted};
 use crate::version::Version;
 
 impl Node {
@@ -40,7 +41,8 @@ impl Node {
     pub(super) fn tell_accounts(&mut self) {
         let all = &self.applied.catalog.accounts.all;
         if !Arc::ptr_eq(all, &self.accounts_told) {
-            let is_news = *all != self.accounts_told;
+            let is_news = *all != self.accounts_told
+                && (self.accounts_told.is_empty() || !planted(Bug::AccountsToldOnce));
             self.accounts_told = all.clone();
             if is_news {
                 self.out.push_back(Effect::Accounts(all.clone()));

@@ -3,6 +3,7 @@
 use super::packets::Extent;
 use super::semi_sync::{self, Asking};
 use crate::event::event_len;
+use crate::planted::{Bug, planted};
 
 /// Longest payload of one packet; a payload of this length is followed by another packet.
 const PACKET_PAYLOAD_MAX: usize = 0xff_ffff;
@@ -94,7 +95,7 @@ impl Framer {
     /// Number for the next packet, between events.
     pub(super) fn seq(&self) -> u8 {
         match &self.asking {
-            Some(asking) if asking.has_asked() => 1,
+            Some(asking) if asking.has_asked() && !planted(Bug::NumberedOn) => 1,
             Some(_) | None => self.seq,
         }
     }

@@ -15,6 +15,7 @@ use super::{Failure, History, Input, Output, Retry, Settings, StoredFile};
 use crate::compression::{Method, pack, unpack};
 use crate::gtid::{GtidSet, Uuid};
 use crate::packet::{Inbound, PACKET_BYTES_MAX, write_packet};
+use crate::planted::{Bug, planted};
 use crate::types::Epoch;
 
 const COM_QUIT: u8 = 0x01;
@@ -215,7 +216,7 @@ impl Session {
                 self.settings.timeout_ms
             }
         };
-        if silent_ms <= silence_ms_max {
+        if silent_ms <= silence_ms_max || planted(Bug::SilenceUnnoticed) {
             return Ok(());
         }
         let text = match &self.phase {
@@ -277,7 +278,8 @@ impl Session {
     fn committed(&mut self, seq: u64) -> Result<(), Failure> {
         self.assembler.committed(seq);
         if let Phase::Dump(dump) = &mut self.phase
-            && let Some(ack) = dump.committed(seq)
+            && let Some(ack) =
+                dump.committed(seq + u64::from(planted(Bug::AcknowledgedUncommitted)))
         {
             self.send(0, &ack);
         }

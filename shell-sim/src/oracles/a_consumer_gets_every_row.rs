@@ -1,6 +1,8 @@
 //! A program that reads changes of rows, and keeps the number of each transaction that it has whole, gets the
 //! rows of the store: all of them, once, in order (docs/internals/changes.md).
 
+use std::io::BufRead;
+
 use kingbus_core::node::clock::Scn;
 use kingbus_core::node::status::FoundTransaction;
 use serde::Deserialize;
@@ -39,12 +41,15 @@ impl Consumed {
     }
 
     /// More of its lines arrive.
-    pub fn feed(&mut self, bytes: &[u8], history: &OneHistory) -> Result<(), Violation> {
-        let all = [&std::mem::take(&mut self.rest), bytes].concat();
-        for text in all.split_inclusive(|byte| *byte == b'\n') {
-            match text.ends_with(b"\n") {
-                true => self.line(text, history).map_err(wrong)?,
-                false => self.rest = text.to_vec(),
+    pub fn feed(&mut self, mut bytes: &[u8], history: &OneHistory) -> Result<(), Violation> {
+        while bytes
+            .read_until(b'\n', &mut self.rest)
+            .expect("memory can be read")
+            > 0
+        {
+            if self.rest.ends_with(b"\n") {
+                let text = std::mem::take(&mut self.rest);
+                self.line(&text, history).map_err(wrong)?;
             }
         }
         Ok(())

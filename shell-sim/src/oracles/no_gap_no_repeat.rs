@@ -7,6 +7,7 @@ use kingbus_core::event::{
     Checksum, HEADER_LEN, Header, Heartbeat, Rotate, checksum_ok, flags, kind, without_created,
 };
 use kingbus_core::gtid::{Gtid, GtidSet};
+use kingbus_core::types::Coordinate;
 
 use super::file_names_never_go_back::check_rotate;
 use super::{OneHistory, Violation};
@@ -51,6 +52,8 @@ pub struct ReplicaStream {
     buffer: BytesMut,
     boundary: Boundary,
     file: Option<String>,
+    /// Behind the last transaction in it, or where the last heartbeat said.
+    position: u64,
     /// The next one, after the end of that.
     next: Option<String>,
     /// What the last format description says of checksums.
@@ -77,6 +80,14 @@ impl ReplicaStream {
         self.open.is_some() || !self.buffer.is_empty()
     }
 
+    /// Where in the binlog the replica takes itself to be.
+    pub fn place(&self) -> Coordinate {
+        Coordinate {
+            file: self.file.clone().unwrap_or_default(),
+            position: self.position,
+        }
+    }
+
     /// Reads a piece; `got` is told of each complete transaction.
     pub fn feed(
         &mut self,
@@ -96,6 +107,7 @@ impl ReplicaStream {
             let event = self.buffer.split_to(head.len as usize);
             if let Some(whole) = self.event(&head, &event, history, have)? {
                 have.executed.add(history.transactions()[whole].recipe.gtid);
+                self.position = history.transactions()[whole].end();
                 got(whole);
             }
         }
@@ -105,17 +117,42 @@ impl ReplicaStream {
         Ok(())
     }
 
-    /// A replica stops at a heartbeat from another file than it was told of last.
-    fn beat(&self, event: &[u8], checksum: Checksum) -> Result<(), Violation> {
-        let beat = Heartbeat::parse(event, checksum).map_err(|e| violation(e.to_string()))?;
+    /// A replica stops at a heartbeat from another file than it was told of last, or from before its position.
+    /// It takes the position for its own, so nothing that it lacks may lie before that.
+    fn beat(
+        &mut self,
+        head: &Header,
+        beat: &Heartbeat,
+        history: &OneHistory,
+        have: &mut Have,
+    ) -> Result<(), Violation> {
         let told = self.next.as_ref().or(self.file.as_ref());
-        if told == Some(&beat.file) {
-            return Ok(());
+        if told != Some(&beat.file) {
+            return wrong(format!(
+                "a heartbeat from {}, where {told:?} was told",
+                beat.file
+            ));
         }
-        wrong(format!(
-            "a heartbeat from {}, where {told:?} was told",
-            beat.file
-        ))
+        let position = match head.kind {
+            kind::HEARTBEAT => {
+                self.position + u64::from(head.next_position.wrapping_sub(self.position as u32))
+            }
+            _ => beat.position,
+        };
+        let file = history.files.ordinal_of(&beat.file);
+        let due = history
+            .transactions()
+            .get(have.next(history))
+            .filter(|due| Some(due.file) == file);
+        let may = self.position.max(4)..=due.map_or(u64::MAX, |due| due.start);
+        self.position = position;
+        match may.contains(&position) || head.kind == kind::HEARTBEAT && position < 4 {
+            true => Ok(()),
+            false => wrong(format!(
+                "a heartbeat from {}:{position}, and not from {may:?}",
+                beat.file
+            )),
+        }
     }
 
     /// Reads an event. Some: it ends this transaction.
@@ -137,14 +174,20 @@ impl ReplicaStream {
         }
         match head.kind {
             kind::ROTATE if artificial => {
-                self.file = Some(file_of(event, checksum)?);
+                if self.file.replace(file_of(event, checksum)?) != self.file {
+                    self.position = 0;
+                }
                 self.next = None;
             }
             _ if self.file.is_none() => return wrong("no ROTATE at the beginning".to_owned()),
             kind::FORMAT_DESCRIPTION | kind::PREVIOUS_GTIDS => {
                 self.header(head, event, history, have)?
             }
-            _ if beat => self.beat(event, checksum)?,
+            _ if beat => {
+                let beat =
+                    Heartbeat::parse(event, checksum).map_err(|e| violation(e.to_string()))?;
+                self.beat(head, &beat, history, have)?;
+            }
             _ if self.format.is_none() => {
                 return wrong("no FORMAT_DESCRIPTION before events".to_owned());
             }
@@ -249,6 +292,16 @@ impl ReplicaStream {
             return wrong(format!(
                 "{gtid} is said to be in {:?}, and is in {file:?}",
                 self.file
+            ));
+        }
+        // A replica counts on from its position, so a heartbeat stands for what was left out.
+        let before = history.transactions()[..at].last();
+        let adjoins =
+            before.is_some_and(|before| (before.file, before.end()) == (due.file, due.start));
+        if adjoins && self.position as u32 != due.start as u32 {
+            return wrong(format!(
+                "{gtid} begins at {}, and the replica is at {}",
+                due.start, self.position
             ));
         }
         self.open = Some((at, 0));

@@ -7,7 +7,7 @@ use super::Violation;
 
 /// A node says who reads from it.
 pub fn one_dump_a_replica(status: &Status) -> Result<(), Violation> {
-    let mut uuids: Vec<_> = status.replicas.iter().map(|r| &r.uuid).collect();
+    let mut uuids: Vec<_> = status.replicas.iter().flat_map(|r| &r.uuid).collect();
     uuids.sort();
     let Some(pair) = uuids.windows(2).find(|pair| pair[0] == pair[1]) else {
         return Ok(());

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use kingbus_core::accounts::AccountChange;
 use kingbus_core::checksum::crc32c;
 use kingbus_core::chunk::{Chunk, Part};
 use kingbus_core::gtid::{Gtid, GtidSet};
@@ -53,6 +54,8 @@ pub struct OneHistory {
     open: Option<(Gtid, usize)>,
     /// Transactions given up after some parts.
     pub aborted: u64,
+    /// Changes of accounts, with their entries.
+    pub accounts: Vec<(Index, AccountChange)>,
 }
 
 /// A transaction in the store.
@@ -64,10 +67,19 @@ pub struct Stored {
     pub bytes: Bytes,
     /// Its binlog file, by the store's number.
     pub file: u64,
+    /// Where it begins there.
+    pub start: u64,
     /// The entry that ends it.
-    index: Index,
+    pub index: Index,
     /// It came in one piece.
     whole: bool,
+}
+
+impl Stored {
+    /// The position behind it.
+    pub fn end(&self) -> u64 {
+        self.start + self.bytes.len() as u64
+    }
 }
 
 impl OneHistory {
@@ -92,6 +104,7 @@ impl OneHistory {
                 recipe: transaction.recipe,
                 bytes: transaction.bytes.clone(),
                 file: transaction.file as u64 + 1,
+                start: transaction.start,
                 index: Index(0),
                 whole: true,
             });
@@ -150,10 +163,10 @@ impl OneHistory {
                     .extend(number.and_then(|number| sources.of_number(number)));
             }
             Command::Refuse(_) => self.files.was_refused = true,
+            Command::Account { change, .. } => self.accounts.push((entry, change)),
             Command::Identify(_)
             | Command::Purge { .. }
             | Command::Follow { .. }
-            | Command::Account { .. }
             | Command::Succeed { .. }
             | Command::Consume { .. }
             | Command::Schemas { .. }
@@ -303,6 +316,13 @@ impl OneHistory {
                     piece.gtid
                 ));
             }
+            let position = chunk.start_position + u64::from(piece.offset);
+            if position != due.start + from as u64 {
+                return Err(format!(
+                    "byte {from} of {} is said to be at {position}",
+                    piece.gtid
+                ));
+            }
             let ends = matches!(chunk.part, Part::Whole | Part::Last);
             if ends != (to == due.bytes.len()) {
                 return Err(format!(
@@ -318,6 +338,7 @@ impl OneHistory {
                     recipe: due.recipe,
                     bytes: due.bytes.clone(),
                     file: chunk.file_ordinal,
+                    start: due.start,
                     index,
                     whole: chunk.part == Part::Whole,
                 };

@@ -2,7 +2,7 @@
 
 use super::Violation;
 
-/// A node cannot read what a source sends.
-pub fn the_source_is_understood<T>(error: &str) -> Result<T, Violation> {
-    Err(Violation::new("the_source_is_understood", error))
+/// A node cannot read what a source sends, or says what no source takes.
+pub fn the_source_is_understood(error: String) -> Violation {
+    Violation::new("the_source_is_understood", error)
 }

@@ -11,6 +11,7 @@ use turmoil::net::TcpStream;
 use super::plan::{NODES, SOURCE_HOST, node_host};
 use super::world::World;
 use super::{node, source};
+use crate::mysql::server;
 use crate::rng::Rng;
 
 /// Pause between two rounds of questions.
@@ -24,8 +25,8 @@ pub(super) async fn run(world: World) -> turmoil::Result {
     let body = json!({
         "host": SOURCE_HOST,
         "port": source::PORT,
-        "user": source::USER,
-        "password": source::PASSWORD,
+        "user": server::USER,
+        "password": server::PASSWORD,
         "start": "earliest",
     });
     let mut named = false;

@@ -2,8 +2,7 @@
 
 use std::io;
 
-use kingbus_core::auth::{self, Nonce, Password, Plugin};
-use kingbus_core::reader::Reader;
+use kingbus_core::auth::{self, Plugin};
 use tokio::time::{Duration, sleep, timeout};
 use turmoil::net::TcpStream;
 
@@ -11,6 +10,7 @@ use super::node;
 use super::plan::{NODES, REPLICAS, node_host};
 use super::wire::{Reading, Writing, split};
 use super::world::{State, World};
+use crate::mysql::client::{dump_command, response};
 use crate::oracles::{Have, ReplicaStream};
 use crate::rng::Rng;
 
@@ -19,9 +19,6 @@ const RETRY: Duration = Duration::from_millis(60);
 
 /// A node from which nothing comes for so long is left.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-
-/// PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH.
-const CAPABILITIES: u32 = 1 << 9 | 1 << 15 | 1 << 19;
 
 const ERR: u8 = 0xff;
 
@@ -83,17 +80,13 @@ where
     if let Some(refused) = error(&greeting) {
         return Ok(Some(refused));
     }
-    let nonce = nonce(&greeting).ok_or(io::ErrorKind::InvalidData)?;
-    let answer = auth::scramble(Plugin::CachingSha2, &nonce, &Password::new(node::PASSWORD));
-    let mut response = CAPABILITIES.to_le_bytes().to_vec();
-    response.extend_from_slice(&(1u32 << 30).to_le_bytes());
-    response.push(45);
-    response.extend_from_slice(&[0; 23]);
-    response.extend_from_slice(node::USER.as_bytes());
-    response.extend_from_slice(&[0, answer.len() as u8]);
-    response.extend_from_slice(&answer);
-    response.extend_from_slice(Plugin::CachingSha2.name().as_bytes());
-    response.push(0);
+    let response = response(
+        &greeting,
+        (node::USER, node::PASSWORD),
+        Plugin::CachingSha2,
+        0,
+    );
+    let response = response.ok_or(io::ErrorKind::InvalidData)?;
     to.seq = seq;
     to.say(&[&response]).await?;
     loop {
@@ -105,19 +98,6 @@ where
             Some(_) | None => return Err(io::ErrorKind::InvalidData.into()),
         }
     }
-}
-
-/// The challenge of a greeting.
-fn nonce(greeting: &[u8]) -> Option<Nonce> {
-    let mut reader = Reader::new(greeting);
-    reader.u8()?;
-    reader.nul_str()?;
-    reader.u32()?;
-    let mut nonce = Nonce::default();
-    nonce[..8].copy_from_slice(reader.bytes(8)?);
-    reader.bytes(1 + 2 + 1 + 2 + 2 + 1 + 10)?;
-    nonce[8..].copy_from_slice(reader.bytes(12)?);
-    Some(nonce)
 }
 
 /// The text of an error packet.
@@ -140,16 +120,11 @@ fn requests(state: &State, number: usize) -> (Vec<String>, Vec<u8>, ReplicaStrea
         format!("SET @source_binlog_checksum = '{checksum}'"),
         format!("SET @replica_uuid = '{uuid}'"),
     ];
-    let set = request.executed.encode();
-    let mut dump = vec![0x1e];
-    dump.extend_from_slice(&(u16::from(request.heartbeat_v2) << 1).to_le_bytes());
-    dump.extend_from_slice(&request.server_id.to_le_bytes());
-    dump.extend_from_slice(&0u32.to_le_bytes());
-    dump.extend_from_slice(&4u64.to_le_bytes());
-    dump.extend_from_slice(&(set.len() as u32).to_le_bytes());
-    dump.extend_from_slice(&set);
-    let stream = ReplicaStream::new(request.checksum);
-    (statements, dump, stream)
+    (
+        statements,
+        dump_command(&request),
+        ReplicaStream::new(request.checksum),
+    )
 }
 
 impl State {

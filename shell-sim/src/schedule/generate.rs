@@ -11,6 +11,7 @@ mod programs;
 mod purge;
 mod replicas;
 mod standby;
+mod steady;
 mod upstream;
 mod walls;
 mod wipe;
@@ -63,6 +64,7 @@ impl Schedule {
         };
         schedule.generate_upstream();
         schedule.generate_outage();
+        schedule.generate_steady();
         schedule.keep_majority();
         schedule
     }
@@ -133,6 +135,10 @@ fn settings(rng: &mut Rng) -> Settings {
         drain_us_max: *rng.pick(&[100, 1_000, 30_000]),
         consumer: u64::from(rng.chance(150_000)),
         rests: u64::from(rng.chance(50_000)),
+        wire: u64::from(rng.chance(150_000)),
+        dba: u64::from(rng.chance(150_000)),
+        overtake_ppm: 300_000 * u64::from(rng.chance(60_000)),
+        gap_ppm: 30_000 * u64::from(rng.chance(60_000)),
         ..usual
     }
 }

@@ -56,7 +56,11 @@ settings! {
     heal_ms_max = 60_000,
     /// 1: the run goes on after that, to see whether the nodes come to rest.
     rests = 0,
-    /// Length of a segment file.
+    /// 1: nothing goes wrong and everything is quick, so nothing may change or wait.
+    steady = 0,
+    /// 1: connections of source and replicas carry whole conversations, byte by byte; 0: only events.
+    wire = 0,
+/// Length of a segment file.
     segment_bytes = 256 << 10,
     /// Bodies of so many bytes begin at a block.
     long_body_bytes = 512 << 10,
@@ -140,7 +144,11 @@ settings! {
     rare_ppm = 0,
     /// Transactions with a tagged GTID.
     tagged_ppm = 0,
-    /// Transactions after which the source begins a new binlog file.
+    /// Transactions that are committed before one with a lower number.
+    overtake_ppm = 0,
+    /// Transactions before which the binlog file grows to nearly the next multiple of 4 GiB.
+    gap_ppm = 0,
+/// Transactions after which the source begins a new binlog file.
     rotate_ppm = 10_000,
     /// Longest time of bytes between source, nodes and replicas, in microseconds.
     client_us_max = 1_000,
@@ -149,6 +157,8 @@ settings! {
     replicas = 2,
     /// 1: a program reads changes of rows.
     consumer = 0,
+    /// 1: somebody logs in to nodes, looks at the binlog and changes accounts.
+    dba = 0,
     /// Heartbeat period that replicas ask for, in milliseconds; 0: none.
     heartbeat_ms = 1_000,
     /// Silence after which a replica takes another node, in milliseconds.

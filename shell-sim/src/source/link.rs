@@ -1,16 +1,15 @@
 //! A node's connection to the source, as the shell holds it: events go into an [`Assembler`], its
-//! chunks to the node, acknowledgements back.
+//! chunks to the node, acknowledgements back. A [`Wire`] does the same with whole conversations, more slowly.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kingbus_core::chunk::{Chunk, Part};
 use kingbus_core::gtid::GtidSet;
 use kingbus_core::node::catalog::SourceFacts;
 use kingbus_core::source::{Assembler, Failure, History, StoredFile};
 use kingbus_core::types::Epoch;
 
-use super::{Piece, Source, Stream};
+use super::{Piece, Source, Stream, Wire};
 
 /// After so many bytes a read ends.
 const PUMP_BYTES_MAX: usize = 64 << 10;
@@ -29,14 +28,18 @@ pub struct Link {
     pub broken: bool,
     /// The node knows that the source has begun to send.
     pub begun: bool,
+    /// The source has refused the dump.
+    pub refused: bool,
+    /// The node has some parts of a transaction and not all.
+    pub in_parts: bool,
+    /// Takes the place of `dump`.
+    pub wire: Option<Box<Wire>>,
     dump: Option<Dump>,
 }
 
 struct Dump {
     stream: Stream,
     assembler: Assembler,
-    /// The chunk given out last was a part of a transaction that goes on.
-    in_parts: bool,
     /// Ends of transactions that were not acknowledged: chunk, transaction.
     ends: VecDeque<(u64, usize)>,
 }
@@ -62,6 +65,9 @@ impl Link {
             facts: None,
             broken: false,
             begun: false,
+            refused: false,
+            in_parts: false,
+            wire: None,
             dump: None,
         }
     }
@@ -78,10 +84,9 @@ impl Link {
         let stream = Stream::new(source, executed);
         let first = (stream.next_transaction(source), stream.files_before(source));
         let assembler = Assembler::new(self.epoch, stored, history);
-        self.dump = Some(Dump {
+        self.dump = self.wire.is_none().then_some(Dump {
             stream,
             assembler,
-            in_parts: false,
             ends: VecDeque::new(),
         });
         first
@@ -89,6 +94,9 @@ impl Link {
 
     /// Reads up to so many events.
     pub fn pump(&mut self, source: &Source, events_max: u64) -> Result<Pumped, Failure> {
+        if let Some(wire) = &mut self.wire {
+            return Ok(wire.pump(source, events_max)?);
+        }
         let mut pumped = Pumped::default();
         let Some(dump) = &mut self.dump else {
             return Ok(pumped);
@@ -127,16 +135,15 @@ impl Link {
 
     /// The next chunk for the node.
     pub fn chunk(&mut self) -> Option<(u64, Bytes)> {
-        let dump = self.dump.as_mut()?;
-        let (seq, body) = dump.assembler.poll()?;
-        let part = Chunk::parse(&body).map(|chunk| chunk.part);
-        dump.in_parts = matches!(part, Ok(Part::First | Part::Middle));
-        Some((seq, body))
+        self.dump.as_mut()?.assembler.poll()
     }
 
     /// The first file that it still needs, by number from 0.
     pub fn needs_file(&self) -> Option<usize> {
-        self.dump.as_ref().map(|dump| dump.stream.file())
+        match &self.wire {
+            Some(wire) => wire.stream.as_ref().map(Stream::file),
+            None => self.dump.as_ref().map(|dump| dump.stream.file()),
+        }
     }
 
     /// Whether transactions were read that are not acknowledged.
@@ -150,11 +157,6 @@ impl Link {
         self.dump
             .as_ref()
             .is_some_and(|dump| dump.assembler.in_transaction())
-    }
-
-    /// Whether the node has some parts of a transaction and not all.
-    pub fn in_parts(&self) -> bool {
-        self.dump.as_ref().is_some_and(|dump| dump.in_parts)
     }
 
     /// The node has committed all chunks up to `seq`: the source may be told that it has all

@@ -11,6 +11,7 @@ mod semi_sync;
 pub mod shapes;
 mod sources;
 mod stream;
+mod wire;
 
 use bytes::Bytes;
 use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
@@ -22,6 +23,7 @@ use self::semi_sync::SemiSync;
 use self::shapes::{Recipe, Shape};
 pub use self::sources::{STANDBY, Sources};
 pub use self::stream::{Piece, Stream};
+pub use self::wire::Wire;
 use crate::rng::Rng;
 use crate::schedule::Settings;
 
@@ -90,7 +92,8 @@ pub struct File {
     items: Vec<Item>,
     /// The GTIDs of all files before it.
     pub previous: GtidSet,
-    len: u64,
+    /// Its length.
+    pub len: u64,
 }
 
 #[derive(Clone)]
@@ -99,6 +102,8 @@ enum Item {
     Control(Bytes),
     /// A transaction, by its place in the history.
     Transaction(usize),
+    /// So many bytes of transactions that no dump sends. With them a file gets long at no cost.
+    Gap(u64),
 }
 
 /// A transaction of the source.
@@ -326,7 +331,15 @@ impl Source {
                 (len, rng.range(100, 20_000) as usize, shape)
             }
         };
-        let gtid = self.next_gtid(tagged);
+        if world.gap_ppm > 0 && self.rng.chance(world.gap_ppm) {
+            self.leave_gap();
+        }
+        let (last, mut gtid) = (self.last, self.next_gtid(tagged));
+        if world.overtake_ppm > 0 && self.rng.chance(world.overtake_ppm) {
+            // The first free number is committed later.
+            gtid = self.next_gtid(tagged);
+            self.last = last;
+        }
         let ordinal = self.append(Recipe {
             gtid,
             shape,
@@ -339,6 +352,19 @@ impl Source {
             self.rotate();
         }
         ordinal
+    }
+
+    /// Goes on shortly before the next place at which the 32 bits of a position run over.
+    fn leave_gap(&mut self) {
+        let file = self
+            .files
+            .last_mut()
+            .expect("there is a file from the start on");
+        let end = file.len.next_multiple_of(1 << 32) - self.rng.below(1_000);
+        if end > file.len {
+            file.items.push(Item::Gap(end - file.len));
+            file.len = end;
+        }
     }
 
     fn next_gtid(&mut self, tagged: bool) -> Gtid {

@@ -50,6 +50,11 @@ impl SemiSync {
         self.clients > 0 && !self.given_up
     }
 
+    /// Whether it wants an acknowledgement of this one of `all`. Once it has given up, only of the last.
+    pub fn asks(&self, ordinal: usize, all: usize) -> bool {
+        ordinal >= self.acknowledged && (!self.given_up || ordinal + 1 == all)
+    }
+
     /// Whether a client is free to commit another one behind `all`.
     pub fn lets_commit(&self, all: usize) -> bool {
         !self.waits() || all - self.told < self.clients

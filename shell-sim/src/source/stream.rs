@@ -84,7 +84,7 @@ impl Stream {
         });
         let mut transactions = items.filter_map(|item| match item {
             Item::Transaction(ordinal) => Some(*ordinal),
-            Item::Control(_) => None,
+            Item::Control(_) | Item::Gap(_) => None,
         });
         transactions
             .find(|ordinal| {
@@ -103,6 +103,10 @@ impl Stream {
         let file = &source.files[self.file];
         match file.items.get(self.item) {
             Some(Item::Transaction(ordinal)) => Some(self.transaction(source, *ordinal)),
+            Some(Item::Gap(_)) => {
+                (self.item, self.skipped) = (self.item + 1, true);
+                self.next(source)
+            }
             Some(Item::Control(event)) => {
                 if let Some(beat) = self.heartbeat(source, 0) {
                     return Some(Piece::Event(beat));
@@ -125,7 +129,6 @@ impl Stream {
     }
 
     /// The heartbeat of a dump that is at its end.
-    #[cfg(feature = "ring2")]
     pub fn alive(&self, source: &Source) -> Bytes {
         let name = &source.files[self.file].name;
         let checksum = self.asked && self.checksum;
@@ -185,6 +188,7 @@ impl Stream {
             .iter()
             .map(|item| match item {
                 Item::Control(event) => event.len() as u64,
+                Item::Gap(len) => *len,
                 Item::Transaction(ordinal) => source.transactions[*ordinal].bytes.len() as u64,
             });
         4 + before.sum::<u64>()

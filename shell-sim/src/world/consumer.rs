@@ -135,33 +135,20 @@ impl World {
         self.consumer_says(Input::Replica(ReplicaInput::Dump { replica, request }));
     }
 
-    /// Takes an effect that is for one of its dumps; gives others back.
+    /// Takes an effect that is for one of its dumps.
     pub(super) fn for_consumer(
         &mut self,
-        node: usize,
-        life: u64,
+        replica: ReplicaId,
         effect: ReplicaEffect,
-    ) -> Result<Option<ReplicaEffect>, Violation> {
-        let (ReplicaEffect::Send { replica, .. }
-        | ReplicaEffect::Refuse { replica, .. }
-        | ReplicaEffect::Eof { replica }
-        | ReplicaEffect::Close { replica }) = effect;
+    ) -> Result<(), Violation> {
         let request = self.consumer.request.as_ref();
         let Some(request) = request.filter(|_| replica.0 == self.consumer.asked) else {
-            return Ok((replica.0 < FIND_TOKENS).then_some(effect));
+            return Ok(());
         };
+        let (node, life) = (request.node, request.life);
         match effect {
-            ReplicaEffect::Send {
-                head, body: None, ..
-            } => self.consumer_reads([head, Bytes::new()])?,
-            ReplicaEffect::Send {
-                head,
-                body: Some(slice),
-                ..
-            } => match self.read_body(node, life, slice.span, "replica") {
-                Some(body) => {
-                    self.consumer_reads([head, body.slice(slice.from as usize..slice.to as usize)])?
-                }
+            ReplicaEffect::Send { head, body, .. } => match self.read_slice(node, life, body) {
+                Some(body) => self.consumer_reads([head, body])?,
                 None => self.consumer_leaves(),
             },
             ReplicaEffect::Refuse { text, .. } if text.contains("no copy is left") => {
@@ -174,7 +161,7 @@ impl World {
             }
             ReplicaEffect::Eof { .. } | ReplicaEffect::Close { .. } => self.consumer_leaves(),
         }
-        Ok(None)
+        Ok(())
     }
 
     fn consumer_reads(&mut self, pieces: [Bytes; 2]) -> Result<(), Violation> {

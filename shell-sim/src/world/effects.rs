@@ -7,9 +7,10 @@ use kingbus_core::node::index::{Content, IndexOp, Row};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
 };
-use kingbus_core::types::SegmentId;
+use kingbus_core::types::{SegmentId, Slice};
 
 use super::{Event, World};
+use crate::operator::{DBA_TOKENS, FIND_TOKENS};
 use crate::oracles::{Violation, writes_are_numbered_upwards};
 use crate::trace::Note;
 
@@ -23,10 +24,17 @@ impl World {
         match effect {
             Effect::Peer(envelope) => self.send(node, life, envelope),
             Effect::Source(effect) => self.source_effect(node, life, effect),
-            Effect::Replica(effect) => match self.for_consumer(node, life, effect)? {
-                Some(effect) => self.replica_effect(node, life, effect),
-                None => Ok(()),
-            },
+            Effect::Replica(effect) => {
+                let (ReplicaEffect::Send { replica, .. }
+                | ReplicaEffect::Refuse { replica, .. }
+                | ReplicaEffect::Eof { replica }
+                | ReplicaEffect::Close { replica }) = effect;
+                match replica.0 {
+                    DBA_TOKENS.. => self.dba_reads(replica, effect),
+                    FIND_TOKENS.. => self.for_consumer(replica, effect),
+                    _ => self.replica_effect(node, life, effect),
+                }
+            }
             Effect::Disk(effect) => {
                 self.disturbs_rest(node, &effect)?;
                 self.disk_effect(node, life, effect)
@@ -53,15 +61,22 @@ impl World {
                 });
                 Ok(())
             }
-            // Nodes find each other by their numbers here, and nobody listens in.
             Effect::Members(members) => {
                 // One may leave and come back between two looks at the status.
                 self.hosts[node]
                     .known_us
                     .retain(|id, _| members.iter().any(|member| member.id.0 == *id));
+                self.hosts[node].shell.members = members;
                 Ok(())
             }
-            Effect::Speaks(_) | Effect::Accounts(_) => Ok(()),
+            Effect::Speaks(version) => {
+                self.hosts[node].shell.speaks = version.0;
+                Ok(())
+            }
+            Effect::Accounts(all) => {
+                self.hosts[node].shell.accounts.set(all);
+                Ok(())
+            }
         }
     }
 
@@ -73,6 +88,18 @@ impl World {
     ) -> Result<(), Violation> {
         match effect {
             AdminEffect::Status { status, .. } => self.status(node, life, &status),
+            AdminEffect::Files { token, .. }
+            | AdminEffect::Found {
+                token: token @ DBA_TOKENS..,
+                ..
+            }
+            | AdminEffect::Refused {
+                token: token @ DBA_TOKENS..,
+                ..
+            }
+            | AdminEffect::Done {
+                token: token @ DBA_TOKENS..,
+            } => self.dba_answered(token, effect),
             AdminEffect::Found { token, found } => self.consumer_found(token, Some(*found)),
             AdminEffect::Want { first, .. } => {
                 let input = Box::new(Input::Admin(AdminInput::Spares {
@@ -82,9 +109,7 @@ impl World {
                 self.after(0, Event::Input { node, life, input });
                 Ok(())
             }
-            AdminEffect::Files { .. }
-            | AdminEffect::Schemas { .. }
-            | AdminEffect::Renumber { .. } => {
+            AdminEffect::Schemas { .. } | AdminEffect::Renumber { .. } => {
                 unreachable!("no operator here asks for this")
             }
             AdminEffect::Done { token } => self.operator_answered(node, token, None),
@@ -108,16 +133,18 @@ impl World {
                 ..
             } => {
                 self.damaged_is_silent(node, "sends to a replica")?;
-                let body = match body {
-                    None => None,
-                    Some(slice) => match self.read_body(node, life, slice.span, "replica") {
-                        Some(body) => Some(body.slice(slice.from as usize..slice.to as usize)),
-                        None => return self.end_replica(node, replica, "unreadable"),
-                    },
-                };
-                self.send_to_replica(node, life, replica, head, body)
+                match self.read_slice(node, life, body) {
+                    Some(body) => self.send_to_replica(node, replica, head, body),
+                    None => self.end_replica(node, replica, "unreadable"),
+                }
             }
-            ReplicaEffect::Refuse { replica, text, .. } => {
+            ReplicaEffect::Refuse {
+                replica,
+                code,
+                state,
+                text,
+            } => {
+                self.send_error(node, replica, (code, state, text.clone()));
                 self.refuse_replica(node, replica, &text)
             }
             ReplicaEffect::Eof { replica } => self.end_replica(node, replica, "end of file"),
@@ -128,6 +155,22 @@ impl World {
                 self.end_replica(node, replica, "sent away")
             }
         }
+    }
+
+    /// The stored events that go to a client. None: they cannot be read.
+    pub(super) fn read_slice(
+        &mut self,
+        node: usize,
+        life: u64,
+        slice: Option<Slice>,
+    ) -> Option<Bytes> {
+        let Some(Slice { span, from, to }) = slice else {
+            return Some(Bytes::new());
+        };
+        Some(
+            self.read_body(node, life, span, "replica")?
+                .slice(from as usize..to as usize),
+        )
     }
 
     pub(super) fn disk_effect(

@@ -81,11 +81,12 @@ pub enum Event {
         life: u64,
         epoch: Epoch,
     },
-    /// An acknowledgement arrives at the source.
+    /// An acknowledgement arrives at the source, unless the connection breaks `over` which it goes.
     SourceAck {
         history: usize,
         before: usize,
         by_itself: bool,
+        over: Option<(usize, Epoch)>,
     },
     /// The source does not give what a node asks for.
     SourceRefuses {

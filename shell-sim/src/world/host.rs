@@ -11,7 +11,8 @@ use super::TICK_US;
 use super::event::Event;
 use super::upkeep::Upkeep;
 use crate::disk::Disk;
-use crate::oracles::{Paced, Told};
+use crate::mysql::client::Client;
+use crate::oracles::{Paced, Shell, Told};
 use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
 use crate::source::Link;
@@ -53,6 +54,8 @@ pub struct Host {
     pub heard_us: u64,
     /// The version and checksum algorithm that it tells replicas.
     pub greeting: Option<(String, String)>,
+    /// What else it has told its shell.
+    pub shell: Shell,
     /// Whether it serves replicas.
     pub serves: bool,
     /// The connection to the source.
@@ -126,6 +129,7 @@ impl Host {
             parked: VecDeque::new(),
             heard_us: 0,
             greeting: None,
+            shell: Shell::default(),
             serves: false,
             link: None,
             said: String::new(),
@@ -163,6 +167,15 @@ impl Host {
             && !self.disk.index_gone
             && !self.upkeep.is_helpless
             && writes
+    }
+
+    /// A client connects to it while it serves.
+    pub fn accept(&self, rng: Rng) -> Client {
+        Client::new(
+            self.greeting.clone().expect("it serves"),
+            self.shell.accounts.clone(),
+            rng,
+        )
     }
 
     /// Whether it runs and belongs to this start.

@@ -3,6 +3,7 @@
 mod calm;
 mod consumer;
 mod damage;
+mod dba;
 mod drill;
 mod effects;
 mod event;
@@ -19,6 +20,7 @@ mod recorded;
 mod recover;
 mod replicas;
 mod retention;
+mod source_wire;
 mod sources;
 mod standby;
 mod start;
@@ -32,13 +34,14 @@ use kingbus_core::node::port::{DiskInput, Input, PeerInput};
 use kingbus_core::types::{NodeId, TICK_MS};
 
 use self::consumer::Consumer;
+use self::dba::Dba;
 use self::event::{Event, Timed};
 use self::host::Host;
 use self::peers::commit_told;
 use self::recorded::Recorded;
 use crate::network::Network;
 use crate::operator::{Naming, Wishes};
-use crate::oracles::{Calm, Oracles, Violation, memory_is_bounded};
+use crate::oracles::{Calm, Oracles, Steady, Violation, memory_is_bounded};
 use crate::plant::Plant;
 use crate::probe::Probes;
 use crate::replica::Replica;
@@ -66,6 +69,7 @@ pub struct World {
     commits: Rng,
     replicas: Vec<Replica>,
     consumer: Consumer,
+    dba: Dba,
     /// What nodes were told, of those that are recorded.
     recorded: Option<Recorded>,
     naming: Naming,
@@ -96,6 +100,7 @@ pub struct World {
     disturbed_us: u64,
     complete: bool,
     calm: Calm,
+    steady: Steady,
     rest: Option<calm::Rest>,
     /// Events so far.
     pub steps: u64,
@@ -158,6 +163,8 @@ impl World {
             disturbed_us: 0,
             complete: false,
             calm: Calm::default(),
+            steady: Steady::new(world.steady > 0),
+            dba: Dba::new(seed),
             rest: None,
             steps: 0,
             acting: None,
@@ -208,6 +215,7 @@ impl World {
     }
 
     fn note(&mut self, note: Note) {
+        self.steady.note(self.now_us, &note);
         self.trace.note(self.now_us, note);
     }
 
@@ -288,9 +296,16 @@ impl World {
             } => self.server_ordered(node, life, number, (server, order)),
             Event::SourceRead { node, life, epoch } => self.source_read(node, life, epoch),
             Event::SourceAck {
+                over: Some(link), ..
+            } if self.is_broken(link) => {
+                self.probes.hit("acknowledgement_never_arrived");
+                Ok(())
+            }
+            Event::SourceAck {
                 history,
                 before,
                 by_itself,
+                ..
             } => self.source_acknowledged(history, before, by_itself),
             Event::SourceRefuses {
                 node,

@@ -105,6 +105,7 @@ impl World {
         self.watch_upstream();
         for node in 0..self.hosts.len() {
             if self.hosts[node].paused == 0 {
+                self.watch_session(node)?;
                 self.is_current(node)?;
                 self.stuck_hands_over(node)?;
                 let life = self.hosts[node].life;
@@ -150,6 +151,10 @@ impl World {
         self.says_why(node, status)?;
         self.probe_status(node, status);
         self.consumer_looks(node, life, status);
+        self.hosts[node]
+            .shell
+            .is_told(status, &self.oracles.history.accounts)?;
+        self.dba_looks(node, life, status)?;
         if status.executed.count() > self.hosts[node].executed.count() {
             self.advanced_us = self.now_us;
         }
@@ -161,6 +166,7 @@ impl World {
         self.probes.hit_if(raised, "version_raised");
         self.hosts[node].speaks = status.speaks;
         self.misses_the_silent(node, status)?;
+        self.steady.watch(self.now_us, &self.hosts[node].findings)?;
         self.note(Note::Status {
             node: status.node,
             leader: status.role == "leader",
@@ -172,7 +178,8 @@ impl World {
     }
 
     /// A node says who is silent. What was tried in another's name is shown for minutes, these replicas and a
-    /// source of before have transactions of their own, and not every binlog file can be purged.
+    /// source of before have transactions of their own, and not every binlog file can be purged. Only the
+    /// next transaction shows that a source waits again.
     fn misses_the_silent(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let found = status.findings.iter();
         let lasting = [
@@ -180,6 +187,7 @@ impl World {
             Kind::ReplicaAhead,
             Kind::PurgeHindered,
             Kind::CandidateDiverged,
+            Kind::SourceDoesNotWait,
         ]
         .map(Kind::name);
         let found = found.filter(|finding| !lasting.contains(&&*finding.name));
@@ -236,6 +244,11 @@ impl World {
         let furthest = self.hosts.iter().map(|host| host.applied).max();
         let behind = furthest.unwrap_or(0).saturating_sub(status.applied);
         let probes = &mut self.probes;
+        let is_lone = self.oracles.members.last().voters().count() == 1;
+        probes.hit_if(
+            is_lone && self.oracles.members.is_learner(node),
+            "lone_voter_has_a_learner",
+        );
         probes.hit_if(old, "deposed_leader_does_not_know");
         probes.hit_if(behind >= FAR_BEHIND, "node_far_behind");
         self.hosts[node].leads = status.role == "leader";

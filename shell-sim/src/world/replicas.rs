@@ -1,14 +1,16 @@
 //! Nodes and replicas.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 use kingbus_core::node::port::{Input, ReplicaInput};
 use kingbus_core::node::status::Status;
-use kingbus_core::types::{Coordinate, Index, ReplicaId};
+use kingbus_core::replica;
+use kingbus_core::types::{Index, ReplicaId};
 
 use super::{Event, World};
 use crate::oracles::{
-    ReplicaStream, Violation, acknowledgements_are_said, credit_is_kept, what_is_lacking_is_said,
+    ReplicaStream, Violation, acknowledgements_are_said, clients_are_understood, credit_is_kept,
+    what_is_lacking_is_said,
 };
 use crate::plant::Plant;
 use crate::replica::Conn;
@@ -52,6 +54,9 @@ impl World {
             outstanding: 0,
             has: None,
             told: None,
+            client: (self.schedule.settings.wire > 0)
+                .then(|| Box::new(host.accept(model.rng.fork()))),
+            is_unasked: false,
         });
         let us = 3 * model.way_us(&self.schedule.settings);
         self.after(us, Event::ReplicaDump { replica, conn });
@@ -64,11 +69,14 @@ impl World {
     }
 
     pub(super) fn replica_dump(&mut self, replica: usize, conn: u64) -> Result<(), Violation> {
+        let model = &self.replicas[replica];
+        let (request, semi_sync) = (model.request(&self.schedule.settings), model.is_semi_sync());
         let Some(conn) = self.conn(replica, conn) else {
             return Ok(());
         };
+        conn.ask(&request, semi_sync)
+            .map_err(clients_are_understood)?;
         let (node, life, id) = (conn.node, conn.life, conn.id);
-        let request = self.replicas[replica].request(&self.schedule.settings);
         let (number, at) = (self.replicas[replica].number, node as u64 + 1);
         let model = &self.replicas[replica];
         self.probes.hit_if(model.conns > 1, "replica_resumed");
@@ -103,20 +111,15 @@ impl World {
     pub(super) fn send_to_replica(
         &mut self,
         node: usize,
-        _life: u64,
         id: ReplicaId,
         head: Bytes,
-        body: Option<Bytes>,
+        body: Bytes,
     ) -> Result<(), Violation> {
         let now_us = self.now_us;
-        let bytes = match body {
-            None => head,
-            Some(body) if head.is_empty() => body,
-            Some(body) => {
-                let mut both = BytesMut::from(&head[..]);
-                both.extend_from_slice(&body);
-                both.freeze()
-            }
+        let bytes = if head.is_empty() {
+            body
+        } else {
+            [head, body].concat().into()
         };
         let Some((replica, _)) = self.conn_of(node, id) else {
             return Ok(());
@@ -133,12 +136,17 @@ impl World {
         let used = outstanding >= REPLICA_CREDIT_BYTES;
         self.probes.hit_if(used, "replica_credit_used_up");
         let crc = crate::trace::mark(&bytes);
+        // A socket takes bytes before they arrive, and they may never do.
+        let (bytes, leaves_us) = match &mut conn.client {
+            Some(client) => (client.frame(&bytes).into(), now_us),
+            None if skip => (Bytes::new(), at),
+            None => (bytes, at),
+        };
         self.note(Note::ReplicaSent {
             replica: replica as u64 + 1,
             len,
             crc,
         });
-        let bytes = if skip { Bytes::new() } else { bytes };
         self.at(
             at,
             Event::ReplicaBytes {
@@ -151,7 +159,7 @@ impl World {
         let life = self.hosts[node].life;
         let drain_us = self.replicas[replica].drain_us(&self.schedule.settings);
         self.at(
-            at + drain_us,
+            leaves_us + drain_us,
             Event::Drained {
                 node,
                 life,
@@ -160,6 +168,31 @@ impl World {
             },
         );
         Ok(())
+    }
+
+    /// An error follows what was sent.
+    pub(super) fn send_error(
+        &mut self,
+        node: usize,
+        id: ReplicaId,
+        (code, state, text): (u16, &'static str, String),
+    ) {
+        if let Some((replica, conn)) = self.conn_of(node, id)
+            && let Some(client) = &mut conn.client
+        {
+            let bytes = client
+                .tell(replica::Input::Refuse { code, state, text })
+                .into();
+            let (at, conn) = (conn.arrives_us, conn.number);
+            self.at(
+                at.max(self.now_us),
+                Event::ReplicaBytes {
+                    replica,
+                    conn,
+                    bytes,
+                },
+            );
+        }
     }
 
     pub(super) fn drained(
@@ -223,22 +256,12 @@ impl World {
             return Ok(());
         };
         conn.heard_us = now_us;
-        let mut got = Vec::new();
-        let fed = conn.stream.feed(
-            &bytes,
-            &self.oracles.history,
-            &mut model.have,
-            &mut |transaction| got.push(transaction),
-        );
-        let node = conn.node + 1;
+        let read = conn.read(&bytes, &self.oracles.history, &mut model.have, is_semi_sync);
+        let got = read.map_err(|Violation { oracle, text }| Violation {
+            oracle,
+            text: format!("replica {} at node {}: {text}", replica + 1, conn.node + 1),
+        })?;
         let inside = conn.stream.inside();
-        if let Some(last) = got.last().filter(|_| is_semi_sync) {
-            // The place by the model's own count.
-            conn.has = Some(Coordinate {
-                file: "transactions".to_owned(),
-                position: *last as u64 + 1,
-            });
-        }
         for transaction in got {
             self.oracles.replica_got(replica, transaction)?;
             let (replica, transaction) = (replica as u64 + 1, transaction as u64);
@@ -246,10 +269,6 @@ impl World {
                 replica,
                 transaction,
             });
-        }
-        if let Err(mut violation) = fed {
-            violation.text = format!("replica {} at node {node}: {}", replica + 1, violation.text);
-            return Err(violation);
         }
         if inside {
             self.strike_replica_inside(replica)?;
@@ -346,6 +365,11 @@ impl World {
         };
         let (node, life, id) = (found.node, found.life, found.id);
         let inside = found.stream.inside();
+        let (is_drained, arrives_us) = (found.outstanding == 0, found.arrives_us);
+        self.probes.hit_if(
+            is_drained && arrives_us > self.now_us,
+            "drained_bytes_never_arrived",
+        );
         self.probes
             .hit_if(inside, "replica_left_inside_a_transaction");
         let model = &mut self.replicas[replica];

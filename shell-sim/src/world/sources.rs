@@ -1,9 +1,11 @@
 //! Nodes and the source.
 
+use bytes::Bytes;
+use kingbus_core::chunk::{Chunk, Part};
 use kingbus_core::gtid::GtidSet;
 use kingbus_core::node::catalog::SourceDefinition;
 use kingbus_core::node::port::{Input, SourceEffect, SourceInput, StoredFile};
-use kingbus_core::source::{Failure, Finding};
+use kingbus_core::source::{self, Failure, Finding};
 use kingbus_core::types::Epoch;
 
 use super::upstream::source_number;
@@ -14,7 +16,7 @@ use crate::oracles::{
     the_source_is_understood,
 };
 use crate::plant::Plant;
-use crate::source::Link;
+use crate::source::{Link, Wire};
 use crate::trace::Note;
 
 /// Events that arrive at once.
@@ -72,6 +74,7 @@ impl World {
                 only_what_a_connection_brought_is_acknowledged(node, epoch, link.is_some())?;
                 if let Some(link) = link {
                     let before = link.committed(seq);
+                    self.tell_session(node, source::Input::Committed { seq })?;
                     self.acknowledge_soon(node, before, false);
                     self.read_soon(node);
                 }
@@ -123,8 +126,28 @@ impl World {
         };
         no_silent_merge(link.number, link.facts.as_ref(), &executed, &doubtful)?;
         let history = link.history;
-        if let Some(error) = self.sources.history(history).refuses(&executed) {
+        let (refusal, has_wire) = (
+            self.sources.history(history).refuses(&executed),
+            link.wire.is_some(),
+        );
+        link.refused = refusal.is_some();
+        if has_wire {
+            let (executed, doubtful, stored) = (executed.clone(), doubtful.clone(), stored.clone());
+            self.tell_session(
+                node,
+                source::Input::Dump {
+                    executed,
+                    doubtful,
+                    stored,
+                },
+            )?;
+        }
+        if let Some(error) = refusal {
             self.probes.hit("dump_refused_by_the_source");
+            if has_wire {
+                self.read_soon(node);
+                return Ok(());
+            }
             let us = self.source_way_us(node);
             let event = Event::SourceRefuses {
                 node,
@@ -165,18 +188,26 @@ impl World {
         life: u64,
         epoch: Epoch,
     ) -> Result<(), Violation> {
-        let is_walled = self.hosts[node].walled;
-        let Some(link) = current(&mut self.hosts[node].link, epoch).filter(|link| !link.broken)
-        else {
+        let host = &mut self.hosts[node];
+        let Some(link) = current(&mut host.link, epoch).filter(|link| !link.broken) else {
             return Ok(());
         };
         let history = self.sources.of_number(link.number);
-        let history = history.filter(|_| !is_walled);
+        let history = history.filter(|_| !host.walled);
         let Some(history) = history.filter(|history| self.sources.history(*history).up) else {
             self.probes.hit("source_not_there");
             return self.source_failed(node, life, epoch, "connection refused".into());
         };
-        let facts = self.sources.history(history).facts();
+        let source = self.sources.history(history);
+        let facts = match self.schedule.settings.wire {
+            0 => source.facts(),
+            _ => {
+                let (wire, facts) = Wire::connect(epoch, source, host.rng.fork())
+                    .map_err(the_source_is_understood)?;
+                link.wire = Some(Box::new(wire));
+                facts
+            }
+        };
         link.history = history;
         link.facts = Some(facts.clone());
         self.probes
@@ -242,26 +273,13 @@ impl World {
         let source = self.sources.history(link.history);
         let pumped = match link.pump(source, events) {
             Ok(pumped) => pumped,
-            Err(failure) => {
-                let (may, probe) = match &failure.finding {
-                    Some(Finding::Lost(_)) => (source.lost, "lost_tail_noticed_in_the_file"),
-                    Some(Finding::NeverSent(_)) => (true, "gtids_never_sent"),
-                    Some(Finding::LastIsGone) | None => {
-                        (failure.text.contains(PURGED), "missing_noticed_in_the_file")
-                    }
-                };
-                if !may {
-                    return the_source_is_understood(&failure.text);
-                }
-                self.probes.hit(probe);
-                return self.source_failed(node, life, epoch, failure);
-            }
+            Err(failure) => return self.stream_failed(node, failure),
         };
-        let begins = !std::mem::replace(&mut link.begun, true);
+        let begins = link.wire.is_none() && !std::mem::replace(&mut link.begun, true);
         self.probes.hit_if(pumped.full, "source_not_read");
         let skipped = pumped.known_before.is_some();
         self.probes.hit_if(skipped, "acknowledged_by_passing_over");
-        let inside = link.in_parts() || link.inside() && host.rng.chance(100_000);
+        let inside = link.in_parts || link.inside() && host.rng.chance(100_000);
         self.acknowledge_soon(node, pumped.known_before, true);
         if pumped.more {
             self.read_soon(node);
@@ -274,10 +292,31 @@ impl World {
             let begun = SourceInput::Begun { epoch };
             self.input(node, life, Input::Source(begun))?;
         }
-        self.give_chunks(node, life, epoch)
+        self.give_chunks(node, epoch)?;
+        self.hear_session(node)
     }
 
-    fn give_chunks(&mut self, node: usize, life: u64, epoch: Epoch) -> Result<(), Violation> {
+    /// A node finds something wrong with what its source sends.
+    pub(super) fn stream_failed(&mut self, node: usize, failure: Failure) -> Result<(), Violation> {
+        let link = self.hosts[node].link.as_ref().expect("it was read");
+        let (may, probe) = match &failure.finding {
+            Some(Finding::Lost(_)) => (
+                self.sources.history(link.history).lost,
+                "lost_tail_noticed_in_the_file",
+            ),
+            Some(Finding::NeverSent(_)) => (true, "gtids_never_sent"),
+            Some(Finding::LastIsGone) | None => {
+                (failure.text.contains(PURGED), "missing_noticed_in_the_file")
+            }
+        };
+        if !may {
+            return Err(the_source_is_understood(failure.text));
+        }
+        self.probes.hit(probe);
+        self.source_failed(node, self.hosts[node].life, link.epoch, failure)
+    }
+
+    fn give_chunks(&mut self, node: usize, epoch: Epoch) -> Result<(), Violation> {
         while let Some(link) = current(&mut self.hosts[node].link, epoch) {
             let Some((seq, body)) = link.chunk() else {
                 break;
@@ -286,25 +325,39 @@ impl World {
                 let before = link.acknowledge(seq);
                 self.acknowledge_soon(node, before, false);
             }
-            let history = self.hosts[node]
-                .link
-                .as_ref()
-                .map_or(0, |link| link.history);
-            self.oracles.history.given(&body, history);
-            let crc = crate::trace::mark(&body);
-            self.note(Note::Chunk {
-                node: node as u64 + 1,
-                epoch: epoch.0,
-                seq,
-                crc,
-            });
-            self.input(
-                node,
-                life,
-                Input::Source(SourceInput::Chunk { epoch, seq, body }),
-            )?;
+            self.give_chunk(node, seq, body)?;
         }
         Ok(())
+    }
+
+    pub(super) fn give_chunk(
+        &mut self,
+        node: usize,
+        seq: u64,
+        body: Bytes,
+    ) -> Result<(), Violation> {
+        let link = self.hosts[node]
+            .link
+            .as_mut()
+            .expect("it brought the chunk");
+        let chunk =
+            Chunk::parse(&body).map_err(|error| the_source_is_understood(error.to_string()))?;
+        link.in_parts = matches!(chunk.part, Part::First | Part::Middle);
+        self.probes
+            .hit_if(chunk.end_position >> 32 > 0, "file_beyond_4_gib");
+        self.oracles.history.given(&body, link.history);
+        let (epoch, crc) = (link.epoch, crate::trace::mark(&body));
+        self.note(Note::Chunk {
+            node: node as u64 + 1,
+            epoch: epoch.0,
+            seq,
+            crc,
+        });
+        self.input(
+            node,
+            self.hosts[node].life,
+            Input::Source(SourceInput::Chunk { epoch, seq, body }),
+        )
     }
 
     pub(super) fn source_failed(
@@ -333,17 +386,26 @@ impl World {
 
     /// The source takes it soon that the store has all before `before`. `by_itself`: because it passes
     /// over what the request names.
-    fn acknowledge_soon(&mut self, node: usize, before: Option<usize>, by_itself: bool) {
-        let link = self.hosts[node].link.as_ref();
-        if let (Some(before), Some(history)) = (before, link.map(|link| link.history)) {
+    pub(super) fn acknowledge_soon(&mut self, node: usize, before: Option<usize>, by_itself: bool) {
+        if let Some((before, link)) = before.zip(self.hosts[node].link.as_ref()) {
+            let (history, over) = (link.history, link.wire.as_ref().map(|_| (node, link.epoch)));
             let us = self.source_way_us(node);
             let event = Event::SourceAck {
                 history,
                 before,
                 by_itself,
+                over,
             };
             self.after(us, event);
         }
+    }
+
+    /// Whether this connection of a node to the source is gone.
+    pub(super) fn is_broken(&self, (node, epoch): (usize, Epoch)) -> bool {
+        self.hosts[node]
+            .link
+            .as_ref()
+            .is_none_or(|link| link.broken || link.epoch != epoch)
     }
 
     pub(super) fn commit(&mut self) -> Result<(), Violation> {
@@ -371,6 +433,12 @@ impl World {
         let source = self.sources.primary_mut();
         let ordinal = source.commit(&self.schedule.settings, len);
         let len = source.transactions()[ordinal].bytes.len() as u64;
+        let gnos = source
+            .transactions()
+            .last_chunk()
+            .map(|[a, b]| (a.gtid(), b.gtid()));
+        let is_late = gnos.is_some_and(|(a, b)| a.tsid == b.tsid && b.gno < a.gno);
+        self.probes.hit_if(is_late, "gtid_committed_late");
         self.note(Note::Committed {
             transaction: ordinal as u64,
             len,
@@ -391,7 +459,7 @@ impl World {
         }
     }
 
-    /// A node's connection to the source breaks; the node learns of it a little later.
+    /// A node's connection to the source breaks. The node learns of it a little later, or by its time-out.
     pub(super) fn break_link(&mut self, node: usize) {
         let us = self.source_way_us(node);
         let host = &mut self.hosts[node];
@@ -401,8 +469,12 @@ impl World {
             let owed = link.owes();
             self.probes
                 .hit_if(owed, "acknowledgement_lost_with_the_connection");
+            let is_cut = link.wire.as_ref().is_some_and(|wire| wire.is_under_way());
+            self.probes.hit_if(is_cut, "bytes_of_the_source_lost");
             let epoch = link.epoch;
-            self.after(us, Event::SourceLost { node, life, epoch });
+            if link.wire.is_none() || !link.begun || host.rng.chance(700_000) {
+                self.after(us, Event::SourceLost { node, life, epoch });
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use kingbus_core::types::{Index, SegmentId};
 
 use super::{Event, TICK_US, World};
 use crate::disk::Disk;
-use crate::oracles::Violation;
+use crate::oracles::{Shell, Violation};
 use crate::plant::Plant;
 use crate::schedule::Moment;
 use crate::trace::Note;
@@ -100,6 +100,7 @@ impl World {
             recorded.begin(node, &config, &recovered);
         }
         host.node = Some(Node::new(config, recovered));
+        host.shell = Shell::default();
         let life = host.life;
         let first_tick = host.rng.range(1, TICK_US);
         self.after(first_tick, Event::Tick { node, life });

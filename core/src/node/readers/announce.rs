@@ -129,6 +129,11 @@ impl Cursor {
         } else {
             make_heartbeat
         };
+        let position = if planted(Bug::HeartbeatPositionCut) {
+            position % (1 << 32)
+        } else {
+            position
+        };
         let beat = make(view.server_id, &file.name, position, file.checksum);
         if !rotated {
             return beat.into();

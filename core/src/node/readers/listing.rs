@@ -10,6 +10,7 @@ use crate::node::config::{FILES_READ_MAX, REQUESTS_MAX};
 use crate::node::port::{AdminEffect, DiskEffect, Effect};
 use crate::node::state::index::{BinlogFile, Checkpoint, Content, Row};
 use crate::node::status::ListedFile;
+use crate::planted::{Bug, planted};
 use crate::types::Index;
 
 /// Entries at the end of a file in which its last commit is looked for.
@@ -119,6 +120,8 @@ impl Node {
         listing.last_commit_us = commits.max().filter(|us| *us > 0);
         match listing.left.get(1).map(|next| next.first) {
             Some(next) => self.ask_state(token, next),
+            // Another file has begun meanwhile. The next page has both.
+            None if !self.is_last(&self.listings.0[&token].left[0]) => self.end_listing(token),
             None => {
                 let (position, executed) = (
                     self.applied.complete_position(),
@@ -143,6 +146,7 @@ impl Node {
             (None, None) => listing.before = Some(self.applied.purged.clone()),
             (None, Some(_)) => {
                 listing.left.pop_front();
+                listing.before = Some(self.applied.purged.clone());
             }
         }
         self.ask_commits(token);
@@ -166,6 +170,9 @@ impl Node {
 
     fn end_listing(&mut self, token: u64) {
         let listing = self.listings.0.remove(&token).expect("it is being made");
+        if planted(Bug::ListingKept) {
+            self.listings.0.insert(token, Listing::default());
+        }
         let (files, next) = (listing.files, listing.left.front().map(|file| file.first));
         self.out
             .push_back(Effect::Admin(AdminEffect::Files { token, files, next }));

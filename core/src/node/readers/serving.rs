@@ -142,7 +142,10 @@ impl Node {
         if planted(Bug::StaleNodeServes) || self.serves_alone() {
             return None;
         }
-        if self.older_than(self.currency.contact, CONTACT_LOST_MS) {
+        let misses = planted(Bug::ServesOnlyWithAll)
+            && self.leads_with_all_applied()
+            && self.members().voters().any(|id| !self.is_heard(id));
+        if misses || self.older_than(self.currency.contact, CONTACT_LOST_MS) {
             return Some("this node has no contact to a leader".to_owned());
         }
         if self.older_than(self.currency.caught_up, LAG_MS_MAX) {

@@ -43,6 +43,11 @@ impl Purge {
         matches!(self.stage, Stage::Idle)
     }
 
+    /// Whether segments go without another question to the index.
+    pub(in crate::node) fn deletes_soon(&self) -> bool {
+        matches!(self.stage, Stage::Rotating { .. } | Stage::Begun { .. })
+    }
+
     /// Whether a segment must be begun, also when there is room in this one.
     pub(in crate::node) fn rotates(&self) -> bool {
         matches!(self.stage, Stage::Rotating { .. })

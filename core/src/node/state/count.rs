@@ -26,7 +26,8 @@ pub(crate) fn count(applied: &mut Applied, meta: &mut Meta, place: Place<'_>) ->
         ops.push(place.checkpoint(applied, span));
     }
     ops.extend(applied.apply(meta));
-    if applied.take_checkpoint_due(place.checkpoint_bytes) {
+    // A store without binlog may still begin elsewhere, and searches need executed sets that only grow.
+    if applied.take_checkpoint_due(place.checkpoint_bytes) && applied.file.is_some() {
         ops.push(place.checkpoint(applied, span));
     }
     ops

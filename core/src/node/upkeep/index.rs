@@ -44,6 +44,7 @@ impl Node {
     pub(super) fn reindex(&mut self, log: Settled) {
         if let Some(Reindexing { read, due, .. }) = self.upkeep.reindexing
             && due <= self.now
+            && !self.purge.deletes_soon()
         {
             let checkpoint_bytes = self.config.checkpoint_bytes;
             self.give_chore(
@@ -51,6 +52,7 @@ impl Node {
                 log,
                 Chore::Reindex {
                     read,
+                    durable: self.writer.durable(),
                     checkpoint_bytes,
                 },
             );
@@ -87,7 +89,7 @@ impl Node {
     /// Puts a checkpoint behind the last applied entry.
     pub(in crate::node) fn checkpoint_now(&mut self) {
         let last = self.applied.index;
-        // A store without binlog may still begin elsewhere, and searches need executed sets that only grow.
+        // Not before the first binlog, see `count`.
         if self.applied.file.is_some()
             && std::mem::replace(&mut self.upkeep.checkpointed, last) < last
             && let Some(meta) = self.log().meta(last)

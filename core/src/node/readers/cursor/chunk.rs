@@ -59,18 +59,22 @@ impl Cursor {
         let before = inside.map_or(0, |(_, position)| position - start) as u32;
         let mut head = announcement.head;
         // In a file that begins here nothing was passed over.
-        if std::mem::take(&mut self.skipped) && !chunk.begins_file {
-            let heartbeat = self.heartbeat(chunk.start_position, view);
-            head = [head, heartbeat].concat().into();
-        }
+        self.skipped &= !chunk.begins_file;
         self.position = chunk.end_position;
         self.undrained.at(self.next);
         for slice in self.slices(span, chunk) {
+            self.skipped |= slice.from > chunk.events_from && !planted(Bug::SkipInChunkUntold);
             // The file's header may be in the announcement already.
             let from = slice
                 .from
                 .max(chunk.events_from + announcement.header_len.max(before));
             if from < slice.to {
+                // A replica counts its position by the lengths of events, and by heartbeats.
+                if std::mem::take(&mut self.skipped) {
+                    let heartbeat =
+                        self.heartbeat(start + u64::from(from - chunk.events_from), view);
+                    head = [head, heartbeat].concat().into();
+                }
                 let clock = match chunk.part {
                     Part::Whole | Part::First => {
                         let passed = self.passed_before(from, chunk);
@@ -162,7 +166,7 @@ impl Cursor {
         table.filter(|one| one.offset + one.len <= before).count() as u64
     }
 
-    /// The bytes of a chunk that the replica does not have.
+    /// The bytes of a chunk that the replica does not have. The last slice ends with the chunk, and may be empty.
     fn slices(&self, span: Span, chunk: &ChunkRow) -> Vec<Slice> {
         let whole = Slice {
             span,
@@ -185,13 +189,7 @@ impl Cursor {
             }
             from = begin + transaction.len;
         }
-        if from < whole.to {
-            slices.push(Slice {
-                span,
-                from,
-                to: whole.to,
-            });
-        }
+        slices.push(Slice { from, ..whole });
         slices
     }
 

@@ -301,7 +301,8 @@ impl Cursor {
             return;
         }
         let period = self.request.heartbeat_ms;
-        let due = period > 0 && self.last_sent.after_ms(period) <= view.now;
+        let ends = planted(Bug::HeartbeatsEnd) && self.asked_at.after_ms(30_000) < view.now;
+        let due = period > 0 && !ends && self.last_sent.after_ms(period) <= view.now;
         // Parts of a transaction are cut inside of events: nothing may come between them.
         let inside = self.next <= self.complete_until;
         if due && !inside && self.announced.is_some() && !self.ended && self.credit > 0 {

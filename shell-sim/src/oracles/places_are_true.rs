@@ -1,0 +1,99 @@
+//! Promise 3, in coordinates: each transaction is in the file and at the position that it had at the source,
+//! in what a node lists, finds and sends from a named place.
+
+use kingbus_core::event::{Header, kind};
+use kingbus_core::gtid::GtidSet;
+use kingbus_core::node::status::{FoundTransaction, ListedFile};
+use kingbus_core::types::Index;
+
+use super::{OneHistory, Violation};
+
+/// A node lists files. It had `applied` so much when it was asked, and begins with `first` now.
+pub fn files_are_true(
+    files: &[ListedFile],
+    (first, applied): (Index, Index),
+    history: &OneHistory,
+) -> Result<(), Violation> {
+    let kept: Vec<_> = files
+        .iter()
+        .filter(|listed| listed.file.first >= first)
+        .collect();
+    for (listed, ordinal) in kept
+        .iter()
+        .zip(kept.first().map_or(0, |listed| listed.file.ordinal)..)
+    {
+        let mut due = GtidSet::new();
+        for stored in history
+            .transactions()
+            .iter()
+            .filter(|stored| stored.file == ordinal)
+        {
+            if stored.index <= applied || stored.end() <= listed.bytes {
+                due.add(stored.recipe.gtid);
+            }
+        }
+        if history.files.ordinal_of(&listed.file.name) != Some(ordinal) || listed.gtids != due {
+            let (name, gtids, bytes) = (&listed.file.name, &listed.gtids, listed.bytes);
+            return wrong(format!(
+                "{name} with '{gtids}' in {bytes} bytes, and file {ordinal} has '{due}'"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// A node has looked for this one of the store's transactions.
+pub fn found_is_true(
+    found: &FoundTransaction,
+    at: usize,
+    history: &OneHistory,
+) -> Result<(), Violation> {
+    let due = &history.transactions()[at];
+    let place = (
+        history.files.ordinal_of(&found.file),
+        found.position,
+        found.position + found.bytes,
+    );
+    let mut all = history.transactions().iter().enumerate();
+    let is_behind =
+        all.all(|(other, stored)| found.before.contains(&stored.recipe.gtid) == (other < at));
+    match found.gtid == due.recipe.gtid
+        && place == (Some(due.file), due.start, due.end())
+        && is_behind
+    {
+        true => Ok(()),
+        false => wrong(format!(
+            "{} at {} is found as {found:?}",
+            due.recipe.gtid, due.start
+        )),
+    }
+}
+
+/// A dump from a place has brought these events so far. Whether all that is `due` there has come; None: no
+/// event begins at the place.
+pub fn dump_is_true(mut events: &[u8], due: Option<&[u8]>) -> Result<bool, Violation> {
+    for first in [kind::ROTATE, kind::FORMAT_DESCRIPTION] {
+        match Header::parse(events) {
+            Some(head) if head.kind == first => events = &events[head.len as usize..],
+            _ => {
+                return wrong(format!(
+                    "a dump from a place begins without an event of kind {first}"
+                ));
+            }
+        }
+    }
+    match due {
+        Some(due) if events.starts_with(due) => Ok(true),
+        Some(due) if due.starts_with(events) => Ok(false),
+        Some(_) | None => wrong("a dump from a place brings what is not there".to_owned()),
+    }
+}
+
+/// A node refuses a place that it has.
+pub fn place_is_refused(text: &str) -> Result<(), Violation> {
+    wrong(format!("a place is refused: {text}"))
+}
+
+fn wrong<T>(text: String) -> Result<T, Violation> {
+    Err(Violation::new("places_are_true", text))
+}

@@ -1,0 +1,79 @@
+//! A shell connects to the members, speaks the version and lets in the accounts that its node told it of
+//! last. These are the ones that the log has (docs/internals/state.md).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kingbus_core::accounts::{AccountChange, Rights, What};
+use kingbus_core::node::members::Members;
+use kingbus_core::node::status::Status;
+use kingbus_core::replica::StoredAccounts;
+use kingbus_core::types::Index;
+
+use super::Violation;
+
+/// What a node has told since its start.
+#[derive(Debug, Default)]
+pub struct Shell {
+    /// The members.
+    pub members: Members,
+    /// The version.
+    pub speaks: u8,
+    /// The accounts.
+    pub accounts: Arc<StoredAccounts>,
+}
+
+impl Shell {
+    /// The node says how it is. The log has these changes of accounts.
+    pub fn is_told(
+        &self,
+        status: &Status,
+        changes: &[(Index, AccountChange)],
+    ) -> Result<(), Violation> {
+        let told = self
+            .members
+            .iter()
+            .map(|member| (member.id.0, member.role.name(), &member.address));
+        let members = status
+            .members
+            .iter()
+            .map(|member| (member.node, &*member.role, &member.address));
+        let (all, due) = (
+            self.accounts.all(),
+            accounts(changes, Index(status.applied)),
+        );
+        let has_accounts = all
+            .iter()
+            .map(|(name, account)| (name, bits(account.rights)))
+            .eq(due);
+        if told.eq(members) && self.speaks == status.speaks && has_accounts {
+            return Ok(());
+        }
+        let text = format!(
+            "node {} is at entry {}, and told {self:?}",
+            status.node, status.applied
+        );
+        Err(Violation::new("the_shell_is_told", text))
+    }
+}
+
+/// The accounts behind an entry, with their rights.
+fn accounts(changes: &[(Index, AccountChange)], applied: Index) -> BTreeMap<&String, u8> {
+    let mut all = BTreeMap::new();
+    for (_, AccountChange { name, what }) in changes.iter().filter(|(entry, _)| *entry <= applied) {
+        let had = all.remove(name);
+        let has = match what {
+            What::Create { .. } => had.or(Some(0)),
+            What::Alter { .. } => had,
+            What::Grant(rights) => had.map(|had| had | bits(*rights)),
+            What::Revoke(rights) => had.map(|had| had & !bits(*rights)),
+            What::Drop { .. } => None,
+        };
+        all.extend(has.map(|has| (name, has)));
+    }
+    all
+}
+
+fn bits(rights: Rights) -> u8 {
+    u8::from(rights.replicate) | u8::from(rights.monitor) << 1 | u8::from(rights.admin) << 2
+}

@@ -1,0 +1,214 @@
+//! A connection to the source with all its bytes: the node's [`Session`] at one end, a [`Server`] at the
+//! other. Errors say what a real source would not take.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, BufMut, BytesMut};
+use kingbus_core::auth::Password;
+use kingbus_core::compression::{Method, Wanted};
+use kingbus_core::encryption::{PublicKey, SslMode};
+use kingbus_core::node::catalog::SourceFacts;
+use kingbus_core::source::{Input, Output, Session, Settings};
+use kingbus_core::types::Epoch;
+
+use super::link::Pumped;
+use super::{Piece, Source, Stream};
+use crate::mysql::packets::Packets;
+use crate::mysql::server::{Answer, PASSWORD, Server, Setup, USER, error};
+use crate::mysql::{compression, read_len};
+use crate::rng::Rng;
+use crate::schedule::CLUSTER;
+
+/// What the sockets of both ends hold.
+const UNDER_WAY_BYTES_MAX: usize = 64 << 10;
+
+/// Both ends.
+pub struct Wire {
+    session: Session,
+    server: Server,
+    packets: Packets,
+    encrypted: bool,
+    pub(super) stream: Option<Stream>,
+    /// What the source has sent and the node has not read. It is lost with the connection.
+    under_way: BytesMut,
+    now_ms: u64,
+    sent_ms: u64,
+    /// What the session has for its node.
+    pub outputs: VecDeque<Output>,
+    /// The session has acknowledged all transactions before this one.
+    pub acknowledged: Option<usize>,
+    rng: Rng,
+}
+
+impl Wire {
+    /// Logs in, and finds out about the source.
+    pub fn connect(
+        epoch: Epoch,
+        source: &Source,
+        mut rng: Rng,
+    ) -> Result<(Wire, SourceFacts), String> {
+        let [tls, native, old_plugin] = [(); 3].map(|()| rng.chance(500_000));
+        let (server, greeting) = Server::new(
+            Setup {
+                tls,
+                native,
+                old_plugin,
+            },
+            source,
+        );
+        let method = compression(&mut rng);
+        let mut wire = Wire {
+            session: Session::new(settings(method), epoch),
+            server,
+            packets: Packets::default(),
+            encrypted: false,
+            stream: None,
+            under_way: BytesMut::new(),
+            now_ms: 0,
+            sent_ms: 0,
+            outputs: VecDeque::new(),
+            acknowledged: None,
+            rng,
+        };
+        wire.send(&[greeting]);
+        while wire.deliver(source)? {}
+        let due = SourceFacts {
+            encrypted: tls,
+            ..source.facts()
+        };
+        let is_as_wanted = (wire.encrypted, wire.packets.method) == (tls, method);
+        match wire.outputs.pop_front() {
+            Some(Output::Established(facts)) if facts == due && is_as_wanted => Ok((wire, facts)),
+            other => Err(format!(
+                "a login with {method:?} ends with {other:?}, and the source is {due:?}"
+            )),
+        }
+    }
+
+    /// Tells the session something, and the source what comes of that.
+    pub fn tell(&mut self, input: Input, source: &Source) -> Result<(), String> {
+        self.session.step(input);
+        while let Some(output) = self.session.poll() {
+            match output {
+                Output::Send(bytes) => self.hear(&bytes, source)?,
+                Output::Encrypt => self.encrypted = true,
+                other => self.outputs.push_back(other),
+            }
+        }
+        Ok(())
+    }
+
+    /// Time passes for both ends.
+    pub fn tick(&mut self, ms: u64, source: &Source) -> Result<(), String> {
+        self.now_ms += ms;
+        self.tell(Input::Tick(self.now_ms), source)
+    }
+
+    /// Whether bytes of the source have not arrived.
+    pub fn is_under_way(&self) -> bool {
+        !self.under_way.is_empty()
+    }
+
+    /// The source sends up to so many events, and the node reads once.
+    pub fn pump(&mut self, source: &Source, events_max: u64) -> Result<Pumped, String> {
+        let mut pumped = Pumped::default();
+        let (mut payloads, mut bytes) = (Vec::new(), self.under_way.len());
+        let is_silent = (1..=self.now_ms - self.sent_ms).contains(&self.server.heartbeat_ms());
+        while let Some(stream) = &mut self.stream
+            && bytes < UNDER_WAY_BYTES_MAX
+            && (payloads.len() as u64) < events_max
+        {
+            let (event, asks) = match stream.next(source) {
+                None if is_silent && bytes == 0 => (stream.alive(source), false),
+                None => break,
+                Some(Piece::Event(event)) => (event, false),
+                Some(Piece::End(event, ordinal)) => (
+                    event,
+                    source.semi_sync.asks(ordinal, source.transactions.len()),
+                ),
+                Some(Piece::Skipped(ordinal)) => {
+                    pumped.known_before = Some(ordinal + 1);
+                    continue;
+                }
+            };
+            bytes += event.len();
+            payloads.push(self.server.event(&event, asks));
+        }
+        self.send(&payloads);
+        pumped.more = self.deliver(source)?;
+        pumped.full = !self.session.wants_input();
+        Ok(pumped)
+    }
+
+    fn hear(&mut self, bytes: &[u8], source: &Source) -> Result<(), String> {
+        if self.server.is_logged_in() {
+            self.packets.seq = 0;
+        }
+        self.packets.receive(bytes);
+        match self
+            .server
+            .hear(&self.packets.read()?.ok_or("half a packet")?, source)?
+        {
+            Answer::Say(payloads) => self.send(&payloads),
+            Answer::Dump(executed) => match source.refuses(&executed) {
+                Some(text) => self.send(&[error(1236, text)]),
+                None => self.stream = Some(Stream::new(source, executed)),
+            },
+            Answer::Acknowledged(before) => self.acknowledged = Some(before),
+        }
+        self.packets.method = self.server.compression();
+        Ok(())
+    }
+
+    fn send(&mut self, payloads: &[Vec<u8>]) {
+        if !payloads.is_empty() {
+            self.under_way
+                .extend_from_slice(&self.packets.write(payloads));
+            self.sent_ms = self.now_ms;
+        }
+    }
+
+    /// One read of the node's socket. Whether it brought something.
+    fn deliver(&mut self, source: &Source) -> Result<bool, String> {
+        if !self.is_under_way() || !self.session.wants_input() {
+            return Ok(false);
+        }
+        let mut len = read_len(
+            &mut self.rng,
+            self.under_way.len().min(4 * UNDER_WAY_BYTES_MAX),
+        );
+        match self.session.memory() {
+            Some(mut memory) => {
+                len = len.min(memory.remaining_mut());
+                memory.put_slice(&self.under_way[..len]);
+            }
+            None => self.session.buffer().put_slice(&self.under_way[..len]),
+        }
+        self.under_way.advance(len);
+        self.tell(Input::Received, source).map(|()| true)
+    }
+}
+
+fn settings(method: Option<Method>) -> Settings {
+    let algorithm = method.map(|method| {
+        if method == Method::Zlib {
+            "zlib"
+        } else {
+            "zstd"
+        }
+    });
+    Settings {
+        user: USER.to_owned(),
+        password: Password::new(PASSWORD),
+        server_id: 33_070,
+        uuid: CLUSTER,
+        port: 3307,
+        heartbeat_ms: 250,
+        timeout_ms: 1_500,
+        semi_sync: true,
+        compression: Wanted::of_settings(algorithm, Some(1)).expect("MySQL has these"),
+        ssl_mode: SslMode::Preferred,
+        public_key: PublicKey::None,
+        random: [0; 32],
+    }
+}

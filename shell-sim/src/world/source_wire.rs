@@ -1,0 +1,78 @@
+//! A node's connection to the source, in runs that play all its bytes.
+
+use kingbus_core::node::port::{Input, SourceInput};
+use kingbus_core::source::{self, Output};
+
+use super::{WATCH_US, World};
+use crate::oracles::{Violation, the_source_is_understood};
+
+impl World {
+    /// Tells the session of a node something, if it has one.
+    pub(super) fn tell_session(
+        &mut self,
+        node: usize,
+        input: source::Input,
+    ) -> Result<(), Violation> {
+        let Some(link) = &mut self.hosts[node].link else {
+            return Ok(());
+        };
+        let Some(wire) = &mut link.wire else {
+            return Ok(());
+        };
+        wire.tell(input, self.sources.history(link.history))
+            .map_err(the_source_is_understood)?;
+        let acknowledged = wire.acknowledged.take();
+        self.acknowledge_soon(node, acknowledged, false);
+        Ok(())
+    }
+
+    /// Heartbeats are due, and a silent connection times out.
+    pub(super) fn watch_session(&mut self, node: usize) -> Result<(), Violation> {
+        let Some(link) = &mut self.hosts[node].link else {
+            return Ok(());
+        };
+        let Some(wire) = &mut link.wire else {
+            return Ok(());
+        };
+        wire.tick(WATCH_US / 1_000, self.sources.history(link.history))
+            .map_err(the_source_is_understood)?;
+        self.read_soon(node);
+        self.hear_session(node)
+    }
+
+    /// Gives a node what its session has for it.
+    pub(super) fn hear_session(&mut self, node: usize) -> Result<(), Violation> {
+        let life = self.hosts[node].life;
+        while let Some(link) = &mut self.hosts[node].link
+            && let Some(wire) = &mut link.wire
+        {
+            if let Some(before) = wire.acknowledged.take() {
+                self.acknowledge_soon(node, Some(before), false);
+                continue;
+            }
+            let epoch = link.epoch;
+            match wire.outputs.pop_front() {
+                None => break,
+                Some(Output::Begun) => {
+                    link.begun = true;
+                    self.input(node, life, Input::Source(SourceInput::Begun { epoch }))?;
+                }
+                Some(Output::Waits(waits)) => self.input(
+                    node,
+                    life,
+                    Input::Source(SourceInput::Waits { epoch, waits }),
+                )?,
+                Some(Output::Chunk { seq, body }) => self.give_chunk(node, seq, body)?,
+                Some(Output::Failed(failure)) if link.broken || link.refused => {
+                    self.probes.hit_if(link.broken, "silent_source_noticed");
+                    self.source_failed(node, life, epoch, failure)?;
+                }
+                Some(Output::Failed(failure)) => self.stream_failed(node, failure)?,
+                Some(other) => {
+                    return Err(the_source_is_understood(format!("{other:?} in a dump")));
+                }
+            }
+        }
+        Ok(())
+    }
+}
