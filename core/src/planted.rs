@@ -170,6 +170,7 @@ bugs! {
     // Purge and snapshots.
     PurgedOnlyHere = "purged-only-here": "A leader purges without an entry.",
     PurgeForgetsGtids = "purge-forgets-gtids": "What a purge takes is not in the purged set.",
+    SecondPurgeMissed = "second-purge-missed": "A purge that comes during another one deletes no segment.",
     PurgeOneTooFar = "purge-one-too-far": "The first entry that stays goes too.",
     PurgedUnderReader = "purged-under-reader":
         "A replica reads on when what it is to read is purged.",

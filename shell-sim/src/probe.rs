@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use kingbus_core::node::health::finding::Kind;
+
 use crate::schedule::{Harm, Structure};
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 183] = [
+pub const EXPECTED: [&str; 184] = [
     "account_of_the_log_used",
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
@@ -121,6 +123,7 @@ pub const EXPECTED: [&str; 183] = [
     "read_from_a_position",
     "recovered",
     "recovery_interrupted",
+    "refusal_logged",
     "replica_came_again",
     "replica_credit_used_up",
     "replica_finds_no_service",
@@ -209,9 +212,9 @@ const RARER: [&str; 12] = [
     "replica_told_of_a_loss",
 ];
 
-/// All names.
+/// All names. Each finding of a node counts under its own.
 pub fn known() -> impl Iterator<Item = &'static str> {
-    expected().chain(RARER)
+    expected().chain(RARER).chain(Kind::ALL.map(Kind::name))
 }
 
 fn expected() -> impl Iterator<Item = &'static str> {

@@ -234,14 +234,24 @@ impl Server {
                     .collect();
                 Some(values.map_or_else(
                     || vec![error(1193, "Unknown system variable")],
-                    |values| row(&values),
+                    |values| result(&[values]),
                 ))
             }
-            ("SHOW", names) if names.contains("'read_only'") => Some(row(&[
-                "read_only",
-                if source.read_only { "ON" } else { "OFF" },
-            ]
-            .map(str::to_owned))),
+            ("SHOW", names) if names.contains("'read_only'") => {
+                let mut rows = vec![
+                    ["read_only", if source.read_only { "ON" } else { "OFF" }]
+                        .map(str::to_owned)
+                        .to_vec(),
+                ];
+                rows.extend(
+                    source
+                        .facts()
+                        .variables
+                        .iter()
+                        .map(|(name, value)| vec![name.clone(), value.clone()]),
+                );
+                Some(result(&rows))
+            }
             _ => None,
         }
     }
@@ -281,15 +291,19 @@ pub fn error(code: u16, text: &str) -> Vec<u8> {
     [&[0xff], &code.to_le_bytes()[..], b"#HY000", text.as_bytes()].concat()
 }
 
-fn row(values: &[String]) -> Vec<Vec<u8>> {
-    let mut row = Vec::new();
-    for value in values {
-        put_lenenc(&mut row, value.len() as u64);
-        row.extend_from_slice(value.as_bytes());
+fn result(rows: &[Vec<String>]) -> Vec<Vec<u8>> {
+    let mut payloads = vec![vec![rows[0].len() as u8]];
+    payloads.extend(rows[0].iter().map(|_| COLUMN.to_vec()));
+    payloads.push(EOF.to_vec());
+    for values in rows {
+        let mut row = Vec::new();
+        for value in values {
+            put_lenenc(&mut row, value.len() as u64);
+            row.extend_from_slice(value.as_bytes());
+        }
+        payloads.push(row);
     }
-    let mut payloads = vec![vec![values.len() as u8]];
-    payloads.extend(values.iter().map(|_| COLUMN.to_vec()));
-    payloads.extend([EOF.to_vec(), row, EOF.to_vec()]);
+    payloads.push(EOF.to_vec());
     payloads
 }
 

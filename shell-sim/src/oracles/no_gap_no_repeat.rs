@@ -117,7 +117,7 @@ impl ReplicaStream {
         Ok(())
     }
 
-    /// A replica stops at a heartbeat from another file than it was told of last, or from before its position.
+    /// A replica stops at a heartbeat from another file than it was told of, or from before its position.
     /// It takes the position for its own, so nothing that it lacks may lie before that.
     fn beat(
         &mut self,

@@ -47,6 +47,7 @@ impl Schedule {
                 } else {
                     SCRUB_S_DEFAULT
                 },
+                rejoins: settings.rejoins > 0,
                 ..Conduct::default()
             },
             knows: Version::LAST,

@@ -45,8 +45,12 @@ settings! {
     learner_kib_s = 100 << 10,
     /// Nodes, from the first, that begin with the program before.
     older = 0,
+    /// 1: nodes may come back under a new number. No disk is emptied then, and none of them is to do so.
+    rejoins = 0,
     /// 1: a server follows the store and can take the source's place. 2: SRV records name it.
     standby = 0,
+    /// 1: it gets nothing before it is told to catch up.
+    standby_lags = 0,
     /// Time without a source after which it does, in milliseconds.
     failover_ms = 1_000,
 

@@ -106,6 +106,7 @@ impl Source {
         let mut source = Source {
             number: self.number,
             hand: Hand { life, ..self.hand },
+            variables: self.variables.clone(),
             first_number: self.first_number,
             files,
             files_from: self.files_from,

@@ -15,7 +15,7 @@ mod wire;
 
 use bytes::Bytes;
 use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::node::catalog::SourceFacts;
+use kingbus_core::node::catalog::{SourceFacts, SourceVariables};
 
 use self::events::Hand;
 pub use self::link::Link;
@@ -45,6 +45,7 @@ pub struct Source {
     /// Its number from 1: the address that the operator names, its server id, and its UUID.
     pub number: u64,
     hand: Hand,
+    variables: SourceVariables,
     /// Number of its first binlog file.
     first_number: u64,
     files: Vec<File>,
@@ -141,8 +142,10 @@ impl Source {
     }
 
     fn empty(seed: u64, number: u64, world: &Settings) -> Source {
+        let variable = (world.wire > 0).then(|| ("binlog_format".to_owned(), "ROW".to_owned()));
         Source {
             number,
+            variables: SourceVariables::new(variable.into_iter().collect()),
             hand: Hand::new(number as u32),
             first_number: 1,
             files: Vec::new(),
@@ -262,7 +265,7 @@ impl Source {
             owned,
             purged: self.purged.clone(),
             semi_sync: self.semi_sync.is_there(),
-            variables: Default::default(),
+            variables: self.variables.clone(),
             read_only: self.read_only,
         }
     }

@@ -11,7 +11,7 @@ use kingbus_core::types::{SegmentId, Slice};
 
 use super::{Event, World};
 use crate::operator::{DBA_TOKENS, FIND_TOKENS};
-use crate::oracles::{Violation, writes_are_numbered_upwards};
+use crate::oracles::{Violation, checkpoints_read_back, writes_are_numbered_upwards};
 use crate::trace::Note;
 
 impl World {
@@ -342,7 +342,12 @@ impl World {
             match op {
                 IndexOp::Row(row) => self.row_applied(node, row)?,
                 IndexOp::File(_) => self.probes.hit("binlog_file_begun"),
-                IndexOp::Checkpoint(_) => self.probes.hit("checkpoint_made"),
+                IndexOp::Checkpoint(checkpoint) => {
+                    self.probes.hit("checkpoint_made");
+                    if self.schedule.settings.wire > 0 {
+                        checkpoints_read_back(checkpoint)?;
+                    }
+                }
                 IndexOp::Forget(before) => {
                     self.oracles.purges.rows_forgotten(node, *before)?;
                 }

@@ -244,6 +244,13 @@ impl World {
         let furthest = self.hosts.iter().map(|host| host.applied).max();
         let behind = furthest.unwrap_or(0).saturating_sub(status.applied);
         let probes = &mut self.probes;
+        for finding in &status.findings {
+            let name = Kind::ALL
+                .into_iter()
+                .map(Kind::name)
+                .find(|name| *name == finding.name);
+            name.into_iter().for_each(|name| probes.hit(name));
+        }
         let is_lone = self.oracles.members.last().voters().count() == 1;
         probes.hit_if(
             is_lone && self.oracles.members.is_learner(node),
@@ -268,6 +275,7 @@ impl World {
         lacks(&self.sources, &self.oracles, &self.wishes, said, replicas)
             .or_else(|| self.consumer_lacks())
             .or_else(|| self.lacks_repair())
+            .or_else(|| self.lacks_deletion())
     }
 
     /// Whether the run may stop.

@@ -54,12 +54,27 @@ impl World {
             (row.content == Content::Command).then(|| Command::decode(&body, Version::LAST));
         match command {
             Some(Ok(Command::SetSource { .. })) => self.hosts[node].refused = false,
+            Some(Ok(Command::Refuse(_))) => self.probes.hit("refusal_logged"),
             Some(Ok(Command::Purge { by: 0, base, .. })) => self.purged_by_itself(&base)?,
             _ => {}
         }
         self.probes
             .hit_if(self.oracles.purges.first(node) > before, "purged");
         Ok(())
+    }
+
+    /// A member that has not deleted a segment of which all is purged.
+    pub(super) fn lacks_deletion(&self) -> Option<String> {
+        (0..self.hosts.len())
+            .filter(|node| self.takes_part(*node))
+            .find_map(|node| {
+                let (disk, first) = (&self.hosts[node].disk, self.oracles.purges.first(node));
+                let needed = disk.index.file(first)?.span.segment;
+                let (oldest, _) = *disk.segments.list().first()?;
+                // The segment of a snapshot may end before the first entry.
+                (oldest.0 + 1 < needed.0)
+                    .then(|| format!("node {} has not deleted segment {oldest}", node + 1))
+            })
     }
 
     pub(super) fn segments_forgotten(

@@ -158,6 +158,7 @@ impl World {
 
     fn carry_out_order(&mut self, server: u64, order: &Order) -> Result<(), Violation> {
         match order {
+            Order::Look if self.schedule.settings.standby_lags > 0 => {}
             Order::Look => {
                 let lag = self.commits.below(LAG_MAX + 1) as usize;
                 self.sources

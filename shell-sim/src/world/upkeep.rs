@@ -171,7 +171,7 @@ impl World {
             })
     }
 
-    fn takes_part(&self, node: usize) -> bool {
+    pub(super) fn takes_part(&self, node: usize) -> bool {
         let is_member = self
             .oracles
             .members

@@ -31,10 +31,15 @@ enum Stage {
     Idle,
     /// The index is asked where the log's first entry lies.
     Asking { token: u64 },
-    /// A segment must be begun: the log begins with segment `first`.
-    Rotating { first: SegmentId },
-    /// That segment is being written; when it is durable, what is before entry `below` goes.
-    Begun { seq: u64, below: Index },
+    /// A segment must be begun: the log begins with segment `first`, which has entry `located`.
+    Rotating { first: SegmentId, located: Index },
+    /// That segment is being written; when it is durable, what is before entry `below` goes. That
+    /// is behind `located` if another purge came meanwhile, whose segments are still to be looked for.
+    Begun {
+        seq: u64,
+        below: Index,
+        located: Index,
+    },
 }
 
 impl Purge {
@@ -56,7 +61,7 @@ impl Purge {
     /// The first segment that stays, for the segment that is begun now.
     pub(in crate::node) fn first_segment(&self, now: SegmentId) -> SegmentId {
         match self.stage {
-            Stage::Rotating { first } => first,
+            Stage::Rotating { first, .. } => first,
             Stage::Idle | Stage::Asking { .. } | Stage::Begun { .. } => now,
         }
     }
@@ -70,7 +75,17 @@ impl Purge {
 
     /// Write `seq` says that the log begins with entry `below`.
     pub(in crate::node) fn begun(&mut self, seq: u64, below: Index) {
-        self.stage = Stage::Begun { seq, below };
+        let located = match self.stage {
+            Stage::Rotating { located, .. } if !planted(Bug::SecondPurgeMissed) => located,
+            Stage::Idle | Stage::Asking { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {
+                below
+            }
+        };
+        self.stage = Stage::Begun {
+            seq,
+            below,
+            located,
+        };
     }
 }
 
@@ -116,7 +131,10 @@ impl Node {
             if planted(Bug::DeletedEarly) {
                 self.forget_segments(first);
             }
-            Stage::Rotating { first }
+            Stage::Rotating {
+                first,
+                located: file.first,
+            }
         } else {
             self.purge.done = file.first;
             Stage::Idle
@@ -126,9 +144,13 @@ impl Node {
     /// All writes up to `seq` are durable.
     pub(in crate::node) fn purge_durable(&mut self, seq: u64) {
         match self.purge.stage {
-            Stage::Begun { seq: due, below } if due <= seq => {
+            Stage::Begun {
+                seq: due,
+                below,
+                located,
+            } if due <= seq => {
                 self.purge.stage = Stage::Idle;
-                self.purge.done = self.purge.done.max(below);
+                self.purge.done = self.purge.done.max(located);
                 self.forget_rows(below);
                 self.forget_segments(self.writer.first_segment());
             }
