@@ -32,7 +32,7 @@ use super::port::{Effect, Order, Outcome, SourceEffect};
 use super::state::catalog::{Command, SourceDefinition};
 use super::state::succession::{CANDIDATES_MAX, Server, SuccessionChange, Switch, Targets};
 use crate::planted::{Bug, planted};
-use crate::types::{TICK_MS, Tick};
+use crate::types::{Index, TICK_MS, Tick};
 use crate::version::Version;
 
 /// Candidates are asked so often how they are.
@@ -73,6 +73,8 @@ pub(super) struct Failover {
     catches_up: bool,
     /// Why the last try was given up, and when.
     failed: Option<(String, Tick)>,
+    /// What this leader proposed last, with its entry.
+    proposed: Option<(Index, SuccessionChange)>,
 }
 
 /// Why a source is replaced.
@@ -294,12 +296,18 @@ impl Node {
     }
 
     fn propose_succession(&mut self, change: SuccessionChange) {
-        // If it is not taken, the next tick comes to the same.
-        self.propose_command(&Command::Succeed {
-            by: 0,
-            number: 0,
-            change,
-        });
+        // Each tick comes to the same until it is applied, also if it is not taken now.
+        let is_under_way =
+            |(entry, last): &(Index, _)| *entry > self.applied.index && *last == change;
+        if !self.failover.proposed.as_ref().is_some_and(is_under_way)
+            && self.propose_command(&Command::Succeed {
+                by: 0,
+                number: 0,
+                change: change.clone(),
+            })
+        {
+            self.failover.proposed = Some((Index(self.raft.raft.raft_log.last_index()), change));
+        }
     }
 
     /// Takes the next step to another source.
