@@ -139,7 +139,7 @@ mod tests {
     fn memory_is_used_again_when_nobody_holds_what_was_in_it() {
         let buffers = Buffers::default();
         let mut first = buffers.take(CHUNK_BYTES_MAX, 0);
-        first.memory().extend([7; CHUNK_BYTES_MAX]);
+        first.memory().extend(vec![7; CHUNK_BYTES_MAX]);
         let place = first.as_ptr();
         let shared = buffers.share(first);
         let part = shared.slice(10..20);
@@ -192,8 +192,8 @@ mod tests {
     fn what_outgrew_its_buffer_is_not_kept() {
         let buffers = Buffers::default();
         let mut bytes = buffers.take(CHUNK_BYTES_MAX, 0);
-        bytes.memory().extend([2; MEMORY_BYTES]);
-        assert_eq!(buffers.share(bytes), [2; MEMORY_BYTES][..]);
+        bytes.memory().extend(vec![2; MEMORY_BYTES + 1]);
+        assert_eq!(buffers.share(bytes), vec![2; MEMORY_BYTES + 1]);
         assert!(buffers.spare().is_empty());
     }
 
@@ -202,7 +202,7 @@ mod tests {
         let buffers = Buffers::default();
         let full = |_| {
             let mut buffer = buffers.take(CHUNK_BYTES_MAX, 0);
-            buffer.memory().extend([0; CHUNK_BYTES_MAX]);
+            buffer.memory().extend(vec![0; CHUNK_BYTES_MAX]);
             buffers.share(buffer)
         };
         let held: Vec<Bytes> = (0..SPARE_MAX + 5).map(full).collect();

@@ -5,8 +5,10 @@
 
 use std::path::Path;
 
+use kingbus_core::archive::TextSearch;
 use kingbus_core::event::listing::{FIRST_BYTES, INFO_BYTES_MAX, Listed, Listing};
-use kingbus_core::event::{Header, kind};
+use kingbus_core::event::{Header, kind, make_rotate};
+use kingbus_core::replica::{EventRow, EventRows, Events};
 use proptest::prelude::*;
 
 fn read(file: &str) -> Vec<u8> {
@@ -63,6 +65,79 @@ fn a_real_server_lists_the_same() {
         compared += 1;
     }
     assert_eq!(compared, 33);
+}
+
+#[test]
+fn a_dump_is_listed_as_its_file_is_and_within_its_limit() {
+    let file = "mysql-9.7/transaction-payload.binlog";
+    let (all, named) = (listed(file), make_rotate(1, "binlog.000001", 4, true));
+    let dump = [&named, &read(file)[4..]].concat().repeat(2);
+    for (offset, rows) in [
+        (0, None),
+        (0, Some(0)),
+        (3, Some(1)),
+        (9, Some(20)),
+        (9_999, None),
+    ] {
+        let mut made = EventRows::new(Events {
+            file: None,
+            from: None,
+            offset,
+            rows,
+        });
+        assert!(made.take(&dump[..named.len() + 30]) && !made.take(&dump[named.len() + 30..]));
+        let made = made.rows().expect("few").into_iter().map(
+            |EventRow {
+                 position,
+                 end,
+                 kind,
+                 server_id,
+                 info,
+                 ..
+             }| {
+                row(
+                    position as usize,
+                    end as usize,
+                    Listed {
+                        kind,
+                        server_id,
+                        info,
+                    },
+                )
+            },
+        );
+        let due = all
+            .iter()
+            .skip(offset as usize)
+            .take(rows.unwrap_or(u64::MAX) as usize);
+        assert!(made.eq(due.cloned()), "{offset}, {rows:?}");
+    }
+}
+
+#[test]
+fn a_search_finds_the_statements_that_are_listed() {
+    for file in [
+        "mysql-5.6/ddl.binlog",
+        "mysql-9.7/ddl.binlog",
+        "mysql-9.7/no-checksum.binlog",
+    ] {
+        let mut found = Vec::new();
+        TextSearch::new("create  `TABLE`")
+            .take(&read(file), |one| found.push(one))
+            .expect("a file");
+        assert_eq!(
+            found.len(),
+            listed(file)
+                .iter()
+                .filter(|row| row.contains("CREATE TABLE"))
+                .count()
+        );
+        let last = found.last().expect("there is one");
+        assert_eq!(
+            last.previous.map(|gtid| gtid.gno + 1),
+            Some(last.transaction.gtid.gno)
+        );
+    }
 }
 
 fn event(kind: u8, body: &[u8]) -> Vec<u8> {

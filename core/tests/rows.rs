@@ -103,26 +103,147 @@ fn every_file_is_read_and_every_transaction_ends() {
 }
 
 #[test]
-fn names_and_signs_change_nothing_else() {
-    let values = |file: &str| -> Vec<Vec<Value>> {
-        let lines = lines(file);
-        let rows = lines.iter().filter(|line| !line["after"].is_null());
-        let values = rows.map(|line| {
-            let row = line["after"].as_object().expect("a row");
-            row.values().cloned().collect()
-        });
-        values.collect()
+fn history_tells_what_full_metadata_does() {
+    let images = |lines: &[Value]| -> Vec<Value> {
+        lines
+            .iter()
+            .map(|line| json!([line["before"], line["after"]]))
+            .collect()
     };
-    // Objects are sorted by name here, so that the columns of a row come in another order.
-    let sorted = |mut rows: Vec<Vec<Value>>| {
-        rows.iter_mut()
-            .for_each(|row| row.sort_by_key(Value::to_string));
-        rows
-    };
-    let named = sorted(values("mysql-9.7/row-full-metadata.binlog"));
-    let unnamed = sorted(values("mysql-9.7/row-types.binlog"));
-    assert_eq!(named.len(), unnamed.len());
-    assert!(!named.is_empty());
+    let (full, unnamed) = (
+        lines("mysql-9.7/row-full-metadata.binlog"),
+        "mysql-9.7/row-types.binlog",
+    );
+    let named = told(
+        &events(unnamed),
+        Wanted {
+            history: Some(Default::default()),
+            ..Wanted::default()
+        },
+    );
+    assert_eq!(images(&named[..full.len()]), images(&full));
+    assert_eq!(of(&lines(unnamed), "insert")[0]["unknown"], "names");
+}
+
+/// The values are those of `row-full-metadata.sql`, but for a timestamp that is made 0.
+#[test]
+fn update_of_all_types_in_each_format() {
+    let mut events = events("mysql-9.7/row-full-metadata.binlog");
+    while let Some(at) = events
+        .windows(4)
+        .position(|bytes| bytes == 1_000_000_000u32.to_be_bytes())
+    {
+        events[at..at + 4].fill(0);
+    }
+    let all = [Format::Kingbus, Format::Debezium, Format::Maxwell].map(|format| {
+        let lines = told(
+            &events,
+            Wanted {
+                format,
+                ..Wanted::default()
+            },
+        );
+        let line = lines
+            .iter()
+            .map(Value::to_string)
+            .find(|line| line.contains("updated"));
+        line.expect("an update")
+            .replace("vvvv", "")
+            .replace("TExM", "")
+    });
+    insta::assert_snapshot!(all.join("\n\n"));
+}
+
+#[test]
+fn server_sent_events_are_the_lines_with_an_id_behind_each_transaction() {
+    let (file, mut out) = ("mysql-9.7/xa.binlog", Vec::new());
+    Changes::new(Wanted {
+        is_event_stream: true,
+        ..Wanted::default()
+    })
+    .take(&events(file), &mut out)
+    .expect("lines");
+    let mut sent = str::from_utf8(&out).expect("text").split("\n\n");
+    for line in lines(file) {
+        let id = if line["last"] == true {
+            format!("\nid: {}", line["scn"])
+        } else {
+            String::new()
+        };
+        let data = sent
+            .next()
+            .and_then(|event| event.strip_prefix("data: ")?.strip_suffix(&id));
+        assert_eq!(
+            serde_json::from_str(data.expect("an event")).ok(),
+            Some(line)
+        );
+    }
+}
+
+#[test]
+fn names_change_with_the_transaction_that_the_history_says() {
+    let file = "mysql-9.7/json-partial.binlog";
+    let renamed = of(&lines(file), "update")[1]["scn"]
+        .as_u64()
+        .expect("a number");
+    let mut history = History::default();
+    for (number, text) in [
+        (0, "CREATE TABLE c.j (a INT, b JSON, c JSON)"),
+        (renamed, "ALTER TABLE c.j CHANGE a z INT"),
+    ] {
+        history.follow(
+            number,
+            &Statement {
+                text: text.into(),
+                ..Statement::default()
+            },
+        );
+    }
+    history.until = 1_000;
+    let told = told(
+        &events(file),
+        Wanted {
+            history: Some(history.into()),
+            ..Wanted::default()
+        },
+    );
+    let keys: Vec<_> = of(&told, "update")
+        .iter()
+        .map(|line| line["before"].clone())
+        .collect();
+    assert_eq!(
+        keys,
+        [json!({ "a": 1 }), json!({ "z": 1 }), json!({ "z": 1 })]
+    );
+}
+
+#[test]
+fn a_reader_does_not_remember_every_table() {
+    let mut events = events("mysql-9.7/json-partial.binlog");
+    let (bounds, mut changes) = (bounds(&events), Changes::new(Wanted::default()));
+    let gtids = bounds
+        .iter()
+        .rev()
+        .skip(1)
+        .find(|at| events[*at + 4] == kind::GTID);
+    let last = *gtids.expect("a transaction");
+    changes
+        .take(&events[..last], &mut Vec::new())
+        .expect("lines");
+    for id in 0..3_000u16 {
+        for pair in bounds.windows(2) {
+            if matches!(
+                events[pair[0] + 4],
+                kind::TABLE_MAP | kind::PARTIAL_UPDATE_ROWS
+            ) {
+                events[pair[0] + HEADER_LEN..][..2].copy_from_slice(&id.to_le_bytes());
+            }
+        }
+        changes
+            .take(&events[last..], &mut Vec::new())
+            .expect("lines");
+    }
+    assert!((1..2_000).contains(&format!("{changes:?}").matches("Described").count()));
 }
 
 #[test]

@@ -238,6 +238,12 @@ mod tests {
 
     #[test]
     fn small_documents_are_read() {
+        for (number, said) in [(-2.0f64, "-2.0"), (2.5, "2.5"), (1e300, "1e300")] {
+            assert_eq!(
+                text(&[&[0x0b], &number.to_le_bytes()[..]].concat()).as_deref(),
+                Some(said)
+            );
+        }
         // {"a": 1, "b": [true, "x"]}, as MySQL stores it.
         let document = [
             0, 2, 0, 32, 0, 18, 0, 1, 0, 19, 0, 1, 0, 5, 1, 0, 2, 20, 0, b'a', b'b', 2, 0, 12, 0,

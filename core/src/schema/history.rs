@@ -303,3 +303,74 @@ fn push(states: &mut Vec<(u64, State)>, number: u64, state: State) {
     }
     states.drain(..states.len().saturating_sub(VERSIONS_MAX));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The table `d.t` behind these statements.
+    fn after(texts: &[&str], is_doubtful: bool) -> Option<Definition> {
+        let mut history = History::default();
+        for (number, text) in (1..).zip(texts) {
+            let (database, text, is_doubtful) =
+                ("d".into(), (*text).into(), is_doubtful && number > 1);
+            history.follow(
+                number,
+                &Statement {
+                    database,
+                    text,
+                    is_doubtful,
+                    ..Statement::default()
+                },
+            );
+        }
+        history
+            .at(&("d".to_owned(), "t".to_owned()), u64::MAX)
+            .0
+            .cloned()
+    }
+
+    #[test]
+    fn an_altered_table_is_one_that_was_made_so_unless_in_doubt() {
+        for (text, columns) in [
+            (
+                "ALTER TABLE t ADD c INT NOT NULL UNIQUE KEY FIRST",
+                "c INT, a INT KEY, b TEXT",
+            ),
+            (
+                "ALTER TABLE t ADD (c DATE, INDEX (c)), DROP b",
+                "a INT KEY, c DATE",
+            ),
+            (
+                "ALTER TABLE t CHANGE a z BIGINT ZEROFILL AFTER b",
+                "b TEXT, z SERIAL KEY",
+            ),
+            (
+                "ALTER TABLE t RENAME COLUMN b TO a, RENAME COLUMN a TO b",
+                "b INT KEY, a TEXT",
+            ),
+            (
+                "ALTER TABLE t MODIFY b TEXT ASCII",
+                "a INT KEY, b TEXT CHARACTER SET latin1",
+            ),
+            (
+                "ALTER TABLE t DROP PRIMARY KEY, ADD PRIMARY KEY (b(3))",
+                "a INT, b TEXT KEY",
+            ),
+            ("DROP INDEX `PRIMARY` ON t", "a INT, b TEXT"),
+            ("RENAME TABLE t TO u, u TO t", "a INT KEY, b TEXT"),
+            ("ALTER TABLE t RENAME TO u", ""),
+            ("DROP TABLE IF EXISTS u, d.t", ""),
+            ("DROP DATABASE d", ""),
+        ] {
+            let texts = ["CREATE TABLE t (a INT, b TEXT, PRIMARY KEY (a))", text];
+            let made = || after(&[&format!("CREATE TABLE t ({columns})")], false).expect(columns);
+            assert_eq!(
+                after(&texts, false),
+                (!columns.is_empty()).then(made),
+                "{text}"
+            );
+            assert_eq!(after(&texts, true), None, "{text}");
+        }
+    }
+}

@@ -65,7 +65,7 @@ fn behind_comments(mut rest: &str) -> Option<&str> {
             [b'/', b'*', b'!', ..] => rest[3..].trim_start_matches(|c: char| c.is_ascii_digit()),
             [b'/', b'*', ..] => rest[2..].split_once("*/")?.1,
             [b'*', b'/', ..] => &rest[2..],
-            [b'#', ..] | [b'-', b'-', ..=b' ', ..] => rest.split_once('\n')?.1,
+            [b'#', ..] | [b'-', b'-', 0..=b' ', ..] => rest.split_once('\n')?.1,
             _ => return Some(rest),
         };
     }

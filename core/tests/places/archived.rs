@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kingbus_core::archive::{Import, Inventory, Lookup, Manifest, Next, Oldest, Replay, Survey};
 use kingbus_core::chunk::Chunk;
-use kingbus_core::event::{Header, MAGIC, event_len, kind};
+use kingbus_core::event::{Header, MAGIC, event_len, kind, make_clock};
 use kingbus_core::gtid::{GtidSet, Tsid};
 use kingbus_core::node::clock::Scn;
 use kingbus_core::node::port::Sought;
@@ -17,15 +17,15 @@ use crate::store::{Asked, Dump, Store};
 use crate::{Files, Shape, at, binlog, shape, stored};
 
 /// A store, and an archive of all its files but the last.
-struct Both {
-    files: Files,
-    store: Store,
-    manifests: Vec<Arc<Manifest>>,
+pub(crate) struct Both {
+    pub(crate) files: Files,
+    pub(crate) store: Store,
+    pub(crate) manifests: Vec<Arc<Manifest>>,
     oldest: Oldest,
 }
 
 impl Both {
-    fn of(shapes: &[Shape]) -> Both {
+    pub(crate) fn of(shapes: &[Shape]) -> Both {
         let (files, store) = stored(
             &[shapes, &[Shape::Small(2), Shape::File, Shape::Small(2)]].concat(),
             0,
@@ -69,7 +69,7 @@ impl Both {
         Inventory::new(self.manifests.clone())
     }
 
-    fn bytes(&self, name: &str) -> Vec<u8> {
+    pub(crate) fn bytes(&self, name: &str) -> Vec<u8> {
         let (_, events) = self
             .files
             .0
@@ -112,7 +112,7 @@ impl Both {
     }
 }
 
-fn gtids(first: u64, last: u64) -> GtidSet {
+pub(crate) fn gtids(first: u64, last: u64) -> GtidSet {
     let mut set = GtidSet::new();
     set.add_range(Tsid::untagged(binlog::UUID), first, last);
     set
@@ -132,7 +132,7 @@ fn transactions(mut events: &[u8]) -> Vec<&[u8]> {
     .collect()
 }
 
-fn block() -> impl Strategy<Value = usize> {
+pub(crate) fn block() -> impl Strategy<Value = usize> {
     prop_oneof![7usize..40, 1_000usize..2_000_000]
 }
 
@@ -260,6 +260,32 @@ fn client_is_served_up_to_a_gap_and_told_what_is_missing() {
             Some(first)
         );
     }
+}
+
+#[test]
+fn reader_is_told_numbers_where_it_skips_and_gets_no_file_that_it_has() {
+    let both = Both::small();
+    let mut request = Asked::Lacking(gtids(1, 7).minus(&gtids(2, 2))).request();
+    request.clock = true;
+    let mut replay = Replay::new(request, 33_070, &both.oldest).expect("it is purged");
+    let (mut out, mut files) = (Vec::new(), Vec::new());
+    while let Next::File(file) = replay.choose(&both.inventory(), &both.oldest) {
+        assert_eq!(
+            replay
+                .take(&both.bytes(&file.name), &mut out)
+                .and(replay.end(&mut out)),
+            Ok(())
+        );
+        files.push(file.name.clone());
+    }
+    assert_eq!(files, ["binlog.000001", "binlog.000003"]);
+    let events = transactions(&out);
+    let before: Vec<_> = events
+        .windows(2)
+        .filter(|pair| pair[1][4] == kind::GTID)
+        .map(|pair| pair[0])
+        .collect();
+    assert_eq!(before, [make_clock(1), make_clock(7)]);
 }
 
 #[test]

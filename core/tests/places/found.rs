@@ -9,10 +9,10 @@ use proptest::prelude::*;
 use crate::{Files, Shape, binlog, shape, stored};
 
 /// When the transaction with number 0 would have been committed.
-const COMMITTED_US: u64 = 1_795_200_000_000_000;
+pub(crate) const COMMITTED_US: u64 = 1_795_200_000_000_000;
 
 /// File, position and length of each transaction, in their order.
-fn transactions(files: &Files) -> Vec<(String, u64, u64)> {
+pub(crate) fn transactions(files: &Files) -> Vec<(String, u64, u64)> {
     let mut all = Vec::new();
     for (name, bytes) in &files.0 {
         let (mut at, mut begins) = (0, 0);

@@ -4,6 +4,7 @@ mod archived;
 #[path = "../source/binlog.rs"]
 #[allow(dead_code)]
 mod binlog;
+mod cut;
 mod found;
 mod store;
 

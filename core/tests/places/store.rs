@@ -221,6 +221,10 @@ impl Store {
         })
     }
 
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&Row, &Bytes)> {
+        self.rows.iter().zip(&self.bodies)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }

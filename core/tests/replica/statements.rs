@@ -25,6 +25,14 @@ fn table(sqls: &[&str]) -> String {
 }
 
 #[test]
+fn character_sets() {
+    insta::assert_snapshot!(table(&[
+        "SHOW CHARACTER SET LIKE 'ascii'",
+        "SHOW COLLATION LIKE 'ascii%'"
+    ]));
+}
+
+#[test]
 fn selects() {
     insta::assert_snapshot!(table(&[
         "SELECT 1",
@@ -227,6 +235,10 @@ fn operators_change_something_and_replicas_do_not() {
         (
             "CHANGE REPLICATION SOURCE TO SOURCE_SSL_CA='ca.pem'",
             "ERR 1235",
+        ),
+        (
+            "CHANGE REPLICATION SOURCE TO REQUIRE_TABLE_PRIMARY_KEY_CHECK=ON",
+            "REQUIRE_TABLE_PRIMARY_KEY_CHECK",
         ),
         ("KILL 7", "ERR 1094"),
     ] {

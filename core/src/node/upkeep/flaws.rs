@@ -167,3 +167,46 @@ impl Flaws {
         all
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn flaw(first: Index, last: Index) -> Flaw {
+        let (place, what, reaches, bodies, gtids) = Default::default();
+        Flaw {
+            first,
+            last,
+            place,
+            what,
+            reaches,
+            bodies,
+            gtids,
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn they_are_a_set_of_entries(steps in prop::collection::vec((1..30u64, 0..9u64, 0..3), 0..12)) {
+            let (mut flaws, mut entries) = (Flaws::default(), BTreeSet::new());
+            for (first, more, kind) in steps {
+                let (flaw, range) = (flaw(Index(first), Index(first + more)), first..=first + more);
+                prop_assert_eq!(flaws.is_news(&flaw), !entries.is_superset(&range.clone().collect()));
+                if kind == 0 {
+                    flaws.remove(flaw.first, flaw.last);
+                    entries.retain(|entry| !range.contains(entry));
+                } else {
+                    flaws.add(flaw.into());
+                    entries.extend(range);
+                }
+                let said = flaws.status();
+                prop_assert!(said.iter().flat_map(|one| one.first..=one.last).eq(entries.clone()));
+                prop_assert!(said.is_sorted_by(|one, next| one.last + 1 < next.first));
+            }
+        }
+    }
+}

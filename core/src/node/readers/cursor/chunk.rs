@@ -166,7 +166,7 @@ impl Cursor {
         table.filter(|one| one.offset + one.len <= before).count() as u64
     }
 
-    /// The bytes of a chunk that the replica does not have. The last slice ends with the chunk, and may be empty.
+    /// The bytes of a chunk that the replica lacks. The last slice ends with the chunk, and may be empty.
     fn slices(&self, span: Span, chunk: &ChunkRow) -> Vec<Slice> {
         let whole = Slice {
             span,

@@ -1,0 +1,122 @@
+//! Bounds and conditions hold when a command is applied, whatever its sender knew.
+
+use kingbus_core::node::applied::Applied;
+use kingbus_core::node::catalog::{Command, Sealed, SourceDefinition, Start};
+use kingbus_core::node::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
+use kingbus_core::node::meta::Meta;
+use kingbus_core::node::schemas::NewSchemas;
+use kingbus_core::node::succession::{CANDIDATES_MAX, SuccessionChange, Switch};
+use kingbus_core::types::{Index, SegmentId, Span};
+use kingbus_core::version::Version;
+use raft::eraftpb::Entry;
+
+/// The state behind these commands, which are the entries from 2 on.
+fn after(commands: impl IntoIterator<Item = Command>) -> Applied {
+    let mut applied = Applied::default();
+    for (index, command) in (1..).zip([Command::Speak(Version::LAST)].into_iter().chain(commands)) {
+        let entry = Entry {
+            index,
+            term: 1,
+            data: command.encode().into(),
+            ..Entry::default()
+        };
+        let span = Span {
+            segment: SegmentId(1),
+            offset: index,
+            len: entry.data.len() as u32,
+        };
+        applied.apply(&mut Meta::of(&entry, span, Version::LAST).expect("an entry"));
+    }
+    applied
+}
+
+#[test]
+fn consumers_are_bounded_and_those_that_are_there_go_on() {
+    let all = (0..=CONSUMERS_MAX)
+        .chain([0])
+        .zip(0..)
+        .map(|(name, number)| {
+            let consumer = Consumer {
+                name: name.to_string(),
+                scn: Default::default(),
+                entry: Index(1),
+                said_s: number,
+            };
+            Command::Consume {
+                by: 1,
+                number,
+                change: ConsumerChange::Is(consumer),
+            }
+        });
+    let consumers = after(all).catalog.consumers;
+    assert_eq!(consumers.iter().count(), CONSUMERS_MAX);
+    assert!(consumers.get("0").is_some_and(|first| first.said_s > 0));
+}
+
+#[test]
+fn a_history_replaces_only_the_one_that_it_was_made_of() {
+    let kept = |replaced: &[Option<u64>]| {
+        let all = replaced.iter().map(|entry| NewSchemas {
+            needs: Index(1),
+            replaces: entry.map(Index),
+            history: vec![1],
+        });
+        after(all.map(|new| Command::Schemas {
+            by: 1,
+            number: 1,
+            new: Some(new),
+        }))
+        .schemas
+        .map(|kept| kept.entry.0)
+    };
+    assert_eq!(
+        [
+            kept(&[Some(1)]),
+            kept(&[None, None]),
+            kept(&[None, Some(2), Some(2)])
+        ],
+        [None, Some(3), Some(3)]
+    );
+}
+
+#[test]
+fn sources_that_were_replaced_are_candidates_up_to_the_bound() {
+    let all = (0..20).flat_map(|port| {
+        let (host, user, compression, encryption) = Default::default();
+        let (password, start) = (Sealed(Vec::new()), Start::Earliest);
+        let source = SourceDefinition {
+            host,
+            port,
+            user,
+            password,
+            start,
+            semi_sync: true,
+            compression,
+            encryption,
+        };
+        let switch = Switch {
+            to: source.server(),
+            promotes: true,
+            left: true,
+            retires: false,
+            stays: false,
+        };
+        [
+            Command::Succeed {
+                by: 1,
+                number: 1,
+                change: SuccessionChange::Switch(Some(switch)),
+            },
+            Command::SetSource {
+                by: 1,
+                number: 1,
+                definition: Some(source),
+            },
+        ]
+    });
+    let succession = after(all).catalog.succession;
+    assert_eq!(
+        (succession.candidates.len(), succession.switch),
+        (CANDIDATES_MAX, None)
+    );
+}
