@@ -23,6 +23,8 @@ pub struct Change {
     pub line: usize,
     /// In words.
     pub what: String,
+    /// The text of its line.
+    pub code: String,
     /// Whether the changed file has it: some do not compile.
     pub is_written: bool,
 }
@@ -45,6 +47,7 @@ enum Kind {
 
 struct Changes<'a> {
     file: &'a str,
+    text: &'a str,
     wrong: &'a [usize],
     known: &'a mut Vec<Change>,
     edits: Vec<Edit>,
@@ -60,6 +63,7 @@ pub fn change(
     let parsed = syn::parse_file(text).map_err(|error| format!("{file}: {error}"))?;
     let mut changes = Changes {
         file,
+        text,
         wrong,
         known,
         edits: Vec::new(),
@@ -92,6 +96,13 @@ impl Changes<'_> {
             file: self.file.to_owned(),
             line: first,
             what: what.into(),
+            code: self
+                .text
+                .lines()
+                .nth(first - 1)
+                .unwrap_or_default()
+                .trim()
+                .to_owned(),
             is_written,
         });
         is_written.then_some(id)
@@ -164,6 +175,23 @@ fn is_test(attributes: &[Attribute]) -> bool {
     })
 }
 
+/// Whether a condition holds only with a planted defect.
+fn is_planted(expr: &Expr) -> bool {
+    match expr {
+        Expr::Call(call) => {
+            matches!(&*call.func, Expr::Path(name) if name.path.is_ident("planted"))
+        }
+        Expr::Binary(ExprBinary {
+            op: BinOp::And(_),
+            left,
+            right,
+            ..
+        }) => is_planted(left) || is_planted(right),
+        Expr::Paren(inner) => is_planted(&inner.expr),
+        _ => false,
+    }
+}
+
 /// Whether a chain of conditions has a pattern in it.
 fn has_pattern(expr: &Expr) -> bool {
     match expr {
@@ -182,6 +210,29 @@ impl<'ast> Visit<'ast> for Changes<'_> {
     fn visit_item_const(&mut self, _: &'ast ItemConst) {}
     fn visit_item_static(&mut self, _: &'ast ItemStatic) {}
     fn visit_variant(&mut self, _: &'ast Variant) {}
+
+    // Planted defects are not the product, and to switch one on would prove nothing.
+    fn visit_expr(&mut self, expr: &'ast Expr) {
+        match expr {
+            Expr::Unary(not) if is_planted(&not.expr) => {}
+            Expr::If(choice) if is_planted(&choice.cond) => choice
+                .else_branch
+                .iter()
+                .for_each(|(_, other)| self.visit_expr(other)),
+            Expr::Match(choice) if is_planted(&choice.expr) => {
+                let sound = choice
+                    .arms
+                    .iter()
+                    .filter(|arm| &self.text[arm.pat.span().byte_range()] != "true");
+                sound
+                    .collect::<Vec<_>>()
+                    .into_iter()
+                    .for_each(|arm| self.visit_arm(arm));
+            }
+            _ if is_planted(expr) => {}
+            _ => visit::visit_expr(self, expr),
+        }
+    }
 
     fn visit_expr_repeat(&mut self, repeat: &'ast ExprRepeat) {
         self.visit_expr(&repeat.expr);

@@ -2,7 +2,9 @@
 //!
 //! All are in one build: each is behind a switch, and the variable `KINGBUS_MUTANT` turns one on.
 
+mod case;
 mod changes;
+mod report;
 mod trial;
 
 use std::collections::BTreeMap;
@@ -78,11 +80,12 @@ fn files(folder: &Path, below: &Path, all: &mut Vec<PathBuf>) -> std::io::Result
     Ok(())
 }
 
+/// The words for an error with this file.
+fn failed(path: &Path) -> impl Fn(std::io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
 fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<(), String> {
-    let failed = |path: &Path| {
-        let path = path.display().to_string();
-        move |error: std::io::Error| format!("{path}: {error}")
-    };
     let errors = match without {
         Some(file) => fs::read_to_string(file).map_err(failed(file))?,
         None => String::new(),
@@ -104,29 +107,34 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
         let changed = match name.as_str() {
             "lib.rs" => changed.replacen(
                 "\npub mod ",
-                "\n#[allow(missing_docs)]\npub mod mutants;\npub mod ",
+                "\n#![allow(warnings, missing_docs, unused)]\npub mod mutants;\npub mod ",
                 1,
             ),
             _ => changed,
         };
-        let target = to.join(&path);
-        // A file that stays as it is need not be compiled again.
-        if fs::read_to_string(&target).ok().as_ref() != Some(&changed) {
-            fs::write(&target, changed).map_err(failed(&target))?;
-        }
+        update(&to.join(&path), &changed)?;
     }
-    fs::write(to.join("mutants.rs"), SWITCH).map_err(failed(to))?;
+    update(&to.join("mutants.rs"), SWITCH)?;
     for change in known.iter().filter(|change| change.is_written) {
         let Change {
             id,
             file,
             line,
             what,
+            code,
             ..
         } = change;
-        lines.push_str(&format!("{id}\t{file}\t{line}\t{what}\n"));
+        lines.push_str(&format!("{id}\t{line}\t{file}\t{what}\t{code}\n"));
     }
     fs::write(list, lines).map_err(failed(list))
+}
+
+/// A file that stays as it is need not be compiled again.
+fn update(path: &Path, text: &str) -> Result<(), String> {
+    match fs::read_to_string(path) {
+        Ok(has) if has == text => Ok(()),
+        Ok(_) | Err(_) => fs::write(path, text).map_err(failed(path)),
+    }
 }
 
 /// `core/src/gtid/set.rs:12:7: error...`: 12. What comes again has its cause nearby: with each time, a line

@@ -1,14 +1,36 @@
-//! Which change is on. Each function is what it says, but for the change of its number.
+//! Which change is on. Each function is what it says, but for the change of its number, and asks for its
+//! switch only where the change makes a difference.
 
+use std::fs::File;
+use std::io::Write;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 static ON: LazyLock<u32> = LazyLock::new(|| {
     let text = std::env::var("KINGBUS_MUTANT");
     text.map_or(0, |text| text.parse().expect("the number of a change"))
 });
 
+/// Gets the number of each switch that is asked for.
+static REACHED: LazyLock<Option<File>> = LazyLock::new(|| {
+    let path = std::env::var_os("KINGBUS_REACHED")?;
+    Some(File::options().append(true).open(path).expect("it was made"))
+});
+
+/// The switches that were asked for, and are off.
+static OFF: [AtomicBool; 1 << 16] = [const { AtomicBool::new(false) }; 1 << 16];
+
 #[inline]
 pub fn on(change: u32) -> bool {
+    !OFF[change as usize].load(Relaxed) && look_up(change)
+}
+
+#[cold]
+fn look_up(change: u32) -> bool {
+    if let Some(mut file) = REACHED.as_ref() {
+        file.write_all(&change.to_le_bytes()).expect("there is space");
+    }
+    OFF[change as usize].store(*ON != change, Relaxed);
     *ON == change
 }
 
@@ -24,32 +46,32 @@ pub fn ne<A: PartialEq<B> + ?Sized, B: ?Sized>(change: u32, a: &A, b: &B) -> boo
 
 #[inline]
 pub fn lt<A: PartialOrd<B> + ?Sized, B: ?Sized>(change: u32, a: &A, b: &B) -> bool {
-    if on(change) { a <= b } else { a < b }
+    a < b || a == b && on(change)
 }
 
 #[inline]
 pub fn le<A: PartialOrd<B> + ?Sized, B: ?Sized>(change: u32, a: &A, b: &B) -> bool {
-    if on(change) { a < b } else { a <= b }
+    a < b || a == b && !on(change)
 }
 
 #[inline]
 pub fn gt<A: PartialOrd<B> + ?Sized, B: ?Sized>(change: u32, a: &A, b: &B) -> bool {
-    if on(change) { a >= b } else { a > b }
+    a > b || a == b && on(change)
 }
 
 #[inline]
 pub fn ge<A: PartialOrd<B> + ?Sized, B: ?Sized>(change: u32, a: &A, b: &B) -> bool {
-    if on(change) { a > b } else { a >= b }
+    a > b || a == b && !on(change)
 }
 
 #[inline]
 pub fn min<T: Ord>(change: u32, a: T, b: T) -> T {
-    if on(change) { a.max(b) } else { a.min(b) }
+    if a != b && on(change) { a.max(b) } else { a.min(b) }
 }
 
 #[inline]
 pub fn max<T: Ord>(change: u32, a: T, b: T) -> T {
-    if on(change) { a.min(b) } else { a.max(b) }
+    if a != b && on(change) { a.min(b) } else { a.max(b) }
 }
 
 #[inline]

@@ -2,19 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
-use std::thread::{self, sleep};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use std::{fs, io};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, thread};
 
 use clap::Args;
 
-/// What takes longer never ends.
-const ENDLESS: Duration = Duration::from_secs(120);
+use crate::case::Case;
+use crate::failed;
+use crate::report::{Caught, Listed, table, unexplained};
 
-/// A first look finds most of them at once.
-const SEEDS_FIRST: [u64; 2] = [20, 200];
+/// The other seeds with which a scenario is played.
+const VARIANTS: [u64; 3] = [101, 102, 103];
+
+/// Scenarios that take longer get no variants, and no precedence.
+const SLOW: Duration = Duration::from_millis(150);
 
 /// What is tried, and how.
 #[derive(Debug, Args)]
@@ -31,6 +34,9 @@ pub struct Trial {
     /// Folder with the scenarios.
     #[arg(long)]
     scenarios: PathBuf,
+    /// Folder with `survivors.tsv`. It gets `last.tsv`.
+    #[arg(long)]
+    tables: PathBuf,
     /// So many changes, drawn from all.
     #[arg(long, default_value_t = 300)]
     sample: usize,
@@ -40,35 +46,26 @@ pub struct Trial {
     /// Only these.
     #[arg(long, value_name = "NUMBER")]
     only: Vec<u32>,
-    /// Seeds of the simulator for each.
-    #[arg(long, default_value_t = 1000)]
+    /// Seeds of the simulator to choose from.
+    #[arg(long, default_value_t = 2000)]
     seeds: u64,
+    /// Seconds of the simulator for each change.
+    #[arg(long, default_value_t = 10)]
+    seconds: u64,
     /// At once.
     #[arg(long, default_value_t = 1)]
     jobs: usize,
 }
 
-/// Who noticed a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Caught {
-    Simulator,
-    Tests,
-    Nobody,
-}
-
-#[derive(Clone, Debug)]
-struct Listed {
-    id: u32,
-    file: String,
-    text: String,
-}
-
 impl Trial {
     /// Tries them, and prints who noticed what.
     pub fn run(&self) -> Result<(), String> {
-        let text = fs::read_to_string(&self.list);
-        let text = text.map_err(|error| format!("{}: {error}", self.list.display()))?;
-        let mut all: Vec<Listed> = text.lines().filter_map(listed).collect();
+        let read = |path: &Path| fs::read_to_string(path).map_err(failed(path));
+        let explained = read(&self.tables.join("survivors.tsv"))?;
+        let mut all: Vec<Listed> = read(&self.list)?
+            .lines()
+            .filter_map(Listed::parse)
+            .collect();
         let count = all.len();
         let clock = SystemTime::now().duration_since(UNIX_EPOCH);
         let draw = self
@@ -81,60 +78,156 @@ impl Trial {
                 .filter(|one| self.only.contains(&one.id))
                 .collect(),
         };
-        println!("{} of {count} changes, drawn by {draw}", drawn.len());
-        let (left, tried) = (Mutex::new(drawn), Mutex::new(Vec::new()));
+        let (tests, schedules) = (self.survey_tests()?, self.survey_schedules()?);
+        let tried = self.each(&drawn, |one| {
+            let (caught, how) = self.who_notices(one.id, &schedules, &tests);
+            println!("{caught:?}\t{}\t{}\t{}\t{how}", one.id, one.line, one.key);
+            (one, caught)
+        });
+        let (seeds, seconds) = (self.seeds, self.seconds);
+        let table = format!(
+            "# Of {count} changes: --draw {draw} --seeds {seeds} --seconds {seconds}\n{}",
+            table(&tried)
+        );
+        println!("\n{table}");
+        for one in unexplained(&tried, &explained) {
+            println!(
+                "not in survivors.tsv: change {}, {}:{}",
+                one.id,
+                one.file(),
+                one.line
+            );
+        }
+        let last = self.tables.join("last.tsv");
+        match self.only.is_empty() {
+            true => fs::write(&last, table).map_err(failed(&last)),
+            false => Ok(()),
+        }
+    }
+
+    fn who_notices(&self, id: u32, schedules: &[Case], tests: &[Case]) -> (Caught, String) {
+        let [mut schedules, tests] = [schedules, tests].map(|all| {
+            all.iter()
+                .filter(|case| case.reaches(id))
+                .collect::<Vec<_>>()
+        });
+        // Scenarios first. Then the quickest schedule for each way through the code, then the next one.
+        let mut ways = BTreeMap::<&[u32], usize>::new();
+        schedules.sort_by_cached_key(|&case| match case.variants.is_empty() {
+            true => *ways
+                .entry(case.around(id))
+                .and_modify(|nth| *nth += 1)
+                .or_insert(1),
+            false => 0,
+        });
+        let mut in_time = schedules
+            .iter()
+            .scan(Duration::from_secs(self.seconds), |left, case| {
+                *left = left.checked_sub(case.takes)?;
+                Some(case)
+            });
+        if let Some(case) = in_time.find(|case| case.notices(id)) {
+            return (Caught::Simulator, case.name());
+        }
+        let reached = format!("reached by {} schedules", schedules.len());
+        match tests.iter().find(|case| case.notices(id)) {
+            Some(case) => (Caught::Tests, format!("{reached}; {}", case.name())),
+            None => (
+                Caught::Nobody,
+                format!("{reached} and {} tests", tests.len()),
+            ),
+        }
+    }
+
+    /// Scenarios and seeds, the quickest first.
+    fn survey_schedules(&self) -> Result<Vec<Case>, String> {
+        let files = fs::read_dir(&self.scenarios).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let mut cases = self.each(&files.map_err(failed(&self.scenarios))?, |file| {
+            self.survey_scenario(&file.path())
+        });
+        let seeds: Vec<_> = (0..self.seeds)
+            .map(|seed| format!("--seed={seed}"))
+            .collect();
+        cases.extend(self.each(&seeds, |seed| {
+            self.survey(&self.simulator, &["run", "--quiet", seed])
+        }));
+        quickest_first(cases)
+    }
+
+    fn survey_scenario(&self, file: &Path) -> Result<Case, String> {
+        let survey = |file: &Path| {
+            self.survey(
+                &self.simulator,
+                &["run", "--quiet", &format!("--file={}", file.display())],
+            )
+        };
+        let (mut case, text) = (
+            survey(file)?,
+            fs::read_to_string(file).map_err(failed(file))?,
+        );
+        let rest: String = text
+            .split_inclusive('\n')
+            .filter(|line| !line.starts_with("seed:"))
+            .collect();
+        for seed in VARIANTS.iter().filter(|_| case.takes < SLOW) {
+            let other = self
+                .list
+                .with_file_name(file.file_name().expect("a file"))
+                .with_extension(seed.to_string());
+            fs::write(&other, format!("seed: {seed}\n{rest}")).map_err(failed(&other))?;
+            case.variants.extend(survey(&other));
+        }
+        Ok(case)
+    }
+
+    /// The quickest first.
+    fn survey_tests(&self) -> Result<Vec<Case>, String> {
+        let mut all = Vec::new();
+        for program in &self.tests {
+            let list = Command::new(program)
+                .arg("--list")
+                .output()
+                .map_err(failed(program))?;
+            let list = String::from_utf8_lossy(&list.stdout);
+            all.extend(
+                list.lines()
+                    .filter_map(|line| Some((program, line.strip_suffix(": test")?.to_owned()))),
+            );
+        }
+        let cases = self.each(&all, |(program, name)| {
+            self.survey(program, &["--exact", name])
+        });
+        quickest_first(cases)
+    }
+
+    fn survey(&self, program: &Path, arguments: &[&str]) -> Result<Case, String> {
+        Case::survey(
+            program,
+            arguments,
+            self.list.parent().expect("a file is in a folder"),
+        )
+    }
+
+    /// What `work` makes of each, on several threads.
+    fn each<'a, T: Sync, U: Send>(&self, all: &'a [T], work: impl Fn(&'a T) -> U + Sync) -> Vec<U> {
+        let mut done: Vec<Option<U>> = all.iter().map(|_| None).collect();
+        let left = Mutex::new(all.iter().zip(&mut done));
+        let next = || left.lock().expect("no trial panics").next();
         thread::scope(|scope| {
             for _ in 0..self.jobs.max(1) {
                 scope.spawn(|| {
-                    loop {
-                        let next = left.lock().expect("no trial panics").pop();
-                        let Some(one) = next else { return };
-                        let caught = self.who_notices(one.id);
-                        println!("{caught:<9?}  {:>5}  {}", one.id, one.text);
-                        tried.lock().expect("no trial panics").push((one, caught));
-                    }
+                    std::iter::from_fn(next).for_each(|(one, done)| *done = Some(work(one)))
                 });
             }
         });
-        print_table(&tried.into_inner().expect("no trial panics"));
-        Ok(())
-    }
-
-    fn who_notices(&self, id: u32) -> Caught {
-        let mut first = 0;
-        let ranges = SEEDS_FIRST.into_iter().filter(|end| *end < self.seeds);
-        for end in ranges.chain([self.seeds]) {
-            let seeds = format!("{first}..{end}");
-            if !passes(id, &self.simulator, &["soak", "--seeds", &seeds]) {
-                return Caught::Simulator;
-            }
-            first = end;
-        }
-        let scenarios = scenarios(&self.scenarios).unwrap_or_default();
-        let fails = |file: &PathBuf| {
-            let file = file.display().to_string();
-            !passes(id, &self.simulator, &["run", "--quiet", "--file", &file])
-        };
-        if scenarios.iter().any(fails) {
-            return Caught::Simulator;
-        }
-        match self.tests.iter().all(|test| passes(id, test, &["--quiet"])) {
-            true => Caught::Nobody,
-            false => Caught::Tests,
-        }
+        done.into_iter().flatten().collect()
     }
 }
 
-fn listed(line: &str) -> Option<Listed> {
-    let mut parts = line.split('\t');
-    let (id, file) = (parts.next()?.parse().ok()?, parts.next()?.to_owned());
-    let text = format!("{file}:{}: {}", parts.next()?, parts.next()?);
-    Some(Listed { id, file, text })
-}
-
-fn scenarios(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let all = fs::read_dir(folder)?;
-    all.map(|entry| Ok(entry?.path())).collect()
+fn quickest_first(cases: Vec<Result<Case, String>>) -> Result<Vec<Case>, String> {
+    let mut cases = cases.into_iter().collect::<Result<Vec<_>, _>>()?;
+    cases.sort_by_key(|case| case.takes);
+    Ok(cases)
 }
 
 /// So many of them, each as likely as the others.
@@ -150,50 +243,4 @@ fn sample(all: &mut Vec<Listed>, count: usize, draw: u64) -> Vec<Listed> {
         drawn.push(all.swap_remove(random as usize % all.len()));
     }
     drawn
-}
-
-/// Whether a program finds nothing wrong with the change. One that never ends does.
-fn passes(id: u32, program: &Path, arguments: &[&str]) -> bool {
-    let mut command = Command::new(program);
-    command
-        .args(arguments)
-        .env("KINGBUS_MUTANT", id.to_string());
-    command
-        .env("PROPTEST_RNG_SEED", "1")
-        .env("PROPTEST_FAILURE_PERSISTENCE", "off");
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
-    let mut child = command.spawn().expect("what was built runs");
-    let begun = Instant::now();
-    loop {
-        if let Some(ended) = child.try_wait().expect("a child can be asked for") {
-            return ended.success();
-        }
-        if begun.elapsed() > ENDLESS {
-            // An error means that it has ended just now.
-            let _ = child.kill();
-            let _ = child.wait();
-            return false;
-        }
-        sleep(Duration::from_millis(10));
-    }
-}
-
-fn print_table(tried: &[(Listed, Caught)]) {
-    let mut folders = BTreeMap::<&str, [usize; 3]>::new();
-    for (one, caught) in tried {
-        let folder = one.file.rsplit_once('/').map_or("", |(folder, _)| folder);
-        for name in [folder, "~ all"] {
-            folders.entry(name).or_default()[*caught as usize] += 1;
-        }
-    }
-    println!(
-        "\n{:<28} {:>9} {:>9} {:>9}",
-        "core/src", "simulator", "tests", "nobody"
-    );
-    for (name, [simulator, tests, nobody]) in folders {
-        println!("{name:<28} {simulator:>9} {tests:>9} {nobody:>9}");
-    }
 }
