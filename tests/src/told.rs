@@ -21,7 +21,8 @@ fn finding(node: &Node, name: &str) -> Option<(String, String)> {
     Some((text("urgency")?, text("text")?))
 }
 
-fn metrics(node: &Node) -> String {
+/// What it answers to `GET /metrics`.
+pub fn metrics(node: &Node) -> String {
     let response = http::request(node.admin(), "GET", "/metrics", "");
     response.map_or_else(|_| String::new(), |response| response.body)
 }

@@ -75,8 +75,28 @@ fn number(node: &Node, pointer: &str) -> u64 {
 fn wait_repaired(node: &Node) {
     wait::until("it is repaired", seconds(60), || {
         let disk = &node.status()?["disk"];
-        (disk["repaired"] != 0 && disk["damage"][0].is_null()).then_some(())
+        (disk["repaired"].as_u64()? > 0 && disk["damage"][0].is_null()).then_some(())
     });
+    let metrics = told::metrics(node);
+    let [repairs, _, _, ratio] = [
+        "repairs_total",
+        "damaged_entries",
+        "scrub_passes_total",
+        "scrub_progress_ratio",
+    ]
+    .map(|name| {
+        let line = metrics
+            .lines()
+            .find(|line| line.starts_with(&format!("kingbus_{name}")));
+        line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+            .expect(name)
+    });
+    assert!(repairs >= 1.0 && ratio <= 1.0, "{metrics}");
+    let (text, _) = node.command(&["status"], None);
+    assert!(
+        text.contains("% read") && !text.contains("repairs since the start: 0"),
+        "{text}"
+    );
 }
 
 /// The segments alone have all of the source's bytes: no cache and no index helps.

@@ -280,6 +280,18 @@ pub fn first_load(seconds: u64, round: &mut u64, way: Way) -> Load {
     }
 }
 
+impl Load {
+    /// The same at the higher rate.
+    pub fn busy(self) -> Load {
+        let (rate, writers) = LOADS[1];
+        Load {
+            rate,
+            writers,
+            ..self
+        }
+    }
+}
+
 /// Who sees transactions.
 enum Reader {
     Dump(Dump),

@@ -1,4 +1,4 @@
-//! What the scrub costs commits and readers: the same nodes with it and without, in turn.
+//! What the scrub costs commits, drains and readers: the same nodes with it and without, in turn.
 
 use std::fs;
 use std::time::Instant;
@@ -6,6 +6,7 @@ use std::time::Instant;
 use kingbus_core::node::config::SCRUB_S_DEFAULT;
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
@@ -13,7 +14,7 @@ use super::fanout::PLAIN;
 use super::figures::{Figures, rate};
 use super::{Arguments, latency};
 
-/// Each node scrubs as fast as it does by default with so much binlog.
+/// Each node scrubs at least as fast as it does by default with so much binlog.
 const LOG_BYTES: u64 = 1 << 40;
 
 pub fn cost(arguments: &Arguments, figures: &mut Figures) {
@@ -30,17 +31,16 @@ pub fn cost(arguments: &Arguments, figures: &mut Figures) {
             (node.status()?["disk"]["scrub"]["passes"] != 0).then_some(())
         });
     }
-    let mut ways = [
-        ("scrubbing: ", SCRUB_S_DEFAULT * bytes / LOG_BYTES),
-        ("resting: ", SCRUB_S_DEFAULT),
-    ];
+    let mut ways = [("scrubbing: ", LOG_BYTES), ("resting: ", bytes)];
     let mut round = 0;
     for _ in 0..if arguments.quick { 1 } else { arguments.rounds } {
-        for (way, within_s) in ways {
-            scrub_within(&mut cluster, within_s);
-            let load = latency::first_load(2, &mut round, PLAIN);
-            let [_, ms] = latency::through_nodes(&cluster, &source, load, 0).medians();
-            figures.add_one_of_many(&format!("{way}latency_200_ms"), "ms", ms);
+        for (way, log_bytes) in ways {
+            scrub_within(&mut cluster, SCRUB_S_DEFAULT * bytes / log_bytes);
+            let mut load = || latency::first_load(1, &mut round, PLAIN);
+            for (rate, load) in [(200, load()), (2000, load().busy())] {
+                let [_, ms] = latency::through_nodes(&cluster, &source, load, 0).medians();
+                figures.add_one_of_many(&format!("{way}latency_{rate}_ms"), "ms", ms);
+            }
             let began = Instant::now();
             for node in &cluster.nodes {
                 Dump::start(node.port(), 1, "").read_transactions(transactions);
@@ -50,10 +50,23 @@ pub fn cost(arguments: &Arguments, figures: &mut Figures) {
                 "MB/s",
                 rate(3 * bytes, began.elapsed()),
             );
+            figures.add_one_of_many(&format!("{way}drain_mbs"), "MB/s", drain(&cluster, &source));
         }
         ways.reverse();
     }
     figures.print_pairs("scrubbing: ", "resting: ");
+}
+
+/// How fast the nodes take in what the source wrote during a pause.
+fn drain(cluster: &Cluster, source: &Server) -> f64 {
+    let (leader, before) = (&cluster.nodes[cluster.leader()], source.binlog_bytes());
+    assert!(leader.command(&["source", "pause"], None).1);
+    source.run(&["UPDATE load_.backlog SET n = -1 - n WHERE n BETWEEN -16 AND 15"]);
+    let (executed, began) = (source.executed(), Instant::now());
+    assert!(leader.command(&["source", "resume"], None).1);
+    cluster.wait_executed(&executed, seconds(60));
+    let took = began.elapsed();
+    rate(source.binlog_bytes() - before, took)
 }
 
 fn scrub_within(cluster: &mut Cluster, within_s: u64) {
