@@ -13,12 +13,17 @@ use crate::wait::{self, seconds};
 use crate::{http, ports};
 
 /// Moto takes any credentials. The checksum is for the object lock.
-pub const CREDENTIALS: [(&str, &str); 4] = [
+pub const CREDENTIALS: [(&str, &str); 5] = [
+    ("GOOGLE_SERVICE_ACCOUNT_KEY", NO_GOOGLE_KEY),
     ("AWS_CHECKSUM_ALGORITHM", "sha256"),
     ("AWS_ACCESS_KEY_ID", "test"),
     ("AWS_SECRET_ACCESS_KEY", "test"),
     ("AWS_REGION", "us-east-1"),
 ];
+
+/// With it no token is fetched. A client that misses its endpoint stays on this machine.
+const NO_GOOGLE_KEY: &str = r#"{"private_key": "", "private_key_id": "", "client_email": "",
+    "disable_oauth": true, "gcs_base_url": "http://127.0.0.1:0"}"#;
 
 /// The server, which ends when this is dropped.
 #[derive(Debug)]
@@ -110,6 +115,17 @@ enum Fault {
 /// Every longer answer ends here, in the middle of its body.
 const ANSWER_BYTES_MAX: u64 = 1_500_000;
 
+/// Google's XML API is that of S3 but for the signature and the condition of a put.
+fn as_s3(head: &str) -> String {
+    if head.contains("AWS4-HMAC") {
+        return head.to_owned();
+    }
+    let signed = "\r\nauthorization: AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/s3/aws4_request\r\n";
+    head.replace("authorization:", "x-token:")
+        .replacen("\r\n", signed, 1)
+        .replace("x-goog-if-generation-match: 0", "if-none-match: *")
+}
+
 /// Passes one request on. Moto ends the connection behind its answer.
 fn relay(mut client: TcpStream, port: u16, fault: Option<Fault>) -> io::Result<()> {
     let (mut from, mut head, mut body) = (BufReader::new(&client), String::new(), Vec::new());
@@ -128,7 +144,7 @@ fn relay(mut client: TcpStream, port: u16, fault: Option<Fault>) -> io::Result<(
         Some(Fault::LosesAnswer) | None => {}
     }
     let (mut server, mut answer) = (TcpStream::connect(("127.0.0.1", port))?, Vec::new());
-    server.write_all(&[head.as_bytes(), &body].concat())?;
+    server.write_all(&[as_s3(&head).as_bytes(), &body].concat())?;
     server.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
     client.write_all(if fault == Some(Fault::LosesAnswer) {
         &[]

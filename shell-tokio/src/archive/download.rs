@@ -118,12 +118,6 @@ impl Download {
         Ok(Some(block))
     }
 
-    /// Reads all that is left.
-    pub async fn finish(mut self) -> Result<(), Trouble> {
-        while self.next().await?.is_some() {}
-        Ok(())
-    }
-
     async fn end(&mut self) -> Result<(), Trouble> {
         while self.receive().await? {}
         let is_right = self.digest.take().is_none_or(|digest| {

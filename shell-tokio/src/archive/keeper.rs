@@ -223,13 +223,13 @@ impl Keeper {
         let file = self
             .copy(bucket, &file, Some(PutMode::Create).filter(|_| !is_there))
             .await?;
-        match Download::proving(bucket, &file)?.finish().await {
+        match self.read_back(Download::proving(bucket, &file)?).await {
             Err(Trouble::Lost(_)) if bucket.has_manifest(&file.name).await? => {
                 return Err(bucket.is_taken(&file.name));
             }
             Err(Trouble::Lost(_)) => {
                 self.copy(bucket, &file, Some(PutMode::Overwrite)).await?;
-                Download::proving(bucket, &file)?.finish().await?;
+                self.read_back(Download::proving(bucket, &file)?).await?;
             }
             read => read?,
         }
@@ -237,6 +237,13 @@ impl Keeper {
         info!("{} is archived: {} bytes", file.name, file.bytes);
         ARCHIVED_BYTES.fetch_add(file.bytes, Ordering::Relaxed);
         *locked(&self.archive.trouble) = None;
+        Ok(())
+    }
+
+    async fn read_back(&self, mut download: Download) -> Result<(), Trouble> {
+        while let Some(block) = download.next().await? {
+            self.archive.pace.rest(block.len()).await;
+        }
         Ok(())
     }
 
@@ -265,6 +272,7 @@ impl Keeper {
             if let Some(upload) = upload {
                 upload.take(&bytes).await?;
             }
+            self.archive.pace.rest(bytes.len()).await;
         }
         survey.finish(&file.gtids)?;
         if let Some(upload) = upload {

@@ -10,6 +10,7 @@ mod bucket;
 mod download;
 mod keeper;
 mod key;
+mod pace;
 mod place;
 mod recall;
 mod spares;
@@ -72,6 +73,7 @@ pub struct Archive {
     seen: Mutex<Option<Seen>>,
     /// Why the keeper's last round failed.
     trouble: Mutex<Option<String>>,
+    pace: pace::Pace,
 }
 
 /// What a listing showed.

@@ -115,7 +115,15 @@ pub(super) fn open(
     }
     if let Some(endpoint) = &given.endpoint {
         let is_plain = endpoint.starts_with("http://").to_string();
-        settings.push((format!("{prefix}endpoint"), endpoint.clone()));
+        let name = if *prefix == "google_" {
+            "base_url"
+        } else {
+            "endpoint"
+        };
+        settings.push((
+            format!("{prefix}{name}"),
+            endpoint.trim_end_matches('/').to_owned(),
+        ));
         settings.push((format!("{prefix}allow_http"), is_plain));
     }
     if let Some(region) = &given.region {

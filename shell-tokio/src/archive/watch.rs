@@ -35,6 +35,8 @@ const WARNING_PAUSE: Duration = Duration::from_secs(60);
 pub struct Waiting {
     /// How many.
     pub files: usize,
+    /// Their lengths.
+    pub bytes: u64,
     /// The first of them.
     pub first: Option<String>,
     /// The last commit in the first one that tells it, in microseconds since 1970.
@@ -54,6 +56,7 @@ impl Waiting {
             };
             if !is_archived {
                 waiting.files += 1;
+                waiting.bytes += listed.bytes;
                 waiting
                     .first
                     .get_or_insert_with(|| listed.file.name.clone());
@@ -123,6 +126,12 @@ async fn report(archive: &Archive, requests: &Requests) {
             .given()
             .map(|_| Waiting::among(&files, archive, &status))
             .unwrap_or_default();
+        archive.pace.set(
+            waiting.bytes,
+            &status.retention,
+            status.quiet_ms,
+            status.disk.state == "ok",
+        );
         if waiting.files == 0 {
             rested = Instant::now();
         }

@@ -61,8 +61,10 @@ pub(super) struct ArchiveSection {
     /// A folder that is there, or `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER`, `az://CONTAINER/FOLDER`.
     pub(super) url: String,
     /// `http://HOST:PORT` or `https://HOST:PORT` of a server that speaks as the provider does.
+    /// Default: the provider's own
     pub(super) endpoint: Option<String>,
     /// Region of an S3 bucket.
+    /// Default: as `AWS_REGION` says, or us-east-1
     pub(super) region: Option<String>,
     /// Ask the provider's machine for credentials.
     /// Default: `false`

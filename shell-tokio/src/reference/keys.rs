@@ -34,6 +34,8 @@ const BASE: &str = r#"
     secret = "0123456789abcdef"
     secret_before = "fedcba9876543210"
     nodes = [{ id = 1, address = "a:1" }]
+    [archive]
+    url = "/a"
 "#;
 
 const HEAD: &str = "

@@ -207,3 +207,16 @@ fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
     let of = |server: &Server| server.row::<(u64, u64)>(sums).expect("a row");
     assert_eq!(of(&other), of(&source));
 }
+
+#[test]
+fn bucket_of_google_is_reached_at_its_endpoint() {
+    let scratch = Scratch::new("archive-google");
+    let s3 = S3::start(&scratch, "binlog");
+    let section = format!(
+        "url = \"gs://binlog/shop\"\nendpoint = \"{}/\"\n",
+        s3.unreliable().0
+    );
+    let (cluster, source) = stage(&scratch, 1, &section);
+    fill(&source, 3, 100);
+    assert_archived(&cluster.nodes[0], &source, &scratch.folder("files"));
+}

@@ -1,0 +1,77 @@
+//! The archive shares cores and disks with commits. It takes its time while they come and little waits.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use kingbus_core::node::limits::Limits;
+use tokio::time::sleep;
+
+use super::blocks::BLOCK_BYTES;
+
+/// Rest after each block that is uploaded or read back: about a minute for 1 GiB.
+const REST: Duration = Duration::from_millis(25);
+
+/// With more binlog waiting, the archive hurries: MySQL's largest file, twice.
+const WAITING_BYTES_MAX: u64 = 2 << 30;
+
+/// A source that sent nothing for so long is idle.
+const QUIET_MS: u64 = 1_000;
+
+/// How fast the keeper works.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    hurries: AtomicBool,
+    bytes: AtomicUsize,
+}
+
+impl Pace {
+    /// So many bytes wait. It hurries long before retention stops keeping them, and when space runs short.
+    pub(super) fn set(&self, waiting: u64, limits: &Limits, quiet_ms: u64, has_space: bool) {
+        let is_much = waiting > WAITING_BYTES_MAX.min(limits.held_bytes / 4);
+        let is_idle = waiting > 0 && quiet_ms >= QUIET_MS;
+        self.hurries
+            .store(is_much || is_idle || !has_space, Ordering::Relaxed);
+    }
+
+    /// The keeper has dealt with so many bytes more.
+    pub(super) async fn rest(&self, bytes: usize) {
+        if let Some(rest) = self.due(bytes) {
+            sleep(rest).await;
+        }
+    }
+
+    fn due(&self, bytes: usize) -> Option<Duration> {
+        let blocks =
+            (self.bytes.fetch_add(bytes, Ordering::Relaxed) % BLOCK_BYTES + bytes) / BLOCK_BYTES;
+        (blocks > 0 && !self.hurries.load(Ordering::Relaxed)).then(|| REST * blocks as u32)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_rests_only_while_commits_come_and_nothing_is_at_risk() {
+        let rests = |waiting, held_bytes, quiet_ms, has_space| {
+            let pace = Pace::default();
+            pace.set(
+                waiting,
+                &Limits {
+                    held_bytes,
+                    ..Limits::default()
+                },
+                quiet_ms,
+                has_space,
+            );
+            (0..40)
+                .filter_map(|_| pace.due(BLOCK_BYTES / 4))
+                .sum::<Duration>()
+        };
+        assert_eq!(rests(1 << 30, 16 << 30, 5, true), 10 * REST);
+        assert_eq!(rests(3 << 30, 16 << 30, 5, true), Duration::ZERO);
+        assert_eq!(rests(1 << 30, 2 << 30, 5, true), Duration::ZERO);
+        assert_eq!(rests(1 << 30, 16 << 30, 5_000, true), Duration::ZERO);
+        assert_eq!(rests(1 << 30, 16 << 30, 5, false), Duration::ZERO);
+    }
+}
