@@ -77,21 +77,17 @@ fn wait_repaired(node: &Node) {
         let disk = &node.status()?["disk"];
         (disk["repaired"].as_u64()? > 0 && disk["damage"][0].is_null()).then_some(())
     });
-    let metrics = told::metrics(node);
-    let [repairs, _, _, ratio] = [
-        "repairs_total",
-        "damaged_entries",
-        "scrub_passes_total",
-        "scrub_progress_ratio",
-    ]
-    .map(|name| {
-        let line = metrics
-            .lines()
-            .find(|line| line.starts_with(&format!("kingbus_{name}")));
-        line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
-            .expect(name)
+    // Metrics are of the status that was sampled last.
+    wait::until("the metrics tell of it", told::TOLD_IN, || {
+        let metrics = told::metrics(node);
+        let value = |name: &str| {
+            let name = format!("kingbus_{name} ");
+            let text = metrics.lines().find_map(|line| line.strip_prefix(&name));
+            text?.parse::<f64>().ok()
+        };
+        value("damaged_entries").and(value("scrub_passes_total"))?;
+        (value("repairs_total")? >= 1.0 && value("scrub_progress_ratio")? <= 1.0).then_some(())
     });
-    assert!(repairs >= 1.0 && ratio <= 1.0, "{metrics}");
     let (text, _) = node.command(&["status"], None);
     assert!(
         text.contains("% read") && !text.contains("repairs since the start: 0"),
