@@ -6,6 +6,7 @@ use kingbus_core::node::clock::Scn;
 use kingbus_core::node::port::Sought;
 use proptest::prelude::*;
 
+use crate::store::Store;
 use crate::{Files, Shape, binlog, shape, stored};
 
 /// When the transaction with number 0 would have been committed.
@@ -78,4 +79,37 @@ fn what_is_not_there_is_said() {
     assert!(first.is_first && first.gtid.gno == 1);
     assert!(refused(Sought::Scn(Scn(4))).contains("the last is 3"));
     assert!(refused(Sought::Scn(Scn(0))).contains("the first is 1"));
+}
+
+/// A busy store of 300 transactions with these commit times.
+fn committed(us: fn(u64) -> Option<u64>) -> Store {
+    let mut binlog = binlog::Binlog::new(true);
+    binlog.committed_us = us;
+    for _ in 0..300 {
+        binlog.transaction(&[60]);
+    }
+    Store::of(&binlog, 0, true)
+}
+
+#[test]
+fn without_commit_times_the_seconds_of_the_events_count() {
+    let store = committed(|_| None);
+    let found = store
+        .find(Sought::Time(COMMITTED_US), 3)
+        .expect("all are of that second");
+    assert_eq!((found.gtid.gno, found.committed_us), (1, COMMITTED_US));
+    assert!(store.find(Sought::Time(COMMITTED_US + 1), 3).is_err());
+}
+
+#[test]
+fn where_commit_times_overlap_a_later_transaction_is_found_with_its_number() {
+    let store = committed(|gno| Some(COMMITTED_US + (gno ^ 7)));
+    for us in (0..280).map(|us| COMMITTED_US + us) {
+        let found = store
+            .find(Sought::Time(us), 3)
+            .expect("later ones are there");
+        let gno = found.gtid.gno;
+        assert!((us..us + 32).contains(&found.committed_us), "{found:?}");
+        assert_eq!((found.scn, found.before.count()), (Scn(gno), gno - 1));
+    }
 }

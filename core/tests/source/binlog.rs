@@ -21,6 +21,8 @@ pub(crate) struct Binlog {
     /// When the server was started whose first file comes next.
     pub(crate) started: u32,
     pub(crate) executed: GtidSet,
+    /// When the transaction of a number is committed. Before MySQL 8.0 no event says that.
+    pub(crate) committed_us: fn(u64) -> Option<u64>,
     /// The events sent, made-up ones too.
     pub(crate) stream: Vec<Vec<u8>>,
     /// The bytes of the file's events, from position 4 on.
@@ -37,6 +39,7 @@ impl Binlog {
             number: 0,
             started: 0,
             executed: GtidSet::new(),
+            committed_us: |gno| Some(1_795_200_000_000_000 + gno),
             stream: Vec::new(),
             bytes: Vec::new(),
         };
@@ -88,6 +91,13 @@ impl Binlog {
 
     /// GTID and BEGIN.
     pub(crate) fn begin(&mut self) -> Gtid {
+        let gtid = self.gtid();
+        self.query("BEGIN");
+        gtid
+    }
+
+    /// The next GTID.
+    pub(crate) fn gtid(&mut self) -> Gtid {
         let gno = self.executed.count() + 1;
         let mut body = vec![0];
         body.extend_from_slice(&UUID.0);
@@ -95,9 +105,10 @@ impl Binlog {
         body.push(2);
         body.extend_from_slice(&(gno - 1).to_le_bytes());
         body.extend_from_slice(&gno.to_le_bytes());
-        body.extend_from_slice(&(1_795_200_000_000_000 + gno).to_le_bytes()[..7]);
+        if let Some(us) = (self.committed_us)(gno) {
+            body.extend_from_slice(&us.to_le_bytes()[..7]);
+        }
         self.event(kind::GTID, &body);
-        self.query("BEGIN");
         let gtid = Gtid {
             tsid: Tsid::untagged(UUID),
             gno,

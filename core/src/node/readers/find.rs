@@ -148,6 +148,10 @@ impl Node {
                     to: high,
                 });
             }
+            // Such a store may still begin elsewhere, and number its transactions from there.
+            Sought::Time(_) if self.applied.file.is_none() => {
+                self.refuse_request(token, Sought::NOTHING_SINCE);
+            }
             Sought::Time(_) => {
                 self.searches.0.insert(token, search);
                 self.halve(token, low, high);
@@ -411,11 +415,15 @@ impl Node {
                 };
                 let mut all = chunk.transactions.iter().enumerate();
                 let Some((nth, one)) = all.find(is_it) else {
-                    // Its last transaction was committed before others of it.
-                    for one in &chunk.transactions {
-                        search.before.union(&GtidSet::of(one.gtid));
+                    // Commit times overlap, or the entry came while the search ran. A transaction in parts
+                    // counts with its last one.
+                    if part == Part::Whole {
+                        for one in &chunk.transactions {
+                            search.before.union(&GtidSet::of(one.gtid));
+                        }
+                        search.number += chunk.transactions.len() as u64;
                     }
-                    search.number += chunk.transactions.len() as u64;
+                    search.is_first = false;
                     return self.search_rows_from(token, Step::Begins, at.next());
                 };
                 let mut before = search.before.clone();
