@@ -1,11 +1,12 @@
 //! What the scrub costs commits, drains and readers: the same nodes with it and without, in turn.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::time::Instant;
 
 use kingbus_core::node::config::SCRUB_S_DEFAULT;
 use kingbus_tests::dump::Dump;
-use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
@@ -14,7 +15,7 @@ use super::fanout::PLAIN;
 use super::figures::{Figures, rate};
 use super::{Arguments, latency};
 
-/// Each node scrubs at least as fast as it does by default with so much binlog.
+/// Each node scrubs as fast as it does by default with so much binlog.
 const LOG_BYTES: u64 = 1 << 40;
 
 pub fn cost(arguments: &Arguments, figures: &mut Figures) {
@@ -25,17 +26,25 @@ pub fn cost(arguments: &Arguments, figures: &mut Figures) {
     cluster.follow(source.port(), "earliest");
     cluster.wait_executed(&source.executed(), seconds(600));
     // A node begins its scrub late, unless it is in a hurry.
-    scrub_within(&mut cluster, 1);
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| scrub_within(node, 1));
     for node in &cluster.nodes {
         wait::until("a pass has ended", seconds(600), || {
-            (node.status()?["disk"]["scrub"]["passes"] != 0).then_some(())
+            (passes(node) > 0).then_some(())
         });
     }
-    let mut ways = [("scrubbing: ", LOG_BYTES), ("resting: ", bytes)];
-    let mut round = 0;
+    let mut ways = [("scrubbing: ", Some(LOG_BYTES)), ("resting: ", None)];
+    let (mut round, mut pass_bytes) = (0, BTreeMap::new());
     for _ in 0..if arguments.quick { 1 } else { arguments.rounds } {
         for (way, log_bytes) in ways {
-            scrub_within(&mut cluster, SCRUB_S_DEFAULT * bytes / log_bytes);
+            for node in &mut cluster.nodes {
+                // The drains let the log grow, and a pass keeps the rate for the log that it began with.
+                let pass = pass_bytes.entry((node.id, passes(node)));
+                let bytes = *pass.or_insert_with(|| source.binlog_bytes());
+                scrub_within(node, SCRUB_S_DEFAULT * bytes / log_bytes.unwrap_or(bytes));
+            }
             let mut load = || latency::first_load(1, &mut round, PLAIN);
             for (rate, load) in [(200, load()), (2000, load().busy())] {
                 let [_, ms] = latency::through_nodes(&cluster, &source, load, 0).medians();
@@ -69,15 +78,19 @@ fn drain(cluster: &Cluster, source: &Server) -> f64 {
     rate(source.binlog_bytes() - before, took)
 }
 
-fn scrub_within(cluster: &mut Cluster, within_s: u64) {
-    for node in &mut cluster.nodes {
-        let config = fs::read_to_string(node.config()).expect("it was written");
-        let rest = &config[config.find("data =").expect("it begins so")..];
-        fs::write(
-            node.config(),
-            format!("scrub_within = \"{within_s}s\"\n{rest}"),
-        )
-        .expect("written");
-        node.process().hang_up();
-    }
+fn passes(node: &Node) -> u64 {
+    wait::until("it answers", seconds(10), || {
+        node.status()?["disk"]["scrub"]["passes"].as_u64()
+    })
+}
+
+fn scrub_within(node: &mut Node, within_s: u64) {
+    let config = fs::read_to_string(node.config()).expect("it was written");
+    let rest = &config[config.find("data =").expect("it begins so")..];
+    fs::write(
+        node.config(),
+        format!("scrub_within = \"{within_s}s\"\n{rest}"),
+    )
+    .expect("written");
+    node.process().hang_up();
 }
