@@ -12,7 +12,7 @@ use kingbus_core::node::port::{
 };
 use kingbus_core::node::status::Status;
 use kingbus_core::types::{DiskId, Index, NodeId};
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{Entry, Message, MessageType};
 
 /// Longest time to an election, in ticks.
 const ELECTION_TICKS_MAX: u64 = 200;
@@ -284,4 +284,36 @@ fn a_node_without_a_log_joins_any() {
     two.told(of_log(1, says(1, 1, 0, heartbeat(0))));
     let status = two.status();
     assert_eq!((status.leader, status.stranger), (Some(1), None));
+}
+
+#[test]
+fn what_cannot_be_read_is_not_taken_and_the_node_says_why() {
+    // A command of version 200, and one that ends too early.
+    for (body, why) in [
+        (&[2u8, 200][..], "too old for its cluster"),
+        (&[2, 1], "node 1 sends"),
+    ] {
+        let mut two = two();
+        let entry = Entry {
+            index: 1,
+            term: 1,
+            data: body.to_vec().into(),
+            ..Entry::default()
+        };
+        let append = Message {
+            msg_type: MessageType::MsgAppend,
+            entries: vec![entry].into(),
+            ..heartbeat(0)
+        };
+        two.told(says(1, 1, 0, append));
+        let status = two.status();
+        assert!(
+            status.last == 0
+                && status
+                    .not_serving_because
+                    .as_ref()
+                    .is_some_and(|text| text.contains(why)),
+            "{status:?}"
+        );
+    }
 }

@@ -149,4 +149,15 @@ mod tests {
         }
         assert!("a.b,".repeat(PATTERNS_MAX + 1).parse::<Filter>().is_err());
     }
+
+    #[test]
+    fn only_what_is_named_and_not_allowed_is_outside_of_the_rights() {
+        let outside = |wanted| filter(wanted).outside_of(&filter("shop.*, !shop.cards"));
+        for allowed in ["", "*.cards", "shop.*", "shop.orders", "!crm.*"] {
+            assert_eq!(outside(allowed), None, "{allowed}");
+        }
+        for forbidden in ["crm.*", "crm.customers", "shop.cards"] {
+            assert_eq!(outside(forbidden).as_deref(), Some(forbidden));
+        }
+    }
 }

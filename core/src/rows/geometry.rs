@@ -82,3 +82,39 @@ fn point(out: &mut Vec<u8>, r: &mut Reader<'_>) -> Option<()> {
     put_real(out, f64::from_bits(r.u64()?));
     Some(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(kind: u32, parts: &[&[u8]]) -> Vec<u8> {
+        let count = (parts.len() as u32).to_le_bytes();
+        let count = if kind == 1 { &[][..] } else { &count };
+        [&[1], &kind.to_le_bytes()[..], count, &parts.concat()].concat()
+    }
+
+    #[test]
+    fn shapes_are_told_as_text_and_by_their_parts() {
+        let place = [1.5f64, -2.5].map(f64::to_le_bytes).concat();
+        let (point, line) = (of(1, &[&place]), of(2, &[&place, &place]));
+        let stored = |shape: &[u8]| [&4326u32.to_le_bytes(), shape].concat();
+        for (shape, text) in [
+            (of(3, &[&line[5..]]), "POLYGON ((1.5 -2.5, 1.5 -2.5))"),
+            (
+                of(4, &[&point, &point]),
+                "MULTIPOINT ((1.5 -2.5), (1.5 -2.5))",
+            ),
+            (
+                of(7, &[&point, &of(7, &[])]),
+                "GEOMETRYCOLLECTION (POINT (1.5 -2.5), GEOMETRYCOLLECTION EMPTY)",
+            ),
+        ] {
+            let mut out = Vec::new();
+            put_well_known_text(&mut out, &stored(&shape)).expect(text);
+            assert_eq!(String::from_utf8_lossy(&out), format!("{text:?}"));
+        }
+        let mut out = Vec::new();
+        put_parts(&mut out, &stored(&point), true).expect("a point");
+        assert!(out.ends_with(br#""srid":4326,"x":1.5,"y":-2.5}"#));
+    }
+}

@@ -209,13 +209,23 @@ mod tests {
         patch(INSERT, "$.a[0]", Some(8));
         patch(REMOVE, "$.b", None);
         patch(INSERT, "$.c", Some(9));
+        patch(REMOVE, "$.a[1]", None);
         assert_eq!(Patches(&patches).apply(&mut document), Some(()));
         let mut text = Vec::new();
         document.put(&mut text);
         assert_eq!(
             String::from_utf8(text).expect("text"),
-            r#"{"a":[8,1,7],"c":9}"#
+            r#"{"a":[8,7],"c":9}"#
         );
+        text = Vec::new();
+        Patches(&patches).put(&mut text).expect("a list");
+        let list = String::from_utf8(text).expect("text");
+        assert!(list.starts_with(r#"[{"op":"replace","path":"$.a[1]","value":7},{"op":"insert","#));
+        let mut whole = number(1);
+        Patches(&[REPLACE, 1, b'$', 3, 5, 4, 0])
+            .apply(&mut whole)
+            .expect("it fits");
+        assert_eq!(whole, number(4));
         assert_eq!(
             Patches(&[REMOVE, 3, b'$', b'.', b'x', 9]).apply(&mut document),
             None

@@ -355,7 +355,7 @@ impl Table {
 }
 
 impl Column {
-    fn new(kind: Kind, name: String) -> Column {
+    pub(super) fn new(kind: Kind, name: String) -> Column {
         let column = Column {
             kind,
             label: Vec::new(),
@@ -480,4 +480,58 @@ fn kind(code: u8, shape: &mut Reader<'_>) -> Option<Kind> {
 
 fn length_bytes(shape: &mut Reader<'_>) -> Option<u8> {
     shape.u8().filter(|len| (1..=4).contains(len))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A table with these types of columns, their shapes, and what follows.
+    fn parse(types: &[u8], shapes: &[u8], more: &[u8]) -> Result<Table, String> {
+        let head = b"\x01\0\0\0\0\0\0\0\x01d\0\x01t\0";
+        let (count, len) = ([types.len() as u8], [shapes.len() as u8]);
+        Table::parse(&[head, &count[..], types, &len, shapes, &[0], more].concat())
+    }
+
+    #[test]
+    fn shapes_that_no_column_has_are_refused() {
+        for (code, shape, is) in [
+            (code::NEWDECIMAL, [1, 1], true),
+            (code::NEWDECIMAL, [0, 0], false),
+            (code::NEWDECIMAL, [4, 5], false),
+            (code::BIT, [0, 8], true),
+            (code::BIT, [1, 8], false),
+        ] {
+            assert_eq!(parse(&[code], &shape, &[]).is_ok(), is, "{code} {shape:?}");
+        }
+    }
+
+    #[test]
+    fn key_and_character_sets_are_read_in_both_their_forms() {
+        let texts = |more: &[u8]| parse(&[code::BLOB, code::BLOB], &[2, 2], more);
+        for more in [
+            &[field::KEY, 2, 1, 0, field::CHARSETS, 2, 8, 63][..],
+            &[
+                field::KEY_WITH_PREFIX,
+                4,
+                1,
+                9,
+                0,
+                0,
+                field::DEFAULT_CHARSET,
+                3,
+                8,
+                1,
+                63,
+            ],
+        ] {
+            let table = texts(more).expect("a table");
+            let charsets = table.columns.iter().map(|column| column.charset.name());
+            assert!(
+                table.key == [1, 0] && charsets.eq(["windows-1252", "binary"]),
+                "{table:?}"
+            );
+        }
+        assert!(texts(&[field::KEY, 1, 2]).is_err(), "no such column");
+    }
 }

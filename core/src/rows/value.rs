@@ -141,3 +141,59 @@ fn put_choices(out: &mut Vec<u8>, column: &Column, bits: u64) -> Option<()> {
     out.push(b'"');
     Some(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The files of the corpus have the other types.
+    #[test]
+    fn values_of_rare_types_are_as_the_server_prints_them() {
+        let json_time = (-(((1i64 << 12 | 2 << 6 | 3) << 24) + 500_000)).to_le_bytes();
+        let cases: [(Kind, &[u8], &str); 9] = [
+            (
+                Kind::Vector(4),
+                &[1.5f32, -2.25].map(f32::to_le_bytes).concat(),
+                "[1.5,-2.25]",
+            ),
+            (Kind::Vector(4), &[], "[]"),
+            (
+                Kind::OldTime,
+                &123_456i32.to_le_bytes()[..3],
+                r#""12:34:56""#,
+            ),
+            (
+                Kind::OldTime,
+                &(-8_385_959i32).to_le_bytes()[..3],
+                r#""-838:59:59""#,
+            ),
+            (
+                Kind::OldDateTime,
+                &20_240_229_123_456u64.to_le_bytes(),
+                r#""2024-02-29 12:34:56""#,
+            ),
+            (
+                Kind::OldTimestamp,
+                &1_000_000_000u32.to_le_bytes(),
+                r#""2001-09-09 01:46:40""#,
+            ),
+            (Kind::Char(3), b"a", r#""YQAA""#),
+            (
+                Kind::Json(4),
+                &[0x0f, 15, 1, 0xff],
+                r#""base64:type15:/w==""#,
+            ),
+            (
+                Kind::Json(4),
+                &[&[0x0f, 11, 8], &json_time[..]].concat(),
+                r#""-01:02:03.500000""#,
+            ),
+        ];
+        for (kind, bytes, said) in cases {
+            let (mut out, mut column) = (Vec::new(), Column::new(kind, "c".to_owned()));
+            column.charset = Charset::Binary;
+            put_value(&mut out, &column, bytes).expect(said);
+            assert_eq!(String::from_utf8_lossy(&out), said);
+        }
+    }
+}

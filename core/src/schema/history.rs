@@ -373,4 +373,99 @@ mod tests {
             assert_eq!(after(&texts, true), None, "{text}");
         }
     }
+
+    /// What was read of a source, and the statements behind it. `mysql.user` shows that all was read.
+    fn read(sees_all: bool, texts: &[&str]) -> History {
+        let table = |database: &str, name: &str, columns: &str| {
+            let name = (database.to_owned(), name.to_owned());
+            (name, format!("CREATE TABLE `t` ({columns})"))
+        };
+        let mut tables = vec![table("D", "Old", "a ENUM('x', 'y'), b ENUM('x', '?')")];
+        tables.extend(sees_all.then(|| table("mysql", "user", "a INT")));
+        let mut history = History::default();
+        history.read(true, &[("D".to_owned(), "latin1".to_owned())], &tables);
+        for (number, text) in (2..).zip(texts) {
+            let statement = Statement {
+                database: "d".into(),
+                text: (*text).into(),
+                server_charset: Some("utf8mb4"),
+                ..Statement::default()
+            };
+            history.follow(number, &statement);
+        }
+        history
+    }
+
+    fn now<'a>(history: &'a History, database: &str, table: &str) -> Option<&'a Definition> {
+        history
+            .at(&(database.to_owned(), table.to_owned()), u64::MAX)
+            .0
+    }
+
+    #[test]
+    fn tables_that_were_read_are_known_but_for_what_the_server_cannot_show() {
+        let history = read(
+            true,
+            &[
+                "DROP TABLE mysql.user",
+                "CREATE TABLE IF NOT EXISTS new (c INT)",
+            ],
+        );
+        let old = now(&history, "d", "OLD").expect("names are folded");
+        assert!(old.columns[0].values == ["x", "y"] && old.columns[1].values.is_empty());
+        let listed = history
+            .tables()
+            .map(|((_, name), columns)| (&**name, columns));
+        assert!(listed.eq([("new", Some(vec!["c"])), ("old", Some(vec!["a", "b"]))]));
+        let history = read(false, &["CREATE TABLE IF NOT EXISTS new (c INT)"]);
+        assert_eq!(now(&history, "d", "new"), None, "it may have been there");
+    }
+
+    #[test]
+    fn texts_have_the_character_set_of_their_table_or_database() {
+        let makes = "CREATE TABLE t (n INT, c TEXT)";
+        let anew = [
+            "DROP DATABASE d",
+            "CREATE DATABASE IF NOT EXISTS d CHARSET sjis",
+            makes,
+        ];
+        let cases: [(bool, &[&str], Option<&str>); 9] = [
+            (true, &[makes], Some("latin1")),
+            (
+                true,
+                &["ALTER DATABASE d CHARSET sjis", makes],
+                Some("sjis"),
+            ),
+            (
+                true,
+                &["CREATE DATABASE IF NOT EXISTS d CHARSET sjis", makes],
+                Some("latin1"),
+            ),
+            (
+                true,
+                &["DROP DATABASE d", "CREATE DATABASE d", makes],
+                Some("utf8mb4"),
+            ),
+            (true, &anew, Some("sjis")),
+            (false, &anew, None),
+            (true, &[makes, "ALTER TABLE t CHARSET sjis"], Some("latin1")),
+            (
+                true,
+                &[makes, "ALTER TABLE t CHARSET sjis, MODIFY c TEXT"],
+                Some("sjis"),
+            ),
+            (
+                true,
+                &[makes, "ALTER TABLE t CONVERT TO CHARACTER SET sjis"],
+                Some("sjis"),
+            ),
+        ];
+        for (sees_all, texts, charset) in cases {
+            let history = read(sees_all, texts);
+            let table = now(&history, "d", "t");
+            let charsets = table.expect("it was made").columns.iter();
+            let charsets: Vec<_> = charsets.map(|column| column.charset.as_deref()).collect();
+            assert_eq!(charsets, [None, charset], "{texts:?}");
+        }
+    }
 }

@@ -131,5 +131,8 @@ mod tests {
         assert_eq!(history.missing(&set("A:1-7:9,B:1-9")), set(""));
         assert_eq!(history.missing(&set("A:1-9,B:1-9:50")), set("A:8,B:50"));
         assert_eq!(history.lost(&set("A:1-8")), set("A:9"));
+        let tsid = set("A:1").tsids().next().expect("one");
+        history.goes_on(Gtid { tsid, gno: 10 });
+        assert_eq!(history.lost(&set("A:1-9")), set("A:10"));
     }
 }

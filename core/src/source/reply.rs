@@ -222,4 +222,15 @@ mod tests {
             assert_eq!(read(payloads), Some(Err(Malformed)), "{payloads:?}");
         }
     }
+
+    #[test]
+    fn rows_without_end_are_malformed() {
+        let mut reader = AnswerReader::default();
+        for payload in [&[1], &b"\x03def"[..], EOF_PACKET] {
+            assert_eq!(reader.feed(payload), None);
+        }
+        let row = [&[250][..], &[b'x'; 250]].concat();
+        let mut answers = (0..ROWS_BYTES_MAX / row.len()).map(|_| reader.feed(&row));
+        assert_eq!(answers.find_map(|answer| answer), Some(Err(Malformed)));
+    }
 }

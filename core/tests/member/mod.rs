@@ -19,7 +19,12 @@ pub fn two() -> Node {
 
 /// Node 2 of these, with an empty disk.
 pub fn two_of(members: Members) -> Node {
-    let config = Config {
+    Node::new(config(members), Recovered::default())
+}
+
+/// The configuration of that node.
+pub fn config(members: Members) -> Config {
+    Config {
         id: NodeId(2),
         members,
         cluster: Uuid([7; 16]),
@@ -33,6 +38,5 @@ pub fn two_of(members: Members) -> Node {
         limits: Default::default(),
         conduct: Default::default(),
         knows: kingbus_core::version::Version::LAST,
-    };
-    Node::new(config, Recovered::default())
+    }
 }

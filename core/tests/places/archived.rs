@@ -309,3 +309,55 @@ fn files_expire_by_both_clocks_and_only_when_the_nodes_have_purged_them() {
     both.oldest.file = Some("binlog.000002".to_owned());
     assert_eq!(expired(&both, u64::MAX, 0), 1);
 }
+
+#[test]
+fn archive_of_another_history_continues_nothing() {
+    let mut both = Both::small();
+    let empty = Manifest {
+        name: "binlog.000004".to_owned(),
+        ..Manifest::default()
+    };
+    both.manifests.push(Arc::new(empty));
+    both.oldest.file = Some("binlog.000005".to_owned());
+    let inventory = both.inventory();
+    for file in inventory.files() {
+        assert_eq!(inventory.get(&file.name), Some(file));
+    }
+    for (executed, is_other) in [
+        (gtids(1, 2), false),
+        (gtids(8, 9), false),
+        (GtidSet::new(), false),
+        (gtids(20, 30), true),
+    ] {
+        assert_eq!(
+            inventory.is_of_other_history(&executed),
+            is_other,
+            "{executed}"
+        );
+    }
+    assert_eq!(inventory.before(&both.oldest).len(), 4);
+    both.oldest.purged = gtids(20, 30);
+    assert_eq!(inventory.before(&both.oldest), []);
+}
+
+#[test]
+fn while_a_file_is_read_heartbeats_come_between_transactions_only() {
+    let both = Both::small();
+    let request = Asked::Lacking(GtidSet::new()).request();
+    let mut replay = Replay::new(request, 33_070, &both.oldest).expect("it is purged");
+    assert!(matches!(
+        replay.choose(&both.inventory(), &both.oldest),
+        Next::File(_)
+    ));
+    let (bytes, bounds) = (both.bytes("binlog.000001"), both.files.boundaries(0));
+    replay
+        .take(&bytes[..bounds[2] as usize], &mut Vec::new())
+        .expect("its head");
+    for pair in bounds[2..bounds.len() - 1].windows(2) {
+        let (event, mut out) = (&bytes[pair[0] as usize..pair[1] as usize], Vec::new());
+        replay.take(event, &mut Vec::new()).expect("an event");
+        replay.heartbeat(&mut out);
+        let position = Header::parse(&out).map(|head| u64::from(head.next_position));
+        assert_eq!(position, (event[4] == kind::XID).then_some(pair[1]));
+    }
+}

@@ -10,6 +10,7 @@ mod store;
 
 use kingbus_core::event::{Header, event_len, flags, kind, without_created};
 use kingbus_core::gtid::{GtidSet, Tsid};
+use kingbus_core::node::config::FILES_READ_MAX;
 use kingbus_core::types::Coordinate;
 use proptest::prelude::*;
 
@@ -149,6 +150,45 @@ fn client_without_a_name_gets_the_first_file_and_one_that_is_not_there_is_told_s
     let dump = store.dump(at("binlog.000007", 4));
     let text = "Could not find first log file name in binary log index file";
     assert_eq!(dump.refused.as_deref(), Some(text));
+}
+
+#[test]
+fn file_is_found_among_more_than_one_read_gives() {
+    let (files, store) = stored(&vec![Shape::File; 2 * FILES_READ_MAX + 2], 0, false);
+    for (file, (name, _)) in files.0.iter().enumerate() {
+        assert!(
+            store.dump(at(name, 4)).events == files.from(file, 4),
+            "{name}"
+        );
+    }
+}
+
+/// A source leaves out what the store has from another one.
+#[test]
+fn client_by_position_is_never_taken_over_a_hole() {
+    let mut binlog = Binlog::new(true);
+    let mut marks = Vec::new();
+    for _ in 0..3 {
+        marks.push((binlog.position, binlog.stream.len()));
+        binlog.transaction(&[60]);
+    }
+    binlog.stream.drain(marks[1].1..marks[2].1);
+    let (store, [first, hole, last]) =
+        (Store::of(&binlog, 0, false), [0, 1, 2].map(|n| marks[n].0));
+    let bytes = |from: u64, to: u64| &binlog.bytes[from as usize - 4..to as usize - 4];
+    for from in [4, first, hole] {
+        let dump = store.dump(at(&binlog.file, from));
+        assert!(
+            dump.refused
+                .is_some_and(|text| text.contains(&last.to_string()))
+        );
+        assert_eq!(dump.events, bytes(from, hole));
+    }
+    let dump = store.dump(at(&binlog.file, last));
+    assert_eq!(
+        (dump.refused, &*dump.events),
+        (None, bytes(last, binlog.position))
+    );
 }
 
 #[test]

@@ -155,6 +155,7 @@ impl Store {
             len: body.len() as u32,
         };
         let mut meta = Meta::of(&entry, span, Version::LAST).expect("an entry");
+        let (begins_file, files) = (self.applied.begins_file(&meta), self.files.len());
         for op in self.applied.apply(&mut meta) {
             match op {
                 IndexOp::Row(row) => self.rows.push(row),
@@ -164,6 +165,7 @@ impl Store {
                 IndexOp::Checkpoint(_) | IndexOp::Forget(_) => {}
             }
         }
+        assert_eq!(begins_file, self.files.len() > files);
         self.bodies.push(body);
         self.states.push(self.applied.clone());
     }
@@ -251,8 +253,17 @@ impl Store {
             request,
         }));
         let mut ticks = ms.unwrap_or(0) / TICK_MS;
-        while !dump.ended {
+        loop {
             let effects: Vec<Effect> = std::iter::from_fn(|| node.poll()).collect();
+            if effects.is_empty() && dump.ended {
+                // A shell takes a moment to close the connection.
+                node.step(Input::Tick);
+                assert!(
+                    !std::iter::from_fn(|| node.poll())
+                        .any(|more| matches!(more, Effect::Replica(_)))
+                );
+                return dump;
+            }
             if effects.is_empty() {
                 assert!(ms.is_some(), "it goes on until it ends: {:?}", dump.refused);
                 if ticks == 0 {
@@ -273,7 +284,6 @@ impl Store {
                 }
             }
         }
-        dump
     }
 
     /// As after a restart: the index has all, and only the first entry is known to be committed.
@@ -308,6 +318,7 @@ impl Store {
     }
 
     fn told(&self, effect: ReplicaEffect, dump: &mut Dump, node: &mut Node) {
+        assert!(!dump.ended, "nothing follows the end, and {effect:?} does");
         match effect {
             ReplicaEffect::Send { head, body, .. } => {
                 let mut bytes = head.len() as u64;
@@ -432,5 +443,22 @@ impl Dump {
                 false => self.events.extend_from_slice(event),
             }
         }
+    }
+}
+
+/// What came behind the chunk that did not count would leave a gap.
+#[test]
+fn a_connection_that_brought_a_chunk_twice_brings_no_more() {
+    let mut binlog = Binlog::new(true);
+    binlog.transaction(&[60]);
+    let mut store = Store::of(&binlog, 0, false);
+    binlog.transaction(&[60]);
+    let bodies = Store::of(&binlog, 0, false).bodies;
+    let [.., first, second] = &bodies[..] else {
+        panic!("each has a chunk")
+    };
+    for (body, epoch, count) in [(first, 1, 1), (second, 1, 1), (second, 2, 2)] {
+        store.put(body, epoch);
+        assert_eq!(store.applied.executed.count(), count);
     }
 }

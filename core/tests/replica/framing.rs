@@ -167,6 +167,8 @@ proptest! {
             prop_assert!(alone[..filled] == packets.numbered_from(seq)[..first.bytes]);
             let next = client.session.next_event_seq().expect("between events");
             prop_assert_eq!(next, seq.wrapping_add(first.packets as u8));
+            client.session.passed(first.packets);
+            prop_assert_eq!(client.session.next_event_seq(), Some(next.wrapping_add(first.packets as u8)));
         }
     }
 

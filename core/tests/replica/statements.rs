@@ -279,6 +279,12 @@ fn session_has_variables_of_its_own() {
     );
     row("SET sql_mode = DEFAULT, never_heard_of = 7");
     assert_eq!(row("SELECT @@sql_mode"), "''");
+    // An expression that is not worked out changes nothing, and what follows it counts.
+    row("SET wait_timeout = 7 * (1 + 2), sql_mode = 'A' 'B', time_zone = '+01:00'");
+    assert_eq!(
+        row("SELECT @@wait_timeout, @@sql_mode, @@time_zone"),
+        "'100', '', '+01:00'"
+    );
     assert!(row("SET foreign_key_checks = 'maybe'").contains("ERR 1231"));
     assert!(row("SET server_id = 7").contains("ERR 1229"));
     row("USE shop");

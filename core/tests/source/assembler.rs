@@ -1,7 +1,7 @@
 //! The assembler alone: events in, chunks out.
 
 use kingbus_core::chunk::{CHUNK_BYTES_MAX, Chunk, Part};
-use kingbus_core::event::{kind, make_heartbeat, make_heartbeat_v2, make_rotate};
+use kingbus_core::event::{HEADER_LEN, kind, make_heartbeat, make_heartbeat_v2, make_rotate};
 use kingbus_core::gtid::{Gtid, GtidSet};
 use kingbus_core::source::{
     Assembler, FEW_BYTES, FEW_CHUNKS, History, PREFIX_BYTES, StoredFile, UNCOMMITTED_BYTES_MAX,
@@ -454,6 +454,29 @@ fn with_previous_gtids(len: usize) -> Binlog {
     binlog.bytes.truncate(binlog.bytes.len() - short.len());
     binlog.event(kind::PREVIOUS_GTIDS, &vec![1; len]);
     binlog
+}
+
+/// Clients put packets around events by their headers, chunk by chunk.
+#[test]
+fn no_chunk_ends_inside_of_a_header() {
+    for (room, len) in
+        (0..=HEADER_LEN).flat_map(|room| [(room, 100), (room, 2 * WHOLE_EVENT_BYTES_MAX)])
+    {
+        let mut binlog = Binlog::new(true);
+        let head = binlog.bytes.len();
+        binlog.begin();
+        binlog.row(CHUNK_BYTES_MAX - room - (binlog.bytes.len() - head));
+        let begins = binlog.position;
+        binlog.row(len);
+        binlog.event(kind::XID, &[0; 8]);
+        let sink = store(&binlog, None);
+        let mut ends = sink.chunks.iter().map(|chunk| chunk.end_position);
+        assert_eq!(
+            ends.find(|end| *end >= begins),
+            Some(begins + (room / HEADER_LEN * room) as u64)
+        );
+        assert!(sink.bytes == binlog.bytes);
+    }
 }
 
 #[test]

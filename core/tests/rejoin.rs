@@ -1,0 +1,202 @@
+//! A node whose disk was replaced comes back under a new number, where that is allowed. The simulator's nodes
+//! keep their numbers, so three of them talk here, without delay and without loss.
+
+#[allow(dead_code)]
+mod member;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::BytesMut;
+use kingbus_core::log::Recovered;
+use kingbus_core::node::members::Members;
+use kingbus_core::node::peer::{Body, Envelope};
+use kingbus_core::node::port::{
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
+};
+use kingbus_core::node::status::Status;
+use kingbus_core::node::{Config, Node};
+use kingbus_core::types::{NodeId, SegmentId, TICK_MS};
+
+/// A node, its segments, and what its operator was told.
+struct Machine {
+    node: Node,
+    segments: BTreeMap<SegmentId, Vec<u8>>,
+    told: Vec<AdminEffect>,
+}
+
+#[derive(Default)]
+struct Cluster {
+    machines: BTreeMap<u64, Machine>,
+    starts: u32,
+}
+
+impl Cluster {
+    /// Three voters that have a leader.
+    fn founded() -> Cluster {
+        let mut cluster = Cluster::default();
+        (1..=3).for_each(|id| cluster.start(id, member::three(), false));
+        cluster.wait(5_000);
+        cluster
+    }
+
+    /// A node starts with an empty disk.
+    fn start(&mut self, id: u64, members: Members, rejoins: bool) {
+        self.starts += 1;
+        let mut config = Config {
+            id: NodeId(id),
+            opening: self.starts,
+            recent_rows_max: 4_096,
+            ..member::config(members)
+        };
+        config.conduct.rejoins = rejoins;
+        let machine = Machine {
+            node: Node::new(config, Recovered::default()),
+            segments: BTreeMap::new(),
+            told: Vec::new(),
+        };
+        self.machines.insert(id, machine);
+    }
+
+    fn wait(&mut self, ms: u64) {
+        for _ in 0..ms / TICK_MS {
+            for id in self.machines.keys().copied().collect::<Vec<_>>() {
+                self.tell(id, Input::Tick);
+            }
+        }
+    }
+
+    /// Gives a node an input, and all nodes what follows from it.
+    fn tell(&mut self, id: u64, input: Input) {
+        let mut inputs = VecDeque::from([(id, input)]);
+        while let Some((id, input)) = inputs.pop_front() {
+            let Some(machine) = self.machines.get_mut(&id) else {
+                continue;
+            };
+            machine.node.step(input);
+            while let Some(effect) = machine.node.poll() {
+                inputs.extend(machine.carry_out(id, effect));
+            }
+        }
+    }
+
+    fn ask(&mut self, id: u64, request: AdminInput) -> AdminEffect {
+        self.tell(id, Input::Admin(request));
+        let told = &mut self.machines.get_mut(&id).expect("it runs").told;
+        told.pop().expect("it answers at once")
+    }
+
+    fn status(&mut self, id: u64) -> Status {
+        match self.ask(id, AdminInput::Status { token: 1 }) {
+            AdminEffect::Status { status, .. } => *status,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn members(&mut self, id: u64) -> String {
+        let members = self.status(id).members.into_iter();
+        let each = members.map(|one| format!("{} {} {}", one.node, one.role, one.address));
+        each.collect::<Vec<_>>().join(", ")
+    }
+
+    /// The number that a node's shell was told to start with, and whether it is to vote.
+    fn renumbered(&self, id: u64) -> Option<(u64, bool)> {
+        self.machines[&id].told.iter().find_map(|told| match told {
+            AdminEffect::Renumber { node, votes } => Some((node.0, *votes)),
+            _ => None,
+        })
+    }
+}
+
+impl Machine {
+    /// The input that comes of an effect, and the node that gets it.
+    fn carry_out(&mut self, id: u64, effect: Effect) -> Option<(u64, Input)> {
+        match effect {
+            Effect::Disk(DiskEffect::Write {
+                seq,
+                segment,
+                offset,
+                parts,
+                sync,
+            }) => {
+                let file = self.segments.entry(segment).or_default();
+                file.resize(offset as usize, 0);
+                file.extend(parts.concat());
+                sync.then_some((id, Input::Disk(DiskInput::Written { seq })))
+            }
+            Effect::Peer(envelope) => {
+                let (to, frame) = (envelope.to.0, envelope.into_frame());
+                let mut bytes = BytesMut::from(frame.head);
+                for body in &frame.bodies {
+                    bytes.extend_from_slice(match body {
+                        Body::Bytes(body, _) => body,
+                        Body::Span(span) => {
+                            &self.segments[&span.segment][span.offset as usize..]
+                                [..span.len as usize]
+                        }
+                    });
+                }
+                let envelope = Envelope::from_frame(bytes.freeze(), &[]).expect("a frame");
+                Some((to, Input::Peer(PeerInput::Message(envelope))))
+            }
+            Effect::Admin(told) => {
+                self.told.push(told);
+                None
+            }
+            _ => None,
+        }
+    }
+}
+
+const FOUNDERS: &str = "1 voter n1, 2 voter n2, 3 voter n3";
+
+#[test]
+fn node_with_a_new_disk_comes_back_under_the_next_number_each_time() {
+    let mut cluster = Cluster::founded();
+    let mut before = 2;
+    // A learner stays one.
+    for (number, votes) in [(1_002, true), (2_002, false)] {
+        cluster.machines.remove(&before);
+        cluster.start(2, member::three(), true);
+        cluster.wait(12_000);
+        assert_eq!(cluster.renumbered(2), Some((number, votes)));
+        cluster.machines.remove(&2);
+        cluster.start(number, Members::default(), true);
+        cluster.wait(3_000);
+        let members = format!("1 voter n1, 3 voter n3, {number} learner n2");
+        assert_eq!(cluster.members(number), members);
+        assert_eq!(cluster.status(number).applied, cluster.status(1).applied);
+        assert_eq!(cluster.renumbered(number), None);
+        before = number;
+    }
+}
+
+#[test]
+fn without_leave_it_waits_for_an_operator() {
+    let mut cluster = Cluster::founded();
+    cluster.start(2, member::three(), false);
+    cluster.wait(12_000);
+    assert_eq!(
+        (cluster.renumbered(2), &*cluster.members(1)),
+        (None, FOUNDERS)
+    );
+    let answer = cluster.ask(2, AdminInput::Rejoin { token: 2 });
+    assert!(
+        matches!(answer, AdminEffect::Done { token: 2 }),
+        "{answer:?}"
+    );
+    cluster.wait(12_000);
+    assert_eq!(cluster.renumbered(2), Some((1_002, true)));
+}
+
+#[test]
+fn neither_a_node_with_a_log_nor_one_that_is_away_is_replaced() {
+    let mut cluster = Cluster::founded();
+    let answer = cluster.ask(3, AdminInput::Rejoin { token: 2 });
+    assert!(matches!(&answer, AdminEffect::Refused { text, .. } if text.contains("has a log")));
+    cluster.machines.remove(&2);
+    cluster.wait(12_000);
+    assert_eq!(
+        (cluster.renumbered(3), &*cluster.members(1)),
+        (None, FOUNDERS)
+    );
+}

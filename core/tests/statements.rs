@@ -1,0 +1,139 @@
+//! What a reader of changes is told of statements, and what they make of the schema history.
+
+#[path = "source/binlog.rs"]
+#[allow(dead_code)]
+mod binlog;
+
+use kingbus_core::event::kind;
+use kingbus_core::rows::{Changes, Wanted};
+use kingbus_core::schema::History;
+use serde_json::Value;
+
+use crate::binlog::Binlog;
+
+/// A transaction for each list of statements, with nothing around them.
+fn events(transactions: &[&[&str]]) -> Vec<u8> {
+    let mut binlog = Binlog::new(true);
+    for texts in transactions {
+        binlog.gtid();
+        texts.iter().for_each(|text| binlog.query(text));
+    }
+    binlog.event(kind::STOP, &[]);
+    binlog.bytes
+}
+
+/// The lines for a reader of these tables, with a heartbeat at the end.
+fn told(transactions: &[&[&str]], tables: &str) -> Vec<Value> {
+    let filter = tables.parse().expect("tables");
+    let (mut changes, mut out) = (
+        Changes::new(Wanted {
+            filter,
+            ..Wanted::default()
+        }),
+        Vec::new(),
+    );
+    let events = events(transactions);
+    let mut rest = &events[..];
+    while !rest.is_empty() {
+        let mut more = Vec::new();
+        rest = &rest[changes.take(rest, &mut more).expect("it can be read")..];
+        out.append(&mut more);
+    }
+    changes.put_heartbeat(&mut out);
+    let lines = str::from_utf8(&out).expect("text").lines();
+    lines
+        .map(|line| serde_json::from_str(line).expect(line))
+        .collect()
+}
+
+#[test]
+fn each_way_to_end_a_transaction_ends_it() {
+    let change = "DELETE FROM d.t";
+    let cases: [(&[&str], &[&str]); 5] = [
+        (&["DROP TABLE d.t"], &["ddl"]),
+        (&[change], &["statement"]),
+        (
+            &["BEGIN", change, change, "COMMIT"],
+            &["statement", "statement"],
+        ),
+        (&["BEGIN", change, "ROLLBACK"], &["statement", "rollback"]),
+        (&["XA COMMIT X'01',X'',1"], &["xa commit"]),
+    ];
+    for (texts, ops) in cases {
+        let lines = told(&[texts], "");
+        let (heartbeat, lines) = lines.split_last().expect("lines");
+        assert!(
+            heartbeat["op"] == "heartbeat" && heartbeat["scn"] == 1,
+            "{texts:?}"
+        );
+        assert!(lines.iter().map(|line| &line["op"]).eq(ops), "{lines:?}");
+        assert_eq!(
+            lines.iter().position(|line| line["last"] == true),
+            Some(ops.len() - 1)
+        );
+    }
+}
+
+#[test]
+fn heartbeats_warn_until_a_table_has_matched() {
+    for (tables, warns) in [("d.t", false), ("d.T", true), ("", false)] {
+        let lines = told(&[&["CREATE TABLE d.t (a INT)"]], tables);
+        assert_eq!(
+            lines.last().expect("a heartbeat")["text"].is_string(),
+            warns,
+            "{tables}"
+        );
+    }
+}
+
+#[test]
+fn a_long_statement_is_cut_and_says_so() {
+    let long = format!("INSERT INTO d.t VALUES ('{}')", "é".repeat(1 << 20));
+    let lines = told(&[&["DELETE FROM d.t"], &[&long]], "");
+    let text = lines[1]["text"].as_str().expect("text");
+    assert!(long.starts_with(text) && text.len() < long.len());
+    assert!(lines[0]["cut"].is_null() && lines[1]["cut"] == true);
+}
+
+#[test]
+fn a_history_that_is_brought_up_to_date_keeps_the_past_unless_in_doubt() {
+    let texts = ["CREATE TABLE d.t (a INT)", "ALTER TABLE d.t ADD b INT"];
+    let after = |doubts| {
+        let mut changes = Changes::for_history(History::default().into(), doubts);
+        let events = events(&[&texts[..1], &texts[1..]]);
+        changes
+            .take(&events, &mut Vec::new())
+            .expect("it is tolerant");
+        changes.into_history().expect("it had one")
+    };
+    let columns = |history: &History| {
+        history
+            .tables()
+            .map(|(_, all)| all.map(|all| all.join(" ")))
+            .collect::<Vec<_>>()
+    };
+    let (history, mut present) = (after(false), after(false));
+    assert_eq!(
+        (history.until, columns(&history)),
+        (2, vec![Some("a b".to_owned())])
+    );
+    present.forget_before(2);
+    assert_ne!(history, present);
+    assert_eq!(columns(&after(true)), [None]);
+}
+
+/// A browser would go on behind transaction 0.
+#[test]
+fn an_error_before_the_first_transaction_is_no_place_to_go_on_from() {
+    let (is_event_stream, mut out) = (true, Vec::new());
+    Changes::new(Wanted {
+        is_event_stream,
+        ..Wanted::default()
+    })
+    .put_error(&mut out, "why");
+    let text = String::from_utf8(out).expect("text");
+    assert!(
+        text.starts_with("data: ") && !text.contains("id:"),
+        "{text}"
+    );
+}
