@@ -197,6 +197,7 @@ bugs! {
         "A repair overwrites purged entries that a start still needs.",
     ReplacedEntriesMissed = "replaced-entries-missed":
         "A start misses the replaced entries that a repair overwrote.",
+    RepairsHurry = "repairs-hurry": "One repair follows the other without a pause.",
     OneMemberAsked = "one-member-asked": "A repair asks one member alone.",
     SilenceIsDenial = "silence-is-denial":
         "A member that does not answer is taken to have no copy.",
@@ -227,6 +228,7 @@ bugs! {
         "A heartbeat names a file whose end the replica was sent.",
     FileNotAnnounced = "file-not-announced": "The replica is not told of a new file.",
     RestartTold = "restart-told": "A replica that goes on is told of a restart of the source.",
+    RefusedDumpGoesOn = "refused-dump-goes-on": "A dump goes on behind the error for a lost entry.",
     CreditIgnored = "credit-ignored": "A replica is sent more than it reads.",
 
     // Serving.
@@ -241,6 +243,15 @@ bugs! {
     ServesOnlyWithAll = "serves-only-with-all": "A leader does not serve while a member is silent.",
     ListingKept = "listing-kept": "A list of files keeps its place when it is made.",
     AccountsToldOnce = "accounts-told-once": "The shell is not told when its accounts change.",
+
+    // Operators.
+    RequestKept = "request-kept": "A request that is not confirmed in time is never answered.",
+    PauseForgotten = "pause-forgotten": "A source stays paused when an operator names it again.",
+    ConsumerNotHeld = "consumer-not-held": "Binlog is purged that a consumer needs.",
+    SemiSyncStays = "semi-sync-stays": "The status says semi-sync when the connection is gone.",
+    FindingToldAtOnce = "finding-told-at-once": "What is wrong for a moment is a finding.",
+    OldConnectionHeard = "old-connection-heard": "What an old connection to the source says counts.",
+    OrdersNumberedAnew = "orders-numbered-anew": "Each lead numbers its orders to servers from 1.",
 
     // Conversations.
     SkipInChunkUntold = "skip-in-chunk-untold": "No heartbeat stands for what is left out inside of a chunk.",

@@ -20,7 +20,7 @@ impl World {
         let host = &self.hosts[node];
         if let Some(inbox) = host.inbox.as_ref().filter(|_| host.paused == 0) {
             // A node that has no room for it purges nothing.
-            let _ = inbox.try_send(Input::Admin(operator::purge(to)));
+            let _ = inbox.try_send(Input::Admin(operator::purge(to, 0)));
         }
     }
 

@@ -34,6 +34,9 @@ pub const FIND_TOKENS: u64 = 1 << 44;
 /// Those of somebody who has logged in to a node have numbers from here on.
 pub const DBA_TOKENS: u64 = 1 << 45;
 
+/// Those of an operator who tries all other requests have numbers from here on.
+pub const ADMIN_TOKENS: u64 = 1 << 46;
+
 /// A step that was refused so often is given up.
 const TRIES_MAX: u32 = 8;
 
@@ -71,10 +74,10 @@ impl Asked {
     }
 }
 
-/// The request to purge everything before a file.
-pub fn purge(to: String) -> AdminInput {
+/// A request to purge everything before a file, which `nth` tells from others.
+pub fn purge(to: String, nth: u64) -> AdminInput {
     AdminInput::Purge {
-        token: PURGE_TOKEN,
+        token: PURGE_TOKEN + nth,
         to,
     }
 }
@@ -164,11 +167,19 @@ fn definition(
         history.may_begin_after(set.clone());
     }
     SourceDefinition {
-        host: sources.primary().number.to_string(),
+        start,
+        ..server(sources.primary().number.to_string(), settings)
+    }
+}
+
+/// How a server is followed, from its first transaction on.
+pub fn server(host: String, settings: &Settings) -> SourceDefinition {
+    SourceDefinition {
+        host,
         port: 3306,
         user: "repl".to_owned(),
         password: Sealed(Vec::new()),
-        start,
+        start: Start::Earliest,
         semi_sync: settings.clients > 0,
         compression: Default::default(),
         encryption: Default::default(),

@@ -9,7 +9,7 @@ use crate::schedule::{Harm, Structure};
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 184] = [
+pub const EXPECTED: [&str; 188] = [
     "account_of_the_log_used",
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
@@ -17,6 +17,7 @@ pub const EXPECTED: [&str; 184] = [
     "acknowledgement_never_arrived",
     "all_voters_replaced",
     "append_rejected",
+    "archive_asked",
     "binlog_file_begun",
     "bytes_of_the_source_lost",
     "came_to_rest",
@@ -56,6 +57,7 @@ pub const EXPECTED: [&str; 184] = [
     "files_listed",
     "follower_clock_jumped",
     "follower_found_a_commit",
+    "found_by_time",
     "gtid_committed_late",
     "gtids_never_sent",
     "handed_over",
@@ -68,6 +70,7 @@ pub const EXPECTED: [&str; 184] = [
     "index_made_anew_while_running",
     "index_made_in_parts",
     "index_was_behind_the_log",
+    "input_of_an_old_connection",
     "joint_entered",
     "joint_left_by_another_leader",
     "leader_clock_jumped",
@@ -104,10 +107,10 @@ pub const EXPECTED: [&str; 184] = [
     "message_lost",
     "message_to_a_dead_node",
     "missing_noticed_in_the_file",
-    "no_copy_is_left",
     "nobody_runs",
     "node_far_behind",
     "operator_refused",
+    "order_failed",
     "outside_node_asks_for_votes",
     "outside_node_is_told",
     "part_applied",
@@ -168,6 +171,7 @@ pub const EXPECTED: [&str; 184] = [
     "source_replaced",
     "source_reset",
     "source_restored_from_a_copy",
+    "source_resumed",
     "source_retired",
     "source_switched",
     "source_switched_to_lower_file_numbers",
@@ -197,7 +201,7 @@ pub const EXPECTED: [&str; 184] = [
 ];
 
 /// Situations that some seed or scenario reaches, and the seeds of `ci/test` need not.
-const RARER: [&str; 12] = [
+const RARER: [&str; 13] = [
     "applied_first_at_a_start",
     "chunk_void",
     "dump_refused_by_the_source",
@@ -205,6 +209,7 @@ const RARER: [&str; 12] = [
     "last_copy_put_back",
     "learner_paced",
     "lost_tail_noticed_in_the_file",
+    "no_copy_is_left",
     "program_went_back",
     "purged_while_it_was_read",
     "recovered_inside_a_change",

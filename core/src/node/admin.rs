@@ -15,6 +15,7 @@ use super::state::consumers::ConsumerChange;
 use super::status::{ConsumerStatus, DiskStatus, MemberStatus, SourceStatus, Status};
 use super::words::ForLeader;
 use crate::encryption::Encryption;
+use crate::planted::{Bug, planted};
 use crate::types::{Coordinate, TICK_MS, Tick};
 use crate::version::Version;
 
@@ -228,10 +229,9 @@ impl Node {
 
     pub(super) fn expire_requests(&mut self) {
         let now = self.now;
-        let late = self
-            .requests
-            .waiting
-            .extract_if(.., |_, (_, deadline)| *deadline < now);
+        let late = self.requests.waiting.extract_if(.., |_, (_, deadline)| {
+            *deadline < now && !planted(Bug::RequestKept)
+        });
         let late: Vec<u64> = late.map(|(_, (token, _))| token).collect();
         for token in late {
             self.refuse_request(

@@ -165,7 +165,8 @@ impl Node {
             | State::Agreeing { .. }
             | State::Streaming(_) => true,
         };
-        connected && epoch == self.ingest.epoch
+        connected
+            && (epoch == self.ingest.epoch || epoch != PROBE && planted(Bug::OldConnectionHeard))
     }
 
     /// Brings the connection in line with the role of this node, and proposes what came in.
@@ -285,7 +286,7 @@ impl Node {
         self.ingest.state = next;
         self.ingest.queue.clear();
         self.ingest.proposed.clear();
-        self.ingest.semi_sync = false;
+        self.ingest.semi_sync &= planted(Bug::SemiSyncStays);
         self.ingest.waits = None;
         if self.behind_source().is_some() {
             self.ingest.was_current = Some(self.ingest.current.is_some());

@@ -1,6 +1,6 @@
 //! The bytes of a file.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 /// The bytes of a file, in pieces as they were written: a copy shares them, and so does what is read.
 #[derive(Clone, Debug, Default)]
@@ -66,13 +66,14 @@ impl Image {
         {
             return piece.slice((from - at) as usize..(to - at) as usize);
         }
-        let mut bytes = BytesMut::zeroed((to - from) as usize);
+        let mut bytes = Vec::with_capacity((to - from) as usize);
         for (at, piece) in touched {
             let (first, last) = (from.max(*at), to.min(at + piece.len() as u64));
-            bytes[(first - from) as usize..(last - from) as usize]
-                .copy_from_slice(&piece[(first - at) as usize..(last - at) as usize]);
+            bytes.resize((first - from) as usize, 0);
+            bytes.extend_from_slice(&piece[(first - at) as usize..(last - at) as usize]);
         }
-        bytes.freeze()
+        bytes.resize((to - from) as usize, 0);
+        bytes.into()
     }
 
     /// The pieces that have bytes between two places.

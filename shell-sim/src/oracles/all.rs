@@ -29,7 +29,7 @@ use super::recovery_keeps_what_was_durable::recovery_keeps_what_was_durable;
 use super::snapshots_are_committed::snapshots_are_committed;
 use super::term_and_commit_never_go_back::{TermAndCommit, term_and_vote_stay};
 use super::{
-    Configurations, ElectionSafety, Logs, OneClock, OneHistory, OneVoteATerm, Purges,
+    Commands, Configurations, ElectionSafety, Logs, OneClock, OneHistory, OneVoteATerm, Purges,
     StateMachineSafety, Violation, one_dump_a_replica,
 };
 use crate::disk::Disk;
@@ -59,6 +59,10 @@ pub struct Oracles {
     executed: Executed,
     /// What is gone.
     pub purges: Purges,
+    /// What operators have set.
+    pub commands: Commands,
+    /// Bytes of all entries that were applied.
+    pub log_bytes: u64,
 }
 
 impl Oracles {
@@ -78,6 +82,8 @@ impl Oracles {
             acknowledged: Acknowledged::default(),
             executed: Executed::default(),
             purges: Purges::new(nodes),
+            commands: Commands::default(),
+            log_bytes: 0,
         }
     }
 
@@ -222,6 +228,12 @@ impl Oracles {
         if self.state.applied(node, row, body)? {
             self.history.applied(row, body, sources)?;
             self.logs.committed(row.term.0);
+            self.log_bytes += u64::from(row.span.len);
+            if row.content == Content::Command {
+                let command = Command::decode(body, Version::LAST);
+                self.commands
+                    .applied(row.index, command.expect("the history has read it"));
+            }
             let entry = (row.index, row.term.0);
             let known = (&self.logs, &self.members);
             self.committed.first_applied(node, entry, known)?;
@@ -319,6 +331,7 @@ impl Oracles {
         self.clock.status(status, &self.history)?;
         members_are_a_function_of_the_log(node, status, &self.members)?;
         self.purges.status(node, status, &self.history)?;
+        self.commands.status(status)?;
         one_dump_a_replica(status)
     }
 }

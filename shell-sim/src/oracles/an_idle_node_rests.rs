@@ -4,6 +4,8 @@
 use kingbus_core::log::Chore;
 use kingbus_core::node::bounds::Bound;
 use kingbus_core::node::port::DiskEffect;
+use kingbus_core::node::status::Status;
+use kingbus_core::types::Index;
 
 use super::{Violation, number};
 
@@ -43,6 +45,23 @@ pub fn holds_nothing(node: usize, least: &[Bound]) -> Result<(), Violation> {
             wrong(format!("node {} holds {used} {name}", number(node)))
         }
         None => Ok(()),
+    }
+}
+
+/// An idle node says how it is, and has written that so much is `committed`. That tells its last entries from
+/// a torn tail. Replicas that have everything keep no binlog from being purged.
+pub fn has_settled(status: &Status, committed: Option<Index>) -> Result<(), Violation> {
+    if let Some(committed) = committed.filter(|committed| committed.0 < status.applied) {
+        return wrong(format!(
+            "the log of node {} is committed up to {committed}",
+            status.node
+        ));
+    }
+    match &status.disk.error {
+        Some(text) if text.contains("still reads it") => {
+            wrong(format!("node {}: {text}", status.node))
+        }
+        Some(_) | None => Ok(()),
     }
 }
 

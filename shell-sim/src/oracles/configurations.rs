@@ -147,6 +147,13 @@ impl Configurations {
         member.is_some_and(|member| member.role == Role::Learner && !member.outgoing)
     }
 
+    /// Those that entries behind this one have made.
+    pub(super) fn since(&self, entry: Index) -> impl Iterator<Item = &Members> {
+        self.changes
+            .range(entry.0 + 1..)
+            .map(|(_, members)| members)
+    }
+
     /// Those that were in force on a node in its present step, up to entry `until`.
     pub(super) fn in_step(&self, node: usize, until: u64) -> impl Iterator<Item = &Members> {
         let seen = self.nodes[node];

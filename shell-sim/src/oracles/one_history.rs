@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kingbus_core::accounts::AccountChange;
 use kingbus_core::checksum::crc32c;
 use kingbus_core::chunk::{Chunk, Part};
+use kingbus_core::event::{Checksum, GtidEvent, event_len};
 use kingbus_core::gtid::{Gtid, GtidSet};
 use kingbus_core::node::catalog::Command;
 use kingbus_core::node::index::{Content, Row};
@@ -79,6 +80,16 @@ impl Stored {
     /// The position behind it.
     pub fn end(&self) -> u64 {
         self.start + self.bytes.len() as u64
+    }
+
+    /// When it was committed, in microseconds since 1970.
+    pub fn committed_us(&self) -> u64 {
+        let event = &self.bytes[..event_len(&self.bytes)];
+        let parse = |checksum| GtidEvent::parse(event, checksum);
+        let event = parse(Checksum::Crc32).or_else(|_| parse(Checksum::None));
+        event
+            .expect("a transaction begins with its GTID")
+            .commit_timestamp
     }
 }
 

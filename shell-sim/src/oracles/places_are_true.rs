@@ -69,6 +69,32 @@ pub fn found_is_true(
     }
 }
 
+/// A node that begins with entry `first` has looked for a time. Where commit times grow with the log, it finds
+/// the first transaction from then on; elsewhere one of them.
+pub fn found_by_time_is_true(
+    found: &FoundTransaction,
+    us: u64,
+    first: Index,
+    history: &OneHistory,
+) -> Result<(), Violation> {
+    let all = history.transactions();
+    let Some(at) = all.iter().position(|one| one.recipe.gtid == found.gtid) else {
+        return wrong(format!("{found:?} is not in the store"));
+    };
+    let kept = all.partition_point(|one| one.index < first);
+    let times: Vec<u64> = all[kept..].iter().map(|one| one.committed_us()).collect();
+    let is_first = !times.is_sorted() || kept + times.partition_point(|time| *time < us) == at;
+    let number = history.purged().count() + at as u64 + 1;
+    if is_first
+        && (!found.is_first || at == kept)
+        && us <= found.committed_us
+        && (found.committed_us, found.scn.number()) == (all[at].committed_us(), number)
+    {
+        return found_is_true(found, at, history);
+    }
+    wrong(format!("time {us} is found as {found:?}, number {number}"))
+}
+
 /// A dump from a place has brought these events so far. Whether all that is `due` there has come; None: no
 /// event begins at the place.
 pub fn dump_is_true(mut events: &[u8], due: Option<&[u8]>) -> Result<bool, Violation> {

@@ -57,6 +57,20 @@ impl Shell {
     }
 }
 
+/// Whether a change can be made at an entry.
+pub(super) fn is_possible(
+    change: &AccountChange,
+    entry: Index,
+    changes: &[(Index, AccountChange)],
+) -> bool {
+    let is_there = accounts(changes, Index(entry.0 - 1)).contains_key(&change.name);
+    match change.what {
+        What::Create { unless_there, .. } => unless_there || !is_there,
+        What::Drop { if_there } => if_there || is_there,
+        What::Alter { .. } | What::Grant(_) | What::Revoke(_) => is_there,
+    }
+}
+
 /// The accounts behind an entry, with their rights.
 fn accounts(changes: &[(Index, AccountChange)], applied: Index) -> BTreeMap<&String, u8> {
     let mut all = BTreeMap::new();

@@ -27,6 +27,7 @@ impl Schedule {
     /// as voters.
     pub fn generate(seed: u64, nodes: Option<u64>) -> Schedule {
         let mut settings = settings(&mut Rng::new(seed, "settings", 0));
+        lighten(seed, &mut settings);
         purge::settings(seed, &mut settings);
         let nodes = nodes.unwrap_or_else(|| members::nodes(seed, &mut settings));
         let mut faults = faults(seed, nodes, &settings);
@@ -139,7 +140,20 @@ fn settings(rng: &mut Rng) -> Settings {
         dba: u64::from(rng.chance(150_000)),
         overtake_ppm: 300_000 * u64::from(rng.chance(60_000)),
         gap_ppm: 30_000 * u64::from(rng.chance(60_000)),
+        admin: u64::from(rng.chance(200_000)),
         ..usual
+    }
+}
+
+/// A heavy load takes ten times as long as the usual one, and most of that goes into copying bytes. One
+/// schedule in four that has drawn it keeps it.
+fn lighten(seed: u64, settings: &mut Settings) {
+    if Rng::new(seed, "heavy", 0).chance(250_000) {
+        return;
+    }
+    settings.commit_us = settings.commit_us.max(10_000);
+    if settings.commit_us < 60_000 {
+        settings.transaction_bytes_max = settings.transaction_bytes_max.min(5_000);
     }
 }
 

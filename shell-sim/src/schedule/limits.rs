@@ -12,7 +12,7 @@ const GIB: u64 = 1 << 30;
 fn limits(name: &str) -> (u64, u64) {
     match name {
         "begin_now" => (0, 1),
-        "learners" | "spares" => (0, NODES_MAX),
+        "learners" | "spares" | "near" => (0, NODES_MAX),
         "replicas" => (0, 64),
         "segment_bytes" => (4 << 10, GIB),
         "drift_ppm" => (0, 500_000),

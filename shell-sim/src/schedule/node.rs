@@ -35,11 +35,7 @@ impl Schedule {
             long_body_bytes: settings.long_body_bytes as usize,
             checkpoint_bytes: settings.checkpoint_bytes,
             recent_rows_max: settings.recent_rows_max as usize,
-            limits: Limits {
-                bytes: Some(settings.retain_bytes).filter(|bytes| *bytes > 0),
-                held_bytes: settings.retain_slack_bytes,
-                ..Limits::default()
-            },
+            limits: self.limits(),
             conduct: Conduct {
                 learner_bytes_s: settings.learner_kib_s << 10,
                 scrub_s: if self.faults.iter().any(|fault| spoils(&fault.what)) {
@@ -51,6 +47,15 @@ impl Schedule {
                 ..Conduct::default()
             },
             knows: Version::LAST,
+        }
+    }
+
+    /// How much binlog each node is configured to keep.
+    pub fn limits(&self) -> Limits {
+        Limits {
+            bytes: Some(self.settings.retain_bytes).filter(|bytes| *bytes > 0),
+            held_bytes: self.settings.retain_slack_bytes,
+            ..Limits::default()
         }
     }
 }

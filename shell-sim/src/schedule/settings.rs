@@ -53,6 +53,10 @@ settings! {
     standby_lags = 0,
     /// Time without a source after which it does, in milliseconds.
     failover_ms = 1_000,
+    /// Orders to servers that fail; as many again are answered late.
+    order_trouble_ppm = 0,
+    /// The only node that is near the source; 0: all are.
+    near = 0,
 
     /// Length of the phase with faults, in milliseconds.
     faults_ms = 10_000,
@@ -64,7 +68,7 @@ settings! {
     steady = 0,
     /// 1: connections of source and replicas carry whole conversations, byte by byte; 0: only events.
     wire = 0,
-/// Length of a segment file.
+    /// Length of a segment file.
     segment_bytes = 256 << 10,
     /// Bodies of so many bytes begin at a block.
     long_body_bytes = 512 << 10,
@@ -105,7 +109,7 @@ settings! {
     hot_bytes = 32 << 20,
     /// Seconds in which the scrub finds damage, in a schedule in which stored bytes go bad or reads fail.
     scrub_s = 6,
-/// Rows of the index that one read gives at most.
+    /// Rows of the index that one read gives at most.
     read_rows_max = 256,
     /// At a crash: unsynced writes that survive.
     survive_ppm = 500_000,
@@ -152,7 +156,7 @@ settings! {
     overtake_ppm = 0,
     /// Transactions before which the binlog file grows to nearly the next multiple of 4 GiB.
     gap_ppm = 0,
-/// Transactions after which the source begins a new binlog file.
+    /// Transactions after which the source begins a new binlog file.
     rotate_ppm = 10_000,
     /// Longest time of bytes between source, nodes and replicas, in microseconds.
     client_us_max = 1_000,
@@ -163,6 +167,8 @@ settings! {
     consumer = 0,
     /// 1: somebody logs in to nodes, looks at the binlog and changes accounts.
     dba = 0,
+    /// 1: somebody tries all other requests of operators, and inputs of old connections come late.
+    admin = 0,
     /// Heartbeat period that replicas ask for, in milliseconds; 0: none.
     heartbeat_ms = 1_000,
     /// Silence after which a replica takes another node, in milliseconds.

@@ -56,6 +56,11 @@ pub struct Pumped {
 }
 
 impl Link {
+    /// Whether the source sends binlog on it that is not played byte by byte.
+    pub fn has_dump(&self) -> bool {
+        self.dump.is_some()
+    }
+
     /// A connection that has just been made.
     pub fn new(epoch: Epoch, number: u64) -> Link {
         Link {

@@ -2,9 +2,10 @@
 
 use kingbus_core::node::bounds::Bound;
 use kingbus_core::node::index::IndexOp;
+use kingbus_core::node::limits::Limits;
 use kingbus_core::node::members::Role;
 use kingbus_core::node::port::DiskEffect;
-use kingbus_core::types::NodeId;
+use kingbus_core::types::{Index, NodeId};
 use kingbus_core::version::Version;
 
 use super::World;
@@ -127,21 +128,29 @@ impl World {
         Ok(idle_us >= IDLE_US)
     }
 
+    /// Whether everything is everywhere, and all time-outs have passed since.
+    pub(super) fn is_idle(&self) -> bool {
+        let rest = self.rest.as_ref();
+        rest.is_some_and(|rest| rest.since_us + SETTLED_US < self.now_us)
+    }
+
     pub(super) fn disturbs_rest(
         &mut self,
         node: usize,
         effect: &DiskEffect,
     ) -> Result<(), Violation> {
-        let settings = &self.schedule.settings;
+        let is_idle = self.is_idle();
         match &mut self.rest {
-            Some(rest) if rest.since_us + SETTLED_US < self.now_us => {
+            Some(rest) if is_idle => {
                 let is_checkpoint = matches!(effect, DiskEffect::Index(ops)
                     if matches!(ops[..], [IndexOp::Checkpoint(_)]));
                 if is_checkpoint && !rest.checkpointed.contains(&node) {
                     rest.checkpointed.push(node);
                     return Ok(());
                 }
-                uses_no_disk(node, effect, settings.retain_bytes + settings.retain_s > 0)
+                let agreed = self.oracles.commands.behind(Index(u64::MAX)).limits;
+                let Limits { bytes, seconds, .. } = agreed.unwrap_or(self.schedule.limits());
+                uses_no_disk(node, effect, bytes.or(seconds).is_some())
             }
             Some(_) | None => Ok(()),
         }

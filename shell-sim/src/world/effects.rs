@@ -10,8 +10,10 @@ use kingbus_core::node::port::{
 use kingbus_core::types::{SegmentId, Slice};
 
 use super::{Event, World};
-use crate::operator::{DBA_TOKENS, FIND_TOKENS};
-use crate::oracles::{Violation, checkpoints_read_back, writes_are_numbered_upwards};
+use crate::operator::{ADMIN_TOKENS, DBA_TOKENS, FIND_TOKENS};
+use crate::oracles::{
+    Violation, a_dump_ends_once, checkpoints_read_back, writes_are_numbered_upwards,
+};
 use crate::trace::Note;
 
 impl World {
@@ -29,6 +31,11 @@ impl World {
                 | ReplicaEffect::Refuse { replica, .. }
                 | ReplicaEffect::Eof { replica }
                 | ReplicaEffect::Close { replica }) = effect;
+                let ended = &mut self.hosts[node].process.ended;
+                match effect {
+                    ReplicaEffect::Send { .. } => a_dump_ends_once(node, ended.contains(&replica))?,
+                    _ => drop(ended.insert(replica)),
+                }
                 match replica.0 {
                     DBA_TOKENS.. => self.dba_reads(replica, effect),
                     FIND_TOKENS.. => self.for_consumer(replica, effect),
@@ -86,7 +93,28 @@ impl World {
         life: u64,
         effect: AdminEffect,
     ) -> Result<(), Violation> {
+        let answer = match &effect {
+            AdminEffect::Refused { token, text } => Some((*token, Some(&**text))),
+            AdminEffect::Done { token }
+            | AdminEffect::Files { token, .. }
+            | AdminEffect::Found { token, .. }
+            | AdminEffect::Schemas { token, .. } => Some((*token, None)),
+            AdminEffect::Status { .. }
+            | AdminEffect::Want { .. }
+            | AdminEffect::Renumber { .. } => None,
+        };
+        if let Some((token, refused)) = answer {
+            let requests = &mut self.hosts[node].process.requests;
+            let request = requests.answered(node, token, refused, &self.oracles)?;
+            if token >= ADMIN_TOKENS {
+                return self.admin_answered(node, &request, &effect);
+            }
+        }
         match effect {
+            AdminEffect::Status {
+                token: token @ ADMIN_TOKENS..,
+                status,
+            } => self.node_looks(node, token, &status),
             AdminEffect::Status { status, .. } => self.status(node, life, &status),
             AdminEffect::Files { token, .. }
             | AdminEffect::Found {
@@ -102,6 +130,7 @@ impl World {
             } => self.dba_answered(token, effect),
             AdminEffect::Found { token, found } => self.consumer_found(token, Some(*found)),
             AdminEffect::Want { first, .. } => {
+                self.probes.hit("archive_asked");
                 let input = Box::new(Input::Admin(AdminInput::Spares {
                     first,
                     spares: Some(Vec::new()),
@@ -318,6 +347,11 @@ impl World {
         let before = (logs.overwritten, logs.overwritten_early, logs.came_back);
         let segments = &self.hosts[node].disk.segments;
         let written = segments.records(segment, offset, len);
+        let process = &mut self.hosts[node].process;
+        for (header, _) in &written {
+            process.commit_written = process.commit_written.max(header.commit);
+            process.is_sealed = header.kind == Kind::Seal;
+        }
         let restored = self.oracles.wrote(node, seq, offset, &written)?;
         if let Some(base) = restored {
             self.probes.hit("snapshot_restored");
@@ -344,7 +378,7 @@ impl World {
                 IndexOp::File(_) => self.probes.hit("binlog_file_begun"),
                 IndexOp::Checkpoint(checkpoint) => {
                     self.probes.hit("checkpoint_made");
-                    if self.schedule.settings.wire > 0 {
+                    if self.schedule.settings.wire + self.schedule.settings.admin > 0 {
                         checkpoints_read_back(checkpoint)?;
                     }
                 }
@@ -370,6 +404,10 @@ impl World {
         let (mut void, mut part) = (false, None);
         if let Content::Chunk(chunk) = &row.content {
             (void, part) = (chunk.void, Some(chunk.part));
+            let process = &mut self.hosts[node].process;
+            if chunk.commits.1 > 0 {
+                process.last_commit = Some((chunk.commits.1, process.ticks));
+            }
         }
         self.probes.hit_if(void, "chunk_void");
         self.note(Note::Applied {

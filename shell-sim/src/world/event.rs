@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 use kingbus_core::log::Done;
-use kingbus_core::node::port::{DiskEffect, Input, Order};
+use kingbus_core::node::port::{DiskEffect, Input, Order, SourceInput};
 use kingbus_core::types::{Epoch, ReplicaId, Span};
 
 /// An event. Nodes go by their number from 0; `life` counts a node's starts: what is meant for an
@@ -107,6 +107,12 @@ pub enum Event {
         life: u64,
         input: Box<Input>,
     },
+    /// Something of a connection to the source that is over arrives at a node.
+    Late {
+        node: usize,
+        life: u64,
+        input: Box<SourceInput>,
+    },
     /// The operator tries to change the members.
     Wish,
     /// A client of the source commits.
@@ -166,6 +172,7 @@ impl Event {
             | Event::Unreachable { node, .. }
             | Event::Synced { node, .. }
             | Event::Input { node, .. }
+            | Event::Late { node, .. }
             | Event::Answer { node, .. }
             | Event::Harmed { node, .. }
             | Event::Done { node, .. }

@@ -1,10 +1,11 @@
 //! A machine: one node with its disk and its connections.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kingbus_core::gtid::GtidSet;
 use kingbus_core::node::Node;
-use kingbus_core::types::{ReplicaId, SegmentId};
+use kingbus_core::node::port::SourceInput;
+use kingbus_core::types::{Index, ReplicaId, SegmentId};
 use kingbus_core::version::Version;
 
 use super::TICK_US;
@@ -12,7 +13,7 @@ use super::event::Event;
 use super::upkeep::Upkeep;
 use crate::disk::Disk;
 use crate::mysql::client::Client;
-use crate::oracles::{Paced, Shell, Told};
+use crate::oracles::{Looks, Paced, Requests, Shell, Told, Unnoted};
 use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
 use crate::source::Link;
@@ -56,6 +57,8 @@ pub struct Host {
     pub greeting: Option<(String, String)>,
     /// What else it has told its shell.
     pub shell: Shell,
+    /// What it was told since its start, and owes for that.
+    pub process: Process,
     /// Whether it serves replicas.
     pub serves: bool,
     /// The connection to the source.
@@ -107,6 +110,37 @@ pub struct Host {
     pub(super) rng: Rng,
 }
 
+/// What ends with the process of a node.
+#[derive(Default)]
+pub struct Process {
+    /// Its ticks so far.
+    pub ticks: u64,
+    /// Whether it was told that its disk is full.
+    pub is_full: bool,
+    /// Whether it was told that the archive is behind.
+    pub is_unarchived: bool,
+    /// The commit time of what it applied last, and the tick.
+    pub last_commit: Option<(u64, u64)>,
+    /// The commit index in its log.
+    pub commit_written: Index,
+    /// Whether its log ends with a seal.
+    pub is_sealed: bool,
+    /// The tick of its last patch.
+    pub patched: Option<u64>,
+    /// Dumps that it has ended.
+    pub ended: BTreeSet<ReplicaId>,
+    /// Requests that it has not answered.
+    pub requests: Requests,
+    /// Numbers of its orders that are not answered.
+    pub orders: BTreeSet<u64>,
+    /// Inputs of its last connection to the source.
+    pub of_source: Vec<SourceInput>,
+    /// What it saw when it looked at itself.
+    pub looks: Looks,
+    /// What it has to write into its notes.
+    pub unnoted: Unnoted,
+}
+
 impl Host {
     /// A machine that has never run.
     pub fn new(seed: u64, number: u64, world: &Settings) -> Host {
@@ -130,6 +164,7 @@ impl Host {
             heard_us: 0,
             greeting: None,
             shell: Shell::default(),
+            process: Process::default(),
             serves: false,
             link: None,
             said: String::new(),

@@ -1,5 +1,6 @@
 //! The world: a heap of events, nodes and models between which they go, oracles that watch.
 
+mod admin;
 mod calm;
 mod consumer;
 mod damage;
@@ -11,6 +12,7 @@ mod faults;
 mod handover;
 mod hardware;
 mod host;
+mod late;
 mod members;
 mod operator;
 mod peers;
@@ -30,9 +32,10 @@ mod wipe;
 
 use std::collections::{BTreeSet, BinaryHeap};
 
-use kingbus_core::node::port::{DiskInput, Input, PeerInput};
-use kingbus_core::types::{NodeId, TICK_MS};
+use kingbus_core::node::port::{AdminInput, DiskInput, Input, PeerInput, SourceInput};
+use kingbus_core::types::{Index, NodeId, TICK_MS};
 
+use self::admin::Admin;
 use self::consumer::Consumer;
 use self::dba::Dba;
 use self::event::{Event, Timed};
@@ -41,7 +44,7 @@ use self::peers::commit_told;
 use self::recorded::Recorded;
 use crate::network::Network;
 use crate::operator::{Naming, Wishes};
-use crate::oracles::{Calm, Oracles, Steady, Violation, memory_is_bounded};
+use crate::oracles::{Calm, Oracles, PurgeWishes, Steady, Violation, memory_is_bounded};
 use crate::plant::Plant;
 use crate::probe::Probes;
 use crate::replica::Replica;
@@ -70,6 +73,10 @@ pub struct World {
     replicas: Vec<Replica>,
     consumer: Consumer,
     dba: Dba,
+    admin: Admin,
+    purge_wishes: PurgeWishes,
+    /// Inputs that came when their connection was over.
+    late_inputs: u64,
     /// What nodes were told, of those that are recorded.
     recorded: Option<Recorded>,
     naming: Naming,
@@ -92,7 +99,7 @@ pub struct World {
     /// When the last leader was elected.
     led_since_us: u64,
     /// The entry by which the store had left its source when a server was last told to take over.
-    promotes_for: Option<kingbus_core::types::Index>,
+    promotes_for: Option<Index>,
     healed_us: Option<u64>,
     /// When a node last got further transactions.
     advanced_us: u64,
@@ -165,6 +172,9 @@ impl World {
             calm: Calm::default(),
             steady: Steady::new(world.steady > 0),
             dba: Dba::new(seed),
+            admin: Admin::new(seed),
+            purge_wishes: PurgeWishes::default(),
+            late_inputs: 0,
             rest: None,
             steps: 0,
             acting: None,
@@ -318,6 +328,7 @@ impl World {
             }
             Event::Commit => self.commit(),
             Event::Input { node, life, input } => self.input(node, life, *input),
+            Event::Late { node, life, input } => self.late(node, life, &input),
             Event::SourceUp => self.source_up(),
             Event::ReplicaConnect { replica } => self.replica_connect(replica),
             Event::ReplicaDump { replica, conn } => self.replica_dump(replica, conn),
@@ -352,7 +363,7 @@ impl World {
                 return Ok(());
             }
         }
-        self.input(node, life, Input::Tick)
+        self.tick_and_look(node, life)
     }
 
     fn synced(&mut self, node: usize, life: u64) -> Result<(), Violation> {
@@ -391,26 +402,13 @@ impl World {
 
     /// Gives a node an input, and carries out what it wants.
     fn input(&mut self, node: usize, life: u64, input: Input) -> Result<(), Violation> {
-        let host = &mut self.hosts[node];
-        if !host.is(life) {
+        if !self.hosts[node].is(life) {
             return Ok(());
         }
         self.oracles.members.step(node);
+        self.observe(node, &input);
         let ticks = matches!(input, Input::Tick);
-        if peers::confirms_lead(&input) {
-            host.confirmed_us.get_or_insert(self.now_us);
-        }
-        if ticks {
-            host.upkeep
-                .heartbeat
-                .iter_mut()
-                .for_each(|(_, ticks)| *ticks += 1);
-            host.paced.tick(self.schedule.settings.learner_kib_s << 10);
-        }
-        if let Some(recorded) = &mut self.recorded {
-            recorded.input(node, &input);
-        }
-        let running = host.node.as_mut().expect("it runs");
+        let running = self.hosts[node].node.as_mut().expect("it runs");
         let (told, before) = (commit_told(&input), running.commit());
         self.acting = Some(node);
         running.step(input);
@@ -425,6 +423,42 @@ impl World {
         self.drain(node, life)?;
         self.hosts[node].confirmed_us.take_if(|_| ticks);
         Ok(())
+    }
+
+    /// Notes what oracles have to know of an input.
+    fn observe(&mut self, node: usize, input: &Input) {
+        if let Some(recorded) = &mut self.recorded {
+            recorded.input(node, input);
+        }
+        let host = &mut self.hosts[node];
+        match input {
+            Input::Tick => {
+                host.process.ticks += 1;
+                if let Some((_, ticks)) = &mut host.upkeep.heartbeat {
+                    *ticks += 1;
+                }
+                host.paced.tick(self.schedule.settings.learner_kib_s << 10);
+            }
+            Input::Peer(_) if peers::confirms_lead(input) => {
+                host.confirmed_us.get_or_insert(self.now_us);
+            }
+            Input::Disk(DiskInput::Full(is)) => host.process.is_full = *is,
+            Input::Source(SourceInput::Obeyed { number, .. }) => {
+                host.process.orders.remove(number);
+            }
+            Input::Source(input) => self.keep_for_later(node, input),
+            Input::Admin(AdminInput::Archive { trouble }) => {
+                host.process.is_unarchived = trouble.is_some();
+            }
+            Input::Admin(request) => {
+                let applied = Index(self.oracles.state.next(node).0 - 1);
+                host.process
+                    .requests
+                    .asked(request, host.process.ticks, applied);
+                self.purge_wishes.asked(request);
+            }
+            _ => {}
+        }
     }
 
     fn drain(&mut self, node: usize, life: u64) -> Result<(), Violation> {

@@ -4,10 +4,13 @@ use kingbus_core::node::health::finding::{FindingStatus, Kind};
 use kingbus_core::node::port::{AdminInput, DiskInput, Input};
 use kingbus_core::node::status::Status;
 
+use super::host::Process;
 use super::{Event, Progress, WATCH_US, World};
 use crate::lacks::{Said, lacks};
 use crate::operator::{Asked, STATUS_TOKEN};
-use crate::oracles::{Violation, a_silent_node_is_found, serves_while_current};
+use crate::oracles::{
+    Seen, Violation, a_silent_node_is_found, has_settled, serves_while_current, the_status_is_true,
+};
 use crate::trace::Note;
 
 /// The operator tries again after so long.
@@ -147,6 +150,8 @@ impl World {
         self.says_damaged(node, status)?;
         self.watch_upkeep(node, status)?;
         self.says_what_is_acknowledged(node, life, status)?;
+        self.is_true(node, status)?;
+        self.admin_looks(node, life, status);
         self.naming.look(status, &self.sources);
         self.says_why(node, status)?;
         self.probe_status(node, status);
@@ -175,6 +180,32 @@ impl World {
             applied: status.applied,
         });
         Ok(())
+    }
+
+    /// Holds a status against what the node was told and does.
+    fn is_true(&self, node: usize, status: &Status) -> Result<(), Violation> {
+        let host = &self.hosts[node];
+        let Process {
+            ticks,
+            is_full,
+            last_commit,
+            ..
+        } = host.process;
+        host.process.requests.watch(node, ticks)?;
+        if self.is_idle() && self.takes_part(node) {
+            // Nothing before a seal is a tail.
+            has_settled(
+                status,
+                Some(host.process.commit_written).filter(|_| !host.process.is_sealed),
+            )?;
+        }
+        let seen = Seen {
+            serves: host.serves,
+            is_full,
+            link: host.link.as_ref(),
+            last_commit: last_commit.map(|(us, tick)| (us, ticks - tick)),
+        };
+        the_status_is_true(status, &seen, &self.oracles)
     }
 
     /// A node says who is silent. What was tried in another's name is shown for minutes, these replicas and a
@@ -276,6 +307,21 @@ impl World {
             .or_else(|| self.consumer_lacks())
             .or_else(|| self.lacks_repair())
             .or_else(|| self.lacks_deletion())
+            .or_else(|| self.lacks_answer())
+            .or_else(|| self.lacks_near_leader())
+    }
+
+    fn lacks_answer(&self) -> Option<String> {
+        let mut members = (0..self.hosts.len()).filter(|node| self.takes_part(*node));
+        members.find_map(|node| {
+            let request = self.hosts[node].process.requests.open()?;
+            Some(format!("node {} does not answer {request:?}", node + 1))
+        })
+    }
+
+    fn lacks_near_leader(&self) -> Option<String> {
+        let near = self.schedule.settings.near.checked_sub(1)? as usize;
+        (!self.is_leader(near)).then(|| "the node near the source does not lead".to_owned())
     }
 
     /// Whether the run may stop.

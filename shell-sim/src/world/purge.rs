@@ -1,14 +1,15 @@
 //! What is purged: the operator's word, and what nodes delete.
 
+use kingbus_core::node::base::Base;
 use kingbus_core::node::catalog::Command;
 use kingbus_core::node::index::{Content, Row};
 use kingbus_core::node::port::Input;
-use kingbus_core::types::SegmentId;
+use kingbus_core::types::{Index, SegmentId};
 use kingbus_core::version::Version;
 
 use super::World;
 use crate::operator;
-use crate::oracles::Violation;
+use crate::oracles::{Violation, is_beyond_limits, young_binlog_stays};
 use crate::trace::Note;
 
 impl World {
@@ -29,7 +30,7 @@ impl World {
         if self.hosts[node].paused > 0 {
             return Ok(());
         }
-        self.input(node, life, Input::Admin(operator::purge(to)))
+        self.input(node, life, Input::Admin(operator::purge(to, self.steps)))
     }
 
     pub(super) fn purge_answered(&mut self, node: usize, refused: Option<&str>) {
@@ -49,18 +50,44 @@ impl World {
     pub(super) fn entry_applied(&mut self, node: usize, row: &Row) -> Result<(), Violation> {
         let body = self.hosts[node].disk.row_body(row);
         let before = self.oracles.purges.first(node);
+        let is_first = self
+            .oracles
+            .state
+            .last()
+            .is_none_or(|(last, _)| last < row.index);
         self.oracles.applied(node, row, &body, &self.sources)?;
         let command =
             (row.content == Content::Command).then(|| Command::decode(&body, Version::LAST));
         match command {
             Some(Ok(Command::SetSource { .. })) => self.hosts[node].refused = false,
             Some(Ok(Command::Refuse(_))) => self.probes.hit("refusal_logged"),
-            Some(Ok(Command::Purge { by: 0, base, .. })) => self.purged_by_itself(&base)?,
+            Some(Ok(Command::Purge { by, base, .. })) if is_first => self.is_due(by, &base)?,
             _ => {}
         }
         self.probes
             .hit_if(self.oracles.purges.first(node) > before, "purged");
         Ok(())
+    }
+
+    /// The log's last entry purges what is before `base`, for the operator of a node or for nobody.
+    fn is_due(&mut self, by: u64, base: &Base) -> Result<(), Violation> {
+        let ordinal = base
+            .applied
+            .file
+            .as_ref()
+            .map_or(1, |file| file.ordinal + 1);
+        let first = self.oracles.history.files.by_ordinal(ordinal);
+        let first = first.expect("it was applied");
+        if by > 0 {
+            return self.purge_wishes.granted(first, base, &self.oracles);
+        }
+        is_beyond_limits(base, self.schedule.limits(), &self.oracles)?;
+        let settings = &self.schedule.settings;
+        if settings.retain_s == 0 || settings.retain_bytes > 0 {
+            return Ok(());
+        }
+        self.probes.hit("purged_by_age");
+        young_binlog_stays(first, self.latest_unix_s(), settings.retain_s)
     }
 
     /// A member that has not deleted a segment of which all is purged.
@@ -71,6 +98,10 @@ impl World {
                 let (disk, first) = (&self.hosts[node].disk, self.oracles.purges.first(node));
                 let needed = disk.index.file(first)?.span.segment;
                 let (oldest, _) = *disk.segments.list().first()?;
+                let row = disk.index.rows(Index(1), first, 1).pop();
+                if row.is_some_and(|row| row.span.segment < oldest) {
+                    return Some(format!("node {} has rows of deleted segments", node + 1));
+                }
                 // The segment of a snapshot may end before the first entry.
                 (oldest.0 + 1 < needed.0)
                     .then(|| format!("node {} has not deleted segment {oldest}", node + 1))

@@ -1,12 +1,11 @@
-//! Binlog is kept for a time, where a schedule says so: the time of day, and what is purged by it.
+//! Binlog is kept for a time, where a schedule says so: the operator who sets it, and the time of day.
 
-use kingbus_core::node::base::Base;
 use kingbus_core::node::limits::Limits;
 use kingbus_core::node::port::{AdminInput, Input};
 
 use super::World;
 use crate::operator::RETENTION_TOKEN;
-use crate::oracles::{Violation, young_binlog_stays};
+use crate::oracles::Violation;
 use crate::schedule::{Hardware, What};
 use crate::source::events::FIRST_SECOND;
 
@@ -38,7 +37,7 @@ impl World {
 
     /// Sources and nodes look at their clocks.
     pub(super) fn tell_time(&mut self) -> Result<(), Violation> {
-        if self.schedule.settings.retain_s == 0 {
+        if self.schedule.settings.retain_s + self.schedule.settings.admin == 0 {
             return Ok(());
         }
         let unix_s = self.unix_s();
@@ -53,31 +52,20 @@ impl World {
         Ok(())
     }
 
-    fn unix_s(&self) -> u64 {
+    pub(super) fn unix_s(&self) -> u64 {
         u64::from(FIRST_SECOND) + self.now_us / 1_000_000
     }
 
-    /// A leader has purged what is before `base`, and no operator asked for it.
-    pub(super) fn purged_by_itself(&mut self, base: &Base) -> Result<(), Violation> {
-        let settings = &self.schedule.settings;
-        if settings.retain_s == 0 || settings.retain_bytes > 0 {
-            return Ok(());
-        }
+    /// The latest time that a clock can show which is not wrong.
+    pub(super) fn latest_unix_s(&self) -> u64 {
         // Nodes count on by their ticks, and a source that is rewritten may leap a second.
         let leaps = self.schedule.faults.iter().map(|fault| match fault.what {
             What::Hardware(Hardware::ClockJump { by_ms, .. }) => by_ms.div_ceil(1_000),
             What::Upstream(_) => 1,
             _ => 0,
         });
-        let drift_s = (self.now_us / 1_000_000 * settings.drift_ppm).div_ceil(500_000);
-        let latest_s = self.unix_s() + 1 + drift_s + leaps.sum::<u64>();
-        let ordinal = base
-            .applied
-            .file
-            .as_ref()
-            .map_or(1, |file| file.ordinal + 1);
-        let first = self.oracles.history.files.by_ordinal(ordinal);
-        self.probes.hit("purged_by_age");
-        young_binlog_stays(first.expect("it was applied"), latest_s, settings.retain_s)
+        let drift_s =
+            (self.now_us / 1_000_000 * self.schedule.settings.drift_ppm).div_ceil(500_000);
+        self.unix_s() + 1 + drift_s + leaps.sum::<u64>()
     }
 }

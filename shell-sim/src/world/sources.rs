@@ -22,6 +22,9 @@ use crate::trace::Note;
 /// Events that arrive at once.
 const EVENTS_MAX: u64 = 24;
 
+/// So much longer is the way to the source from a node that is not near it.
+const FAR_US: u64 = 25_000;
+
 impl World {
     pub(super) fn source_effect(
         &mut self,
@@ -46,6 +49,7 @@ impl World {
                     only_who_leads_follows(node, leader, leads_us)?;
                 }
                 self.connect_source(node, life, epoch, &definition);
+                self.bring_late_inputs(node, life);
             }
             SourceEffect::Dump {
                 epoch,
@@ -68,7 +72,7 @@ impl World {
                 number,
                 definition,
                 order,
-            } => self.order_server(node, life, number, (&definition, order)),
+            } => self.order_server(node, life, number, (&definition, order))?,
             SourceEffect::Committed { epoch, seq } => {
                 let link = current(&mut self.hosts[node].link, epoch);
                 only_what_a_connection_brought_is_acknowledged(node, epoch, link.is_some())?;
@@ -179,7 +183,9 @@ impl World {
 
     pub(super) fn source_way_us(&mut self, node: usize) -> u64 {
         let longest = self.schedule.settings.client_us_max.max(20);
-        self.hosts[node].rng.range(20, longest)
+        let near = self.schedule.settings.near;
+        let is_far = near > 0 && near != node as u64 + 1;
+        self.hosts[node].rng.range(20, longest) + FAR_US * u64::from(is_far)
     }
 
     pub(super) fn source_login(
@@ -275,7 +281,7 @@ impl World {
             Ok(pumped) => pumped,
             Err(failure) => return self.stream_failed(node, failure),
         };
-        let begins = link.wire.is_none() && !std::mem::replace(&mut link.begun, true);
+        let begins = link.has_dump() && !std::mem::replace(&mut link.begun, true);
         self.probes.hit_if(pumped.full, "source_not_read");
         let skipped = pumped.known_before.is_some();
         self.probes.hit_if(skipped, "acknowledged_by_passing_over");

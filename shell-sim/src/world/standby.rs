@@ -1,14 +1,14 @@
 //! A server that follows the store and can take the source's place, where a schedule has one: what nodes
 //! tell it and the source to do.
 
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, Start};
+use kingbus_core::node::catalog::SourceDefinition;
 use kingbus_core::node::port::{AdminInput, Input, Order, Outcome, SourceInput};
 use kingbus_core::node::succession::{Candidate, Policy, Server, SuccessionChange};
 
 use super::upstream::source_number;
 use super::{Event, World};
-use crate::operator::SUCCESSION_TOKEN;
-use crate::oracles::{Violation, a_successor_has_everything};
+use crate::operator::{SUCCESSION_TOKEN, server};
+use crate::oracles::{Violation, a_successor_has_everything, order_is_told_apart};
 use crate::source::STANDBY;
 use crate::trace::Note;
 
@@ -17,6 +17,9 @@ const SWITCHES: u64 = 100;
 
 /// The standby lacks so many transactions at most when it is asked how it is.
 const LAG_MAX: u64 = 3;
+
+/// An answer to an order takes so long at most.
+const LATE_US_MAX: u64 = 4_000_000;
 
 impl World {
     /// The operator names the standby and says when it takes over, until both are taken.
@@ -28,18 +31,9 @@ impl World {
         }
         let change = match done {
             0 => SuccessionChange::Add(Box::new(Candidate {
-                definition: SourceDefinition {
-                    host: match settings.standby {
-                        1 => STANDBY.to_string(),
-                        _ => "_mysql._tcp.test".to_owned(),
-                    },
-                    port: 3306,
-                    user: "repl".to_owned(),
-                    password: Sealed(Vec::new()),
-                    start: Start::Earliest,
-                    semi_sync: settings.clients > 0,
-                    compression: Default::default(),
-                    encryption: Default::default(),
+                definition: match settings.standby {
+                    1 => server(STANDBY.to_string(), settings),
+                    _ => server("_mysql._tcp.test".to_owned(), settings),
                 },
                 priority: 1,
                 named_by: None,
@@ -83,7 +77,8 @@ impl World {
         life: u64,
         number: u64,
         (definition, order): (&SourceDefinition, Order),
-    ) {
+    ) -> Result<(), Violation> {
+        order_is_told_apart(node, number, self.hosts[node].process.orders.insert(number))?;
         let us = 4 * self.source_way_us(node);
         if matches!(order, Order::Promote { .. }) {
             self.promotes_for = self.oracles.history.left;
@@ -102,6 +97,7 @@ impl World {
                 order,
             },
         );
+        Ok(())
     }
 
     pub(super) fn server_ordered(
@@ -116,7 +112,19 @@ impl World {
         let is_there = history.filter(|history| self.sources.history(*history).up);
         // An order cannot be called back. Whoever names a source meanwhile has to see to the candidate.
         let is_overruled = self.promotes_for.is_some() && self.oracles.history.left.is_none();
+        let trouble_ppm = self.schedule.settings.order_trouble_ppm;
+        let mut has_trouble = || {
+            self.healed_us.is_none() && trouble_ppm > 0 && self.hosts[node].rng.chance(trouble_ppm)
+        };
+        let (fails, is_late) = (has_trouble(), has_trouble());
         let result = match (is_there, order) {
+            (_, order) if fails => {
+                self.probes.hit_if(
+                    !matches!(order, Order::Look | Order::Resolve),
+                    "order_failed",
+                );
+                Err("access denied".to_owned())
+            }
             (_, Order::Begins { .. } | Order::Ends { .. }) => Ok(Outcome::Done),
             (_, Order::Resolve) => self.name_server_answers(),
             (None, _) => Err("connection refused".to_owned()),
@@ -131,8 +139,13 @@ impl World {
                 )))
             }
         };
-        let obeyed = SourceInput::Obeyed { number, result };
-        self.input(node, life, Input::Source(obeyed))
+        let input = Input::Source(SourceInput::Obeyed { number, result });
+        if !is_late {
+            return self.input(node, life, input);
+        }
+        let (us, input) = (self.hosts[node].rng.below(LATE_US_MAX), Box::new(input));
+        self.after(us, Event::Input { node, life, input });
+        Ok(())
     }
 
     /// It names the standby, mostly with the first source; while faults last, it fails now and then.

@@ -5,6 +5,7 @@ use kingbus_core::node::index::{IndexOp, Row};
 use kingbus_core::node::{Config, Node};
 use kingbus_core::types::{Index, SegmentId};
 
+use super::host::Process;
 use super::{Event, TICK_US, World};
 use crate::disk::Disk;
 use crate::oracles::{Shell, Violation};
@@ -99,6 +100,11 @@ impl World {
         if let Some(recorded) = &mut self.recorded {
             recorded.begin(node, &config, &recovered);
         }
+        host.process = Process {
+            commit_written: recovered.commit,
+            is_sealed: recovered.end.sealed,
+            ..Process::default()
+        };
         host.node = Some(Node::new(config, recovered));
         host.shell = Shell::default();
         let life = host.life;

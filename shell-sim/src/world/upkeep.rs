@@ -10,7 +10,7 @@ use super::{Event, World};
 use crate::disk::ROTTEN;
 use crate::oracles::{
     Violation, a_crash_is_not_damage, a_voter_has_checked_its_log, damage_is_found_in_time,
-    damage_is_remembered, heartbeats_go_on, only_what_nobody_has_is_lost,
+    damage_is_remembered, heartbeats_go_on, only_what_nobody_has_is_lost, repairs_are_paced,
 };
 
 /// An operator puts back what nobody has so long after the faults.
@@ -48,8 +48,13 @@ impl World {
     ) -> Result<(), Violation> {
         if let Chore::Note(_) = chore {
             self.hosts[node].upkeep.noted = Some(self.fill(node, "flaws"));
+            self.hosts[node].process.unnoted.noted();
         }
         let host = &mut self.hosts[node];
+        if let Chore::Patch(..) = chore {
+            let tick = host.process.ticks;
+            repairs_are_paced(node, tick, host.process.patched.replace(tick))?;
+        }
         let is_unsound = host.disk.segments.is_flawed() || host.disk.bad_reads.is_some();
         host.upkeep.was_unsound |= is_unsound;
         host.upkeep.busy = Some(life);
@@ -123,6 +128,10 @@ impl World {
         self.watch_losses(node, status)?;
         self.hosts[node].upkeep.is_helpless = !self.can_be_repaired(node, status);
         let host = &mut self.hosts[node];
+        let is_calm = self.healed_us.is_some() || self.schedule.faults.is_empty();
+        let is_free = is_calm && !host.disk.index_gone && status.role != "damaged";
+        let process = &mut host.process;
+        process.unnoted.watch(process.ticks, status, is_free)?;
         // The scrub ends where entries wait to be applied.
         if status.applied < status.last
             || !status.disk.damage.is_empty()

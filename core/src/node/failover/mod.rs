@@ -102,7 +102,16 @@ impl Node {
         let succession = &self.applied.catalog.succession;
         let has_any = !succession.candidates.is_empty() || succession.switch.is_some();
         if !leads || !has_any || self.applied.speaks < Version::SECOND {
-            self.failover = Failover::default();
+            // An order may still be answered, and must not be taken for one of the next lead.
+            let last = if planted(Bug::OrdersNumberedAnew) {
+                0
+            } else {
+                self.failover.last
+            };
+            self.failover = Failover {
+                last,
+                ..Failover::default()
+            };
             return;
         }
         let now = self.now;

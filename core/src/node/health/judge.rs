@@ -4,6 +4,7 @@ use super::finding::{Finding, Kind};
 use super::report::Report;
 use crate::node::Node;
 use crate::node::admin::OUTSIDE;
+use crate::planted::{Bug, planted};
 use crate::types::Tick;
 
 /// What passes sooner is not told: an election, a new connection to the source.
@@ -32,7 +33,9 @@ impl Node {
     /// What has been wrong with this node for a while.
     pub(super) fn own_findings(&self) -> Vec<Finding> {
         let found = self.health.found.iter();
-        let told = found.filter(|(_, (since, _))| since.after_ms(HOLDS_MS) <= self.now);
+        let holds =
+            |since: Tick| since.after_ms(HOLDS_MS) <= self.now || planted(Bug::FindingToldAtOnce);
+        let told = found.filter(|(_, (since, _))| holds(*since));
         let findings = told.map(|((kind, _), (since, text))| Finding {
             kind: *kind,
             node: match kind.is_of_cluster() {

@@ -215,7 +215,7 @@ impl Node {
             match act {
                 Act::Send { head, body } => {
                     if let Some(text) = body.and_then(|body| self.upkeep.flaws.refusal(body.span)) {
-                        cursor.ended = true;
+                        cursor.ended = !planted(Bug::RefusedDumpGoesOn);
                         return self.refuse(replica, text);
                     }
                     let send = ReplicaEffect::Send {

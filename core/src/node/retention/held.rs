@@ -4,6 +4,7 @@ use super::Limit;
 use crate::node::Node;
 use crate::node::config::CONTACT_LOST_MS;
 use crate::node::consumers::ARCHIVE;
+use crate::planted::{Bug, planted};
 use crate::types::{Index, NodeId};
 
 impl Node {
@@ -54,13 +55,16 @@ impl Node {
             let text = format!("the replica {client} at node {own} still reads it");
             (needs, Some(text))
         });
-        let consumers = self.applied.catalog.consumers.iter().map(|consumer| {
-            let text = format!(
-                "the consumer {} has read up to {}",
-                consumer.name, consumer.scn
-            );
-            (consumer.entry, Some(text))
-        });
+        let consumers = self.applied.catalog.consumers.iter();
+        let consumers = consumers
+            .filter(|_| !planted(Bug::ConsumerNotHeld))
+            .map(|consumer| {
+                let text = format!(
+                    "the consumer {} has read up to {}",
+                    consumer.name, consumer.scn
+                );
+                (consumer.entry, Some(text))
+            });
         let others = self
             .raft
             .raft

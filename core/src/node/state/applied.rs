@@ -265,7 +265,7 @@ impl Applied {
                 let before = std::mem::replace(&mut self.catalog.source, definition.clone());
                 let named = definition.as_ref().map(|source| source.server());
                 self.catalog.succession.source_is(before.as_ref(), named);
-                self.catalog.paused = false;
+                self.catalog.paused &= planted(Bug::PauseForgotten);
                 // An operator vouches for a source that was refused. It goes on like one that is new.
                 if self.catalog.refusal.take().is_some() {
                     self.file_source = None;

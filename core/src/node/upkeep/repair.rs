@@ -93,7 +93,8 @@ impl Node {
         } else {
             PATIENCE_MS
         };
-        if self.now < known.due.max(self.upkeep.repair_ended.after_ms(pause_ms)) {
+        let due = known.due.max(self.upkeep.repair_ended.after_ms(pause_ms));
+        if self.now < due && !planted(Bug::RepairsHurry) {
             return None;
         }
         let others = self

@@ -10,6 +10,7 @@ pub(super) fn settings(seed: u64, settings: &mut Settings) {
     settings.failover_ms = *rng.pick(&[1_000, 1_000, 3_000]);
     settings.standby *= *rng.pick(&[1, 1, 2]);
     if settings.standby > 0 {
+        settings.order_trouble_ppm = *rng.pick(&[0, 50_000, 300_000]);
         // A switch that cannot succeed is given up after a minute, and tried again half a minute later.
         settings.heal_ms_max += 90_000;
     }

@@ -1,0 +1,72 @@
+//! A purge takes what an operator named or what is beyond a limit, and leaves what a consumer needs for as
+//! long as that may be held (docs/internals/purge.md).
+
+use std::collections::BTreeSet;
+
+use kingbus_core::event::Header;
+use kingbus_core::node::base::Base;
+use kingbus_core::node::limits::Limits;
+use kingbus_core::node::port::AdminInput;
+
+use super::{Oracles, ServedFile, Set, Violation};
+
+/// What operators wanted purged so far.
+#[derive(Debug, Default)]
+pub struct PurgeWishes {
+    files: BTreeSet<String>,
+    /// The latest time, in seconds since 1970.
+    unix_s: u64,
+}
+
+impl PurgeWishes {
+    /// A node is asked.
+    pub fn asked(&mut self, request: &AdminInput) {
+        match request {
+            AdminInput::Purge { to, .. } => drop(self.files.insert(to.clone())),
+            AdminInput::PurgeBefore { unix_s, .. } => self.unix_s = self.unix_s.max(*unix_s),
+            _ => {}
+        }
+    }
+
+    /// The log's last entry purges what is before a file, at an operator's request.
+    pub fn granted(&self, first: &ServedFile, base: &Base, all: &Oracles) -> Result<(), Violation> {
+        let head = Header::parse(&first.format).expect("a file begins with an event");
+        let is_wished =
+            self.files.contains(&first.name) || u64::from(head.timestamp) <= self.unix_s;
+        judge(is_wished && !is_held(base, all), base)
+    }
+}
+
+/// The log's last entry purges what is before `base`, and nobody asked for that. Nodes are `configured` so.
+pub fn is_beyond_limits(base: &Base, configured: Limits, all: &Oracles) -> Result<(), Violation> {
+    let kept = all.log_bytes - base.applied.log_bytes;
+    let held = |limits: &Limits| limits.held_bytes * u64::from(is_held(base, all));
+    let mut limits = known(base, all).map(|set| set.limits.unwrap_or(configured));
+    let is_due = limits.any(|limits| {
+        // Ages have an oracle of their own, and a disk that fills takes anything.
+        limits.seconds.or(limits.free_bytes).is_some()
+            || limits
+                .bytes
+                .is_some_and(|bytes| kept >= bytes + held(&limits))
+    });
+    judge(is_due, base)
+}
+
+/// The settings by which the leader may have decided: it had the first file that stays.
+fn known<'a>(base: &Base, all: &'a Oracles) -> impl Iterator<Item = &'a Set> {
+    let later = all.commands.since(base.first()).iter();
+    let first = all.commands.behind(base.first());
+    [first].into_iter().chain(later.map(|(.., set)| set))
+}
+
+fn is_held(base: &Base, all: &Oracles) -> bool {
+    known(base, all).all(|set| set.holds(base.first()))
+}
+
+fn judge(is_due: bool, base: &Base) -> Result<(), Violation> {
+    if is_due {
+        return Ok(());
+    }
+    let text = format!("all before entry {} is purged", base.first());
+    Err(Violation::new("only_what_is_due_is_purged", text))
+}

@@ -1,0 +1,21 @@
+//! A patch writes about 1 MiB, and a node repairs at most 20 MiB a second (docs/internals/repair.md).
+
+use kingbus_core::types::TICK_MS;
+
+use super::{Violation, number};
+
+const PAUSE_TICKS: u64 = 50 / TICK_MS;
+
+/// A node gives a patch at this tick, and gave the one before at that one.
+pub fn repairs_are_paced(node: usize, tick: u64, before: Option<u64>) -> Result<(), Violation> {
+    match before.filter(|before| tick < before + PAUSE_TICKS) {
+        Some(before) => {
+            let text = format!(
+                "node {} patches at the ticks {before} and {tick}",
+                number(node)
+            );
+            Err(Violation::new("repairs_are_paced", text))
+        }
+        None => Ok(()),
+    }
+}

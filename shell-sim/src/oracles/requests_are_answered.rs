@@ -1,0 +1,175 @@
+//! A node answers each request of an operator once, and in time. What it calls done is in the log
+//! (docs/internals/requests.md).
+
+use kingbus_core::node::catalog::Command;
+use kingbus_core::node::config::REQUEST_MS_MAX;
+use kingbus_core::node::members::{MemberChange, Members, Role};
+use kingbus_core::node::port::AdminInput;
+use kingbus_core::node::succession::SuccessionChange;
+use kingbus_core::types::{Index, TICK_MS};
+
+use super::the_shell_is_told::is_possible;
+use super::{Oracles, Violation, number};
+
+/// A time-out strikes in the tick behind its end.
+const TICKS_MAX: u64 = REQUEST_MS_MAX / TICK_MS + 2;
+
+/// What a node was asked since its start, and has not answered.
+#[derive(Debug, Default)]
+pub struct Requests(Vec<Open>);
+
+#[derive(Debug)]
+struct Open {
+    token: u64,
+    request: AdminInput,
+    /// The last entry that the node had applied.
+    applied: Index,
+    /// The node's tick by which it answers. None: that takes as long as the disk does.
+    due: Option<u64>,
+}
+
+impl Requests {
+    /// The node is asked at this tick, with so much applied.
+    pub fn asked(&mut self, request: &AdminInput, tick: u64, applied: Index) {
+        let (token, due) = match *request {
+            AdminInput::Status { .. }
+            | AdminInput::Configured { .. }
+            | AdminInput::Archive { .. }
+            | AdminInput::Spares { .. } => return,
+            AdminInput::Files { token, .. }
+            | AdminInput::Purge { token, .. }
+            | AdminInput::PurgeBefore { token, .. } => (token, None),
+            AdminInput::SetSource { token, .. }
+            | AdminInput::Follow { token, .. }
+            | AdminInput::ChangeAccount { token, .. }
+            | AdminInput::Find { token, .. }
+            | AdminInput::ChangeMembers { token, .. }
+            | AdminInput::HandOver { token }
+            | AdminInput::StepDown { token }
+            | AdminInput::ChangeSuccession { token, .. }
+            | AdminInput::Consume { token, .. }
+            | AdminInput::SwitchSource { token, .. }
+            | AdminInput::SetLimits { token, .. }
+            | AdminInput::Schemas { token }
+            | AdminInput::SetSchemas { token, .. }
+            | AdminInput::Rejoin { token } => (token, Some(tick + TICKS_MAX)),
+        };
+        // A request that is repeated has the same token, and its answers cannot be told apart.
+        let same = self.0.iter().find(|open| open.token == token);
+        self.0.push(Open {
+            token,
+            request: request.clone(),
+            applied: same.map_or(applied, |open| open.applied),
+            due,
+        });
+    }
+
+    /// The node answers: with what was asked for, or with a refusal. Returns the request.
+    pub fn answered(
+        &mut self,
+        node: usize,
+        token: u64,
+        refused: Option<&str>,
+        oracles: &Oracles,
+    ) -> Result<AdminInput, Violation> {
+        let Some(at) = self.0.iter().position(|open| open.token == token) else {
+            return wrong(node, format!("answers request {token}, which is not open"));
+        };
+        let open = self.0.remove(at);
+        let is_true = match (&open.request, refused) {
+            (AdminInput::ChangeAccount { .. }, Some(text)) if text.starts_with("Operation") => {
+                open.is_logged(false, oracles)
+            }
+            (_, Some(_)) => true,
+            (_, None) => open.is_done(oracles),
+        };
+        match is_true {
+            true => Ok(open.request),
+            false => wrong(node, format!("answers {open:?} with {refused:?}")),
+        }
+    }
+
+    /// The node's clock is at this tick.
+    pub fn watch(&self, node: usize, tick: u64) -> Result<(), Violation> {
+        let mut all = self.0.iter();
+        match all.find(|open| open.due.is_some_and(|due| due < tick)) {
+            Some(open) => wrong(node, format!("does not answer {open:?}")),
+            None => Ok(()),
+        }
+    }
+
+    /// One that is not answered.
+    pub fn open(&self) -> Option<&AdminInput> {
+        self.0.first().map(|open| &open.request)
+    }
+}
+
+impl Open {
+    fn is_done(&self, oracles: &Oracles) -> bool {
+        match &self.request {
+            AdminInput::ChangeMembers { changes, .. } => {
+                let mut all = oracles.members.since(self.applied);
+                all.any(|members| !members.is_joint() && changes.iter().all(|c| has(members, c)))
+            }
+            AdminInput::Purge { to, .. } => {
+                let mut purges = oracles.commands.since(Index(0)).iter();
+                let begins = oracles.history.files.by_ordinal(1);
+                begins.is_some_and(|first| first.name == *to)
+                    || purges.any(|(_, command, _)| {
+                        matches!(command, Command::Purge { base, .. }
+                            if base.applied.first_file.as_ref() == Some(to))
+                    })
+            }
+            AdminInput::SetSource { .. }
+            | AdminInput::Follow { .. }
+            | AdminInput::ChangeAccount { .. }
+            | AdminInput::ChangeSuccession { .. }
+            | AdminInput::Consume { .. }
+            | AdminInput::SwitchSource { .. }
+            | AdminInput::SetLimits { .. }
+            | AdminInput::SetSchemas { .. } => self.is_logged(true, oracles),
+            _ => true,
+        }
+    }
+
+    /// Whether its command came into the log, and there `could` be carried out or not.
+    fn is_logged(&self, could: bool, oracles: &Oracles) -> bool {
+        let mut since = oracles.commands.since(self.applied).iter();
+        since.any(|(entry, command, _)| match (&self.request, command) {
+            (AdminInput::SetSource { .. }, Command::SetSource { .. }) => true,
+            (AdminInput::Follow { follow, .. }, Command::Follow { follow: is, .. }) => follow == is,
+            (AdminInput::SetLimits { limits, .. }, Command::Keep { limits: is, .. }) => {
+                limits == is
+            }
+            (AdminInput::SetSchemas { new, .. }, Command::Schemas { new: is, .. }) => new == is,
+            (AdminInput::Consume { change, .. }, Command::Consume { change: is, .. }) => {
+                change == is
+            }
+            (AdminInput::ChangeSuccession { change, .. }, Command::Succeed { change: is, .. }) => {
+                change == is
+            }
+            (AdminInput::SwitchSource { to, .. }, Command::Succeed { change, .. }) => {
+                matches!(change, SuccessionChange::Switch(Some(switch))
+                    if to.as_ref().is_none_or(|to| *to == switch.to))
+            }
+            (AdminInput::ChangeAccount { change, .. }, Command::Account { change: is, .. }) => {
+                change == is && is_possible(change, *entry, &oracles.history.accounts) == could
+            }
+            _ => false,
+        })
+    }
+}
+
+fn has(members: &Members, change: &MemberChange) -> bool {
+    let role = |id| members.get(id).map(|member| member.role);
+    match *change {
+        MemberChange::Add { id, .. } | MemberChange::Demote(id) => role(id) == Some(Role::Learner),
+        MemberChange::Promote(id) => role(id) == Some(Role::Voter),
+        MemberChange::Remove(id) => role(id).is_none(),
+    }
+}
+
+fn wrong<T>(node: usize, text: String) -> Result<T, Violation> {
+    let text = format!("node {} {text}", number(node));
+    Err(Violation::new("requests_are_answered", text))
+}

@@ -1,0 +1,130 @@
+//! What operators have set is what the log says, on every node, also behind a start or a snapshot
+//! (docs/internals/state.md).
+
+use std::collections::BTreeMap;
+
+use kingbus_core::node::catalog::Command;
+use kingbus_core::node::consumers::{Consumer, ConsumerChange};
+use kingbus_core::node::limits::Limits;
+use kingbus_core::node::schemas::Schemas;
+use kingbus_core::node::status::Status;
+use kingbus_core::node::succession::{Policy, SuccessionChange};
+use kingbus_core::types::Index;
+
+use super::Violation;
+
+/// The commands of the log, each with its entry and the settings behind it.
+#[derive(Debug, Default)]
+pub struct Commands {
+    all: Vec<(Index, Command, Set)>,
+    at_first: Set,
+}
+
+/// What operators have set.
+#[derive(Clone, Debug, Default)]
+pub struct Set {
+    source: Option<String>,
+    /// Whether the source is not to be followed.
+    pub paused: bool,
+    /// How much binlog is kept, if the cluster has agreed on that.
+    pub limits: Option<Limits>,
+    policy: Policy,
+    consumers: BTreeMap<String, Consumer>,
+    /// The entry with the schema history, and the first one that it needs.
+    pub schemas: Option<(Index, Index)>,
+}
+
+impl Set {
+    /// Whether a consumer needs what is before an entry.
+    pub fn holds(&self, first: Index) -> bool {
+        self.consumers.values().any(|one| one.entry < first)
+    }
+
+    fn change(&mut self, entry: Index, command: &Command) {
+        match command {
+            Command::SetSource { definition, .. } => {
+                self.source = definition.as_ref().map(|source| source.host.clone());
+                self.paused = false;
+            }
+            Command::Follow { follow, .. } => self.paused = !follow,
+            Command::Keep { limits, .. } => self.limits = *limits,
+            Command::Succeed {
+                change: SuccessionChange::Policy(policy),
+                ..
+            } => self.policy = *policy,
+            Command::Consume { change, .. } => {
+                match change {
+                    ConsumerChange::Is(one) => self.consumers.insert(one.name.clone(), one.clone()),
+                    ConsumerChange::Remove(name) => self.consumers.remove(name),
+                };
+            }
+            Command::Schemas { new, .. } => {
+                let last = self.schemas.map(|(entry, _)| entry);
+                let replaces = new.as_ref().and_then(|new| new.replaces);
+                if replaces.is_none() || replaces == last {
+                    self.schemas = new.as_ref().map(|new| (entry, new.needs));
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Commands {
+    /// An entry is applied, for the first time on any node.
+    pub(super) fn applied(&mut self, entry: Index, command: Command) {
+        let mut set = self.behind(entry).clone();
+        set.change(entry, &command);
+        self.all.push((entry, command, set));
+    }
+
+    /// The settings behind an entry.
+    pub fn behind(&self, entry: Index) -> &Set {
+        let count = self.all.partition_point(|(at, ..)| *at <= entry);
+        self.all[..count]
+            .last()
+            .map_or(&self.at_first, |(.., set)| set)
+    }
+
+    /// The commands behind an entry, each with its entry and the settings behind it.
+    pub fn since(&self, entry: Index) -> &[(Index, Command, Set)] {
+        &self.all[self.all.partition_point(|(at, ..)| *at <= entry)..]
+    }
+
+    /// A node says how it is.
+    pub(super) fn status(&self, status: &Status) -> Result<(), Violation> {
+        let (set, source) = (self.behind(Index(status.applied)), &status.source);
+        let said = status.consumers.iter();
+        let said = said.map(|one| (&one.name, one.scn, one.behind));
+        let last = status.scn.number();
+        let due = set.consumers.values();
+        let due = due.map(|one| (&one.name, one.scn, last.saturating_sub(one.scn.number())));
+        let policy = source.succession.as_ref().map(|said| Policy {
+            after_ms: said.after_ms,
+            promotes: said.promotes,
+        });
+        if source.host == set.source
+            && (source.state == "paused") == (set.paused && set.source.is_some())
+            && status.retention_agreed.then_some(status.retention) == set.limits
+            && policy.is_none_or(|policy| policy == set.policy)
+            && said.eq(due)
+        {
+            return Ok(());
+        }
+        wrong(format!("{set:?} is set, and a node says {status:?}"))
+    }
+
+    /// A node that has `applied` so much, and begins with entry `first`, says where the schema history is.
+    pub fn schemas(&self, said: &Schemas, applied: Index, first: Index) -> Result<(), Violation> {
+        let due = self.behind(applied).schemas;
+        let is_lost = due.is_some_and(|(_, needs)| needs < first);
+        match said.kept.map(|kept| (kept.entry, kept.needs)) == due && said.is_lost == is_lost {
+            true => Ok(()),
+            false => wrong(format!("the schema history is at {due:?}, not {said:?}")),
+        }
+    }
+}
+
+fn wrong(text: String) -> Result<(), Violation> {
+    Err(Violation::new("settings_are_a_function_of_the_log", text))
+}

@@ -1,0 +1,228 @@
+//! An operator who tries all other requests, at any node and at any time: pauses, limits, consumers, the
+//! schema history, purges and searches by time, candidates.
+
+use kingbus_core::node::clock::Scn;
+use kingbus_core::node::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_core::node::limits::Limits;
+use kingbus_core::node::port::{AdminEffect, AdminInput, Input, Sought};
+use kingbus_core::node::schemas::NewSchemas;
+use kingbus_core::node::status::Status;
+use kingbus_core::node::succession::{Candidate, Server, SuccessionChange};
+use kingbus_core::types::{Index, TICK_MS};
+
+use super::{Event, World};
+use crate::operator::{ADMIN_TOKENS, server};
+use crate::oracles::{Violation, found_by_time_is_true, hands_over_to_another};
+use crate::rng::Rng;
+use crate::source::STANDBY;
+
+/// Requests for the status directly before and behind a node's look at itself.
+pub(super) const BEFORE_LOOK: u64 = ADMIN_TOKENS;
+pub(super) const AFTER_LOOK: u64 = ADMIN_TOKENS + 1;
+
+/// A node looks at itself once in so many ticks.
+const LOOK_TICKS: u64 = 1_000 / TICK_MS;
+
+/// Of the looks at a status, those that a request follows.
+const ASKS_PPM: u64 = 200_000;
+
+/// No server has this number.
+const NOBODY: u64 = 99;
+
+/// That person.
+pub(super) struct Admin {
+    token: u64,
+    rng: Rng,
+}
+
+impl Admin {
+    pub(super) fn new(seed: u64) -> Admin {
+        Admin {
+            token: AFTER_LOOK,
+            rng: Rng::new(seed, "admin", 0),
+        }
+    }
+}
+
+impl World {
+    /// The node that has this status may get a request. After the faults, all is to run again.
+    pub(super) fn admin_looks(&mut self, node: usize, life: u64, status: &Status) {
+        if self.schedule.settings.admin == 0 {
+            return;
+        }
+        self.admin.token += 1;
+        let (token, is_healed) = (self.admin.token, self.healed_us.is_some());
+        let mends = is_healed || self.admin.rng.chance(ASKS_PPM);
+        let request = if mends && status.role == "leader" && status.source.state == "paused" {
+            self.probes.hit("source_resumed");
+            let follow = true;
+            AdminInput::Follow { token, follow }
+        } else if is_healed && self.hosts[node].process.is_unarchived {
+            AdminInput::Archive { trouble: None }
+        } else if !is_healed && self.admin.rng.chance(ASKS_PPM) {
+            self.any_request(token, status)
+        } else {
+            return;
+        };
+        let input = Box::new(Input::Admin(request));
+        self.after(1, Event::Input { node, life, input });
+    }
+
+    fn any_request(&mut self, token: u64, status: &Status) -> AdminInput {
+        let (settings, unix_s) = (&self.schedule.settings, self.unix_s());
+        let (rng, history) = (&mut self.admin.rng, &self.oracles.history);
+        let stored = history.transactions();
+        let at = rng.below(stored.len() as u64);
+        let stored = stored.get(at as usize);
+        let name = (*rng.pick(&["search", ARCHIVE])).to_owned();
+        match (rng.below(24), stored) {
+            (0, _) => AdminInput::Follow {
+                token,
+                follow: rng.chance(200_000),
+            },
+            (1 | 2, _) if settings.retain_s == 0 => AdminInput::SetLimits {
+                token,
+                limits: Some(any_limits(rng)).filter(|_| rng.chance(800_000)),
+            },
+            (3 | 4, Some(stored)) => {
+                let change = ConsumerChange::Is(Consumer {
+                    name,
+                    scn: Scn::new(0, history.purged().count() + at + 1),
+                    entry: stored.index,
+                    said_s: unix_s,
+                });
+                AdminInput::Consume { token, change }
+            }
+            (5, _) => AdminInput::Consume {
+                token,
+                change: ConsumerChange::Remove(name),
+            },
+            (6 | 7, _) => {
+                let new = NewSchemas {
+                    needs: Index(status.applied),
+                    replaces: match rng.below(3) {
+                        0 => None,
+                        1 => Some(Index(1)),
+                        _ => self
+                            .oracles
+                            .commands
+                            .behind(Index(u64::MAX))
+                            .schemas
+                            .map(|(at, _)| at),
+                    },
+                    history: vec![7; rng.below(3_000) as usize],
+                };
+                let new = Some(new).filter(|_| rng.chance(700_000));
+                AdminInput::SetSchemas { token, new }
+            }
+            (8 | 9, _) => AdminInput::PurgeBefore {
+                token,
+                unix_s: unix_s - rng.below(8),
+            },
+            (10, _) => AdminInput::Purge {
+                token,
+                to: "other.000001".to_owned(),
+            },
+            (11, _) => AdminInput::Archive {
+                trouble: rng.chance(700_000).then(|| "no bucket".to_owned()),
+            },
+            (12, _) if rng.chance(300_000) => AdminInput::StepDown { token },
+            (13 | 14, _) => AdminInput::ChangeSuccession {
+                token,
+                change: match rng.chance(600_000) {
+                    true => SuccessionChange::Add(Box::new(Candidate {
+                        definition: server(NOBODY.to_string(), settings),
+                        priority: 0,
+                        named_by: None,
+                    })),
+                    false => SuccessionChange::Remove(named(NOBODY)),
+                },
+            },
+            (15, _) => AdminInput::SwitchSource {
+                token,
+                to: Some(named(match settings.standby {
+                    0 => NOBODY,
+                    _ => *rng.pick(&[1, STANDBY, NOBODY]),
+                })),
+            },
+            (16..=21, Some(stored)) => AdminInput::Find {
+                token,
+                sought: Sought::Time(stored.committed_us() + rng.below(3) - 1),
+            },
+            _ => AdminInput::Schemas { token },
+        }
+    }
+
+    pub(super) fn admin_answered(
+        &mut self,
+        node: usize,
+        request: &AdminInput,
+        answer: &AdminEffect,
+    ) -> Result<(), Violation> {
+        let (oracles, probes) = (&self.oracles, &mut self.probes);
+        let first = oracles.purges.first(node);
+        match (request, answer) {
+            (
+                AdminInput::Find {
+                    sought: Sought::Time(us),
+                    ..
+                },
+                AdminEffect::Found { found, .. },
+            ) => {
+                probes.hit("found_by_time");
+                found_by_time_is_true(found, *us, first, &oracles.history)
+            }
+            (_, AdminEffect::Schemas { schemas, .. }) => {
+                let applied = Index(oracles.state.next(node).0 - 1);
+                oracles.commands.schemas(schemas, applied, first)
+            }
+            (AdminInput::StepDown { .. }, AdminEffect::Done { .. }) => {
+                hands_over_to_another(node, &oracles.elections)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A node's clock ticks. If the node looks at itself now, its status is held against that.
+    pub(super) fn tick_and_look(&mut self, node: usize, life: u64) -> Result<(), Violation> {
+        let looks = (self.hosts[node].process.ticks + 1).is_multiple_of(LOOK_TICKS);
+        if self.schedule.settings.admin == 0 || !looks {
+            return self.input(node, life, Input::Tick);
+        }
+        let status = |token| Input::Admin(AdminInput::Status { token });
+        [status(BEFORE_LOOK), Input::Tick, status(AFTER_LOOK)]
+            .into_iter()
+            .try_for_each(|input| self.input(node, life, input))
+    }
+
+    pub(super) fn node_looks(
+        &mut self,
+        node: usize,
+        token: u64,
+        status: &Status,
+    ) -> Result<(), Violation> {
+        let process = &mut self.hosts[node].process;
+        if token == BEFORE_LOOK {
+            process.looks.before(status, process.is_unarchived);
+            return Ok(());
+        }
+        let second = process.ticks / LOOK_TICKS;
+        process.looks.after(second, status, process.is_unarchived)
+    }
+}
+
+fn any_limits(rng: &mut Rng) -> Limits {
+    Limits {
+        bytes: *rng.pick(&[None, Some(0), Some(4 << 10), Some(64 << 10)]),
+        free_bytes: rng.chance(200_000).then_some(1 << 30),
+        held_bytes: *rng.pick(&[0, 32 << 10, 1 << 40]),
+        ..Limits::default()
+    }
+}
+
+fn named(number: u64) -> Server {
+    Server {
+        host: number.to_string(),
+        port: 3306,
+    }
+}
