@@ -122,7 +122,11 @@ impl Pulses {
     fn hear(&mut self, own: (NodeId, u32), now: Tick, from: NodeId, pulse: &Pulse) {
         let mut echoes = pulse.echoes.iter();
         let echo = echoes.find(|(id, run, ..)| (*id, *run) == own);
-        let way = echo.and_then(|(.., sent, held)| now.0.checked_sub(sent.0)?.checked_sub(*held));
+        let way = echo.and_then(|(.., sent, held)| {
+            let passed = now.0.checked_sub(sent.0)?;
+            // The two clocks tick at different moments: a way shorter than a tick may seem to be negative.
+            (*held <= passed + 1).then(|| passed.saturating_sub(*held))
+        });
         let heard = self.0.entry(from).or_insert_with(|| Heard {
             run: pulse.run,
             sent: pulse.sent,
