@@ -105,6 +105,13 @@ pub(super) fn open(
     let mut settings = vec![(format!("{prefix}timeout"), REQUEST_TIMEOUT.to_owned())];
     settings.extend(of_environment.filter(|(name, _)| name.starts_with(prefix)));
     let has = |name: &str| settings.iter().any(|(known, _)| known == name);
+    // Other forms of the URL have the account in them.
+    if url.scheme() == "az" && url.username().is_empty() && !has("azure_storage_account_name") {
+        return Err(format!(
+            "{}: no storage account: set AZURE_STORAGE_ACCOUNT_NAME in the environment",
+            given.url
+        ));
+    }
     if !given.instance_role && !credentials.iter().any(|name| has(name)) {
         let names = credentials.join(", ").to_ascii_uppercase();
         return Err(format!(
@@ -234,6 +241,9 @@ mod tests {
         // Others may have credentials in the environment of their tests.
         if std::env::vars().all(|(name, _)| !name.starts_with("GOOGLE_")) {
             assert!(text("gs://b/f").contains("GOOGLE_SERVICE_ACCOUNT"));
+        }
+        if std::env::vars().all(|(name, _)| !name.starts_with("AZURE_")) {
+            assert!(text("az://c/f").contains("AZURE_STORAGE_ACCOUNT_NAME"));
         }
     }
 }
