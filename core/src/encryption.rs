@@ -157,7 +157,9 @@ mod tests {
         assert_eq!(mode(with(Some("required"), ca())), Ok(SslMode::Required));
         let missing =
             |settings: Result<Encryption, (&'static str, String)>| settings.unwrap_err().0;
-        assert_eq!(missing(with(Some("verify_identity"), None)), "ssl_ca");
+        for verifies in ["verify_ca", "verify_identity"] {
+            assert_eq!(missing(with(Some(verifies), None)), "ssl_ca");
+        }
         let certificate = Some("certificate".to_owned());
         let alone = Encryption::of_settings(None, None, certificate, None);
         assert_eq!(missing(alone), "ssl_key");

@@ -5,7 +5,7 @@ use kingbus_core::node::catalog::{Command, Sealed, SourceDefinition, Start};
 use kingbus_core::node::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
 use kingbus_core::node::meta::Meta;
 use kingbus_core::node::schemas::NewSchemas;
-use kingbus_core::node::succession::{CANDIDATES_MAX, SuccessionChange, Switch};
+use kingbus_core::node::succession::{CANDIDATES_MAX, Candidate, SuccessionChange, Switch};
 use kingbus_core::types::{Index, SegmentId, Span};
 use kingbus_core::version::Version;
 use raft::eraftpb::Entry;
@@ -28,6 +28,19 @@ fn after(commands: impl IntoIterator<Item = Command>) -> Applied {
         applied.apply(&mut Meta::of(&entry, span, Version::LAST).expect("an entry"));
     }
     applied
+}
+
+fn server(host: &str, port: u16) -> SourceDefinition {
+    SourceDefinition {
+        host: host.to_owned(),
+        port,
+        user: String::new(),
+        password: Sealed(Vec::new()),
+        start: Start::Earliest,
+        semi_sync: true,
+        compression: Default::default(),
+        encryption: Default::default(),
+    }
 }
 
 #[test]
@@ -82,18 +95,7 @@ fn a_history_replaces_only_the_one_that_it_was_made_of() {
 #[test]
 fn sources_that_were_replaced_are_candidates_up_to_the_bound() {
     let all = (0..20).flat_map(|port| {
-        let (host, user, compression, encryption) = Default::default();
-        let (password, start) = (Sealed(Vec::new()), Start::Earliest);
-        let source = SourceDefinition {
-            host,
-            port,
-            user,
-            password,
-            start,
-            semi_sync: true,
-            compression,
-            encryption,
-        };
+        let source = server("db", port);
         let switch = Switch {
             to: source.server(),
             promotes: true,
@@ -118,5 +120,39 @@ fn sources_that_were_replaced_are_candidates_up_to_the_bound() {
     assert_eq!(
         (succession.candidates.len(), succession.switch),
         (CANDIDATES_MAX, None)
+    );
+}
+
+#[test]
+fn servers_of_a_service_are_candidates_up_to_the_bound_and_go_with_it() {
+    let service = server("_mysql._tcp.test", 0);
+    let add = |definition| {
+        SuccessionChange::Add(Box::new(Candidate {
+            definition,
+            priority: 0,
+            named_by: None,
+        }))
+    };
+    let targets = (0..20).map(|port| (server("db", port).server(), 0));
+    let changes = [
+        add(service.clone()),
+        SuccessionChange::Named(service.server(), targets.collect()),
+        add(server("other", 1)),
+        SuccessionChange::Remove(service.server()),
+    ];
+    let count_after = |count: usize| {
+        let commands = changes[..count]
+            .iter()
+            .cloned()
+            .map(|change| Command::Succeed {
+                by: 1,
+                number: 1,
+                change,
+            });
+        after(commands).catalog.succession.candidates.len()
+    };
+    assert_eq!(
+        [1, 2, 3, 4].map(count_after),
+        [1, CANDIDATES_MAX, CANDIDATES_MAX, 0]
     );
 }

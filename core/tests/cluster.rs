@@ -1,5 +1,5 @@
-//! A node whose disk was replaced comes back under a new number, where that is allowed. The simulator's nodes
-//! keep their numbers, so three of them talk here, without delay and without loss.
+//! What nodes say to each other beside Raft, where no message is late or lost. Above all, a node whose disk
+//! was replaced comes back under a new number: the simulator's nodes keep theirs.
 
 #[allow(dead_code)]
 mod member;
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
 use kingbus_core::log::Recovered;
-use kingbus_core::node::members::Members;
+use kingbus_core::node::members::{MemberChange, Members};
 use kingbus_core::node::peer::{Body, Envelope};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
@@ -90,6 +90,12 @@ impl Cluster {
             AdminEffect::Status { status, .. } => *status,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// The leader, and a follower.
+    fn roles(&mut self) -> (u64, u64) {
+        let leader = self.status(1).leader.expect("one leads");
+        (leader, leader % 3 + 1)
     }
 
     fn members(&mut self, id: u64) -> String {
@@ -199,4 +205,42 @@ fn neither_a_node_with_a_log_nor_one_that_is_away_is_replaced() {
         (cluster.renumbered(3), &*cluster.members(1)),
         (None, FOUNDERS)
     );
+}
+
+#[test]
+fn any_node_has_the_leader_carry_out_a_request_and_passes_its_answer_on() {
+    let mut cluster = Cluster::founded();
+    let (leader, follower) = cluster.roles();
+    let changes = vec![MemberChange::Remove(NodeId(9))];
+    let answer = cluster.ask(follower, AdminInput::ChangeMembers { token: 2, changes });
+    assert!(matches!(&answer, AdminEffect::Refused { token: 2, text } if text.contains('9')));
+    let answer = cluster.ask(follower, AdminInput::HandOver { token: 3 });
+    assert!(
+        matches!(answer, AdminEffect::Done { token: 3 }),
+        "{answer:?}"
+    );
+    assert_ne!(cluster.roles().0, leader);
+}
+
+#[test]
+fn nodes_know_how_far_the_others_are() {
+    let nodes = Cluster::founded().status(1).nodes.into_iter();
+    let round_trips: Vec<_> = nodes.map(|one| one.round_trip_ms).collect();
+    assert_eq!(round_trips, [None, Some(0), Some(0)]);
+}
+
+#[test]
+fn node_that_was_removed_while_it_was_away_is_told_so() {
+    let mut cluster = Cluster::founded();
+    let (leader, follower) = cluster.roles();
+    let away = cluster.machines.remove(&follower).expect("it runs");
+    let changes = vec![MemberChange::Remove(NodeId(follower))];
+    cluster.tell(
+        leader,
+        Input::Admin(AdminInput::ChangeMembers { token: 2, changes }),
+    );
+    cluster.wait(1_000);
+    cluster.machines.insert(follower, away);
+    cluster.wait(3_000);
+    assert_eq!(cluster.status(follower).role, "outside");
 }

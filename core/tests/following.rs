@@ -11,9 +11,10 @@ use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::log::Recovered;
 use kingbus_core::node::catalog::{Sealed, SourceDefinition, SourceFacts, Start};
 use kingbus_core::node::config::{
-    RETRY_DOUBLED_MS, RETRY_INSIDE_MS_MAX, RETRY_MS_MAX, RETRY_REFUSED_MS_MAX,
+    RETRY_DOUBLED_MS, RETRY_INSIDE_MS_MAX, RETRY_MS_MAX, RETRY_MS_MIN, RETRY_REFUSED_MS_MAX,
     RETRY_REFUSED_MS_MIN, STEADY_MS,
 };
+use kingbus_core::node::index::IndexOp;
 use kingbus_core::node::members::{Member, Members};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, Order, Outcome, SourceEffect,
@@ -21,8 +22,8 @@ use kingbus_core::node::port::{
 };
 use kingbus_core::node::succession::{Candidate, SuccessionChange};
 use kingbus_core::node::{Config, Node};
-use kingbus_core::source::{Failure, Retry};
-use kingbus_core::types::{Epoch, NodeId, TICK_MS};
+use kingbus_core::source::{Failure, Finding, Retry};
+use kingbus_core::types::{Epoch, Index, NodeId, TICK_MS};
 
 use crate::binlog::{Binlog, UUID};
 
@@ -38,6 +39,8 @@ struct Alone {
     dumps: bool,
     position: u64,
     refused: Option<String>,
+    /// The entries of its checkpoints.
+    checkpoints: Vec<Index>,
     /// Orders to servers that were not answered: number, host, and what.
     orders: Vec<(u64, String, Order)>,
 }
@@ -67,6 +70,7 @@ impl Alone {
             dumps: false,
             position: 0,
             refused: None,
+            checkpoints: Vec::new(),
             orders: Vec::new(),
         };
         alone.wait(10_000);
@@ -102,6 +106,19 @@ impl Alone {
         self.wait(TICK_MS);
     }
 
+    fn add_candidate(&mut self) {
+        let candidate = Candidate {
+            named_by: None,
+            definition: definition("db2", Start::Earliest),
+            priority: 1,
+        };
+        let change = SuccessionChange::Add(Box::new(candidate));
+        self.tell(Input::Admin(AdminInput::ChangeSuccession {
+            token: 2,
+            change,
+        }));
+    }
+
     fn status(&mut self) -> String {
         self.node
             .step(Input::Admin(AdminInput::Status { token: 9 }));
@@ -128,6 +145,13 @@ impl Alone {
                     seq, sync: true, ..
                 }) => {
                     self.node.step(Input::Disk(DiskInput::Written { seq }));
+                }
+                Effect::Disk(DiskEffect::Index(ops)) => {
+                    for op in ops {
+                        if let IndexOp::Checkpoint(checkpoint) = op {
+                            self.checkpoints.push(checkpoint.applied.index);
+                        }
+                    }
                 }
                 Effect::Source(SourceEffect::Connect { epoch, .. }) => {
                     self.connects.push(self.ticks * TICK_MS);
@@ -360,16 +384,7 @@ fn binlog_waits_while_the_disk_is_nearly_full_and_commands_do_not() {
 fn source_that_was_made_read_only_for_nothing_takes_writes_again_however_often_that_fails() {
     let mut alone = Alone::following();
     alone.established(GtidSet::new());
-    let candidate = Candidate {
-        named_by: None,
-        definition: definition("db2", Start::Earliest),
-        priority: 1,
-    };
-    let change = SuccessionChange::Add(Box::new(candidate));
-    alone.tell(Input::Admin(AdminInput::ChangeSuccession {
-        token: 2,
-        change,
-    }));
+    alone.add_candidate();
     // Both answer what they are asked; the source is read-only when it was told so, and the candidate is gone
     // as soon as it is.
     let (mut read_only, mut stays) = (false, 0);
@@ -428,4 +443,86 @@ fn source_that_is_named_during_a_pause_is_followed() {
     alone.set_source(Start::Earliest);
     assert_eq!(alone.connects.len(), connects + 1);
     assert!(!alone.status().contains("paused"));
+}
+
+#[test]
+fn what_an_operator_changes_makes_the_pauses_short_again() {
+    let changes: [fn(&mut Alone); 3] = [
+        |alone| alone.set_source(Start::Earliest),
+        |alone| {
+            alone.tell(Input::Admin(AdminInput::Follow {
+                token: 2,
+                follow: true,
+            }))
+        },
+        Alone::add_candidate,
+    ];
+    for change in changes {
+        let mut alone = Alone::following();
+        alone.pauses(6, |_| {});
+        change(&mut alone);
+        alone.wait(LEAD_CONFIRMED_MS);
+        let before = alone.connects.len();
+        alone.fail();
+        alone.wait(RETRY_MS_MIN + LEAD_CONFIRMED_MS);
+        assert_eq!(alone.connects.len(), before + 1);
+    }
+}
+
+#[test]
+fn source_that_is_named_before_its_refusal_is_logged_is_followed() {
+    let mut alone = Alone::following();
+    // The operator's entry is not durable yet when the connection finds the loss.
+    let definition = Some(definition("db2", Start::Earliest));
+    alone.node.step(Input::Admin(AdminInput::SetSource {
+        token: 1,
+        definition,
+    }));
+    let before = alone.connects.len();
+    alone.fail_with(Failure {
+        finding: Some(Finding::Lost(pieces(1))),
+        ..Failure::from("lost")
+    });
+    alone.wait(RETRY_MS_MIN);
+    assert_eq!(alone.connects.len(), before + 1, "{}", alone.status());
+}
+
+#[test]
+fn store_does_without_what_the_source_purged_only_as_far_as_an_operator_says() {
+    for (start, entries) in [(Start::Earliest, 0), (Start::After(pieces(3)), 1)] {
+        let mut alone = Alone::following();
+        alone.set_source(start);
+        let before = alone.node.commit();
+        alone.established(pieces(3));
+        assert_eq!(alone.node.commit().0, before.0 + entries);
+    }
+}
+
+#[test]
+fn a_question_without_an_answer_is_repeated_soon() {
+    let mut alone = Alone::following();
+    alone.established(GtidSet::new());
+    alone.add_candidate();
+    let mut asked_after = |ms| {
+        alone.wait(ms);
+        alone
+            .orders
+            .iter()
+            .filter(|(_, host, _)| host == "db2")
+            .count()
+    };
+    assert_eq!([14_000, 7_000].map(&mut asked_after), [1, 2]);
+}
+
+/// A start passes over damage before the last checkpoint.
+#[test]
+fn the_last_entry_gets_one_checkpoint_within_seconds() {
+    let mut alone = Alone::following();
+    alone.established(GtidSet::new());
+    alone.chunk(Part::Whole, 1);
+    alone.checkpoints.clear();
+    for _ in 0..2 {
+        alone.wait(10_000);
+        assert_eq!(alone.checkpoints, [alone.node.commit()]);
+    }
 }

@@ -5,6 +5,7 @@ use kingbus_core::gtid::{GtidSet, Tsid, Uuid};
 use kingbus_core::log::Recovered;
 use kingbus_core::node::applied::Applied;
 use kingbus_core::node::catalog::{Sealed, SourceDefinition, Start};
+use kingbus_core::node::consumers::{Consumer, ConsumerChange};
 use kingbus_core::node::index::{BinlogFile, Checkpoint};
 use kingbus_core::node::limits::Limits;
 use kingbus_core::node::members::{Member, Members};
@@ -22,6 +23,8 @@ struct Alone {
     members: Members,
     /// Pieces of the GTID set before the only binlog file that may go.
     pieces: u64,
+    /// How often the index was asked for files.
+    searches: u64,
 }
 
 impl Alone {
@@ -46,7 +49,27 @@ impl Alone {
             node: Node::new(config, Recovered::default()),
             members,
             pieces: PIECES_MANY,
+            searches: 0,
         }
+    }
+
+    /// With a file that can be purged.
+    fn with_an_old_file(limits: Limits) -> Alone {
+        let mut alone = Alone::new(limits);
+        alone.pieces = 1;
+        for _ in 0..2 {
+            alone.told(long_entry());
+        }
+        alone
+    }
+
+    /// The status when files were looked at, once a minute, behind this time of day.
+    fn status_behind(&mut self, unix_s: u64) -> Status {
+        self.told(Input::Clock(unix_s));
+        (0..70)
+            .map(|_| self.status_after_a_second())
+            .last()
+            .expect("one of them")
     }
 
     /// Takes an input, and answers what the node asks of its disk; what an operator is told.
@@ -55,6 +78,8 @@ impl Alone {
         while let Some(input) = inputs.pop() {
             self.node.step(input);
             while let Some(effect) = self.node.poll() {
+                self.searches +=
+                    u64::from(matches!(effect, Effect::Disk(DiskEffect::ReadFiles { .. })));
                 match effect {
                     Effect::Disk(effect) => inputs.extend(self.disk(&effect).map(Input::Disk)),
                     Effect::Admin(effect) => answer = Some(effect),
@@ -213,19 +238,55 @@ fn a_leader_that_cannot_purge_says_why_until_it_can() {
 
 #[test]
 fn file_goes_when_it_was_ended_long_enough_ago() {
-    let mut alone = Alone::new(Limits {
+    let mut alone = Alone::with_an_old_file(Limits {
         seconds: Some(3_600),
         ..Limits::default()
     });
-    alone.pieces = 1;
-    for _ in 0..2 {
-        alone.told(long_entry());
+    assert_eq!(alone.status_behind(BEGUN + 3_000).first, 1);
+    assert_eq!(alone.status_behind(BEGUN + 3_600).first, file().first.0);
+}
+
+#[test]
+fn consumer_holds_an_old_file_for_so_long_and_is_named_meanwhile() {
+    let mut alone = Alone::with_an_old_file(Limits {
+        seconds: Some(3_600),
+        held_seconds: 1_000,
+        ..Limits::default()
+    });
+    let change = ConsumerChange::Is(Consumer {
+        name: "search".to_owned(),
+        scn: Default::default(),
+        entry: Index(1),
+        said_s: 0,
+    });
+    alone.told(Input::Admin(AdminInput::Consume { token: 3, change }));
+    for (age_s, first, is_named) in [
+        (3_000, 1, false),
+        (3_600, 1, true),
+        (4_600, file().first.0, false),
+    ] {
+        let status = alone.status_behind(BEGUN + age_s);
+        let named = status
+            .disk
+            .error
+            .is_some_and(|text| text.contains("search"));
+        assert_eq!((status.first, named), (first, is_named), "after {age_s} s");
     }
-    let first_after = |alone: &mut Alone, unix_s: u64| {
-        alone.told(Input::Clock(unix_s));
-        (0..70).map(|_| alone.status_after_a_second().first).last()
-    };
-    // Files are looked at once a minute, and the clock goes on meanwhile.
-    assert_eq!(first_after(&mut alone, BEGUN + 3_000), Some(1));
-    assert_eq!(first_after(&mut alone, BEGUN + 3_600), Some(file().first.0));
+}
+
+/// It would purge again and again for the same lack.
+#[test]
+fn behind_a_purge_the_disks_have_time_to_say_how_much_is_free() {
+    let mut alone = Alone::with_an_old_file(Limits {
+        free_bytes: Some(1 << 30),
+        ..Limits::default()
+    });
+    assert_eq!(alone.status_behind(BEGUN).first, 1);
+    alone.told(Input::Disk(DiskInput::Free(1 << 29)));
+    assert_eq!(alone.status_after_a_second().first, file().first.0);
+    let searches = alone.searches;
+    for _ in 0..8 {
+        alone.status_after_a_second();
+    }
+    assert_eq!(alone.searches, searches);
 }

@@ -1,10 +1,11 @@
-//! What a reader of changes is told of statements, and what they make of the schema history.
+//! What a reader of changes is told of statements, what they make of the schema history, and how they are found.
 
 #[path = "source/binlog.rs"]
 #[allow(dead_code)]
 mod binlog;
 
-use kingbus_core::event::kind;
+use kingbus_core::archive::TextSearch;
+use kingbus_core::event::{MAGIC, kind};
 use kingbus_core::rows::{Changes, Wanted};
 use kingbus_core::schema::History;
 use serde_json::Value;
@@ -16,7 +17,12 @@ fn events(transactions: &[&[&str]]) -> Vec<u8> {
     let mut binlog = Binlog::new(true);
     for texts in transactions {
         binlog.gtid();
-        texts.iter().for_each(|text| binlog.query(text));
+        for text in *texts {
+            match *text {
+                "INCIDENT" => binlog.event(kind::INCIDENT, &[1, 0, 0]),
+                text => binlog.query(text),
+            }
+        }
     }
     binlog.event(kind::STOP, &[]);
     binlog.bytes
@@ -49,9 +55,10 @@ fn told(transactions: &[&[&str]], tables: &str) -> Vec<Value> {
 #[test]
 fn each_way_to_end_a_transaction_ends_it() {
     let change = "DELETE FROM d.t";
-    let cases: [(&[&str], &[&str]); 5] = [
+    let cases: [(&[&str], &[&str]); 6] = [
         (&["DROP TABLE d.t"], &["ddl"]),
         (&[change], &["statement"]),
+        (&["INCIDENT"], &["incident"]),
         (
             &["BEGIN", change, change, "COMMIT"],
             &["statement", "statement"],
@@ -136,4 +143,38 @@ fn an_error_before_the_first_transaction_is_no_place_to_go_on_from() {
         text.starts_with("data: ") && !text.contains("id:"),
         "{text}"
     );
+}
+
+#[test]
+fn a_history_takes_no_statement_twice() {
+    let swap = "RENAME TABLE d.a TO d.x, d.b TO d.a, d.x TO d.b";
+    let events = events(&[
+        &["CREATE TABLE d.a (a INT)"],
+        &["CREATE TABLE d.b (b INT)"],
+        &[swap],
+    ]);
+    let follow = |history: History| {
+        let mut changes = Changes::for_history(history.into(), false);
+        changes
+            .take(&events, &mut Vec::new())
+            .expect("it is tolerant");
+        changes.into_history().expect("it had one")
+    };
+    let once = follow(History::default());
+    assert_eq!(follow(once.clone()), once);
+}
+
+#[test]
+fn a_text_finds_each_transaction_once() {
+    let change = "DELETE FROM d.t";
+    let events = events(&[
+        &["BEGIN", change, change, "COMMIT"],
+        &["DROP TABLE d.u"],
+        &[change],
+    ]);
+    let mut found = Vec::new();
+    let file = [&MAGIC, &events[..]].concat();
+    let searched =
+        TextSearch::new("delete from").take(&file, |one| found.push(one.transaction.gtid.gno));
+    assert_eq!((searched, found), (Ok(()), vec![1, 3]));
 }

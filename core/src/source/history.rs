@@ -134,5 +134,14 @@ mod tests {
         let tsid = set("A:1").tsids().next().expect("one");
         history.goes_on(Gtid { tsid, gno: 10 });
         assert_eq!(history.lost(&set("A:1-9")), set("A:10"));
+        // The store has its last transaction, though it asks for it again.
+        let (gtid, committed_us) = (Gtid { tsid, gno: 5 }, 1);
+        let mut history = History::new(
+            own,
+            set("A:1-4"),
+            set(""),
+            Some(LastTransaction { gtid, committed_us }),
+        );
+        assert_eq!(history.lost(&set("A:1-4")), set("A:5"));
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kingbus_core::archive::{Import, Inventory, Lookup, Manifest, Next, Oldest, Replay, Survey};
 use kingbus_core::chunk::Chunk;
-use kingbus_core::event::{Header, MAGIC, event_len, kind, make_clock};
+use kingbus_core::event::{HEADER_LEN, Header, MAGIC, event_len, flags, kind, make_clock};
 use kingbus_core::gtid::{GtidSet, Tsid};
 use kingbus_core::node::clock::Scn;
 use kingbus_core::node::port::Sought;
@@ -359,5 +359,26 @@ fn while_a_file_is_read_heartbeats_come_between_transactions_only() {
         replay.heartbeat(&mut out);
         let position = Header::parse(&out).map(|head| u64::from(head.next_position));
         assert_eq!(position, (event[4] == kind::XID).then_some(pair[1]));
+    }
+}
+
+#[test]
+fn import_takes_a_hole_only_by_a_manifest_and_an_open_end_only_of_the_last_file_in_use() {
+    let both = Both::small();
+    let (whole, at) = (both.bytes("binlog.000001"), both.files.boundaries(0));
+    let imported = |bytes: &[u8], may_have_holes, is_last| {
+        let mut import = Import::new(Epoch(1), GtidSet::new(), None);
+        import.begin("binlog.000001", may_have_holes)?;
+        import.take(bytes).and(import.end(is_last))
+    };
+    // Two events are its head, and four each transaction.
+    let with_hole = [&whole[..at[6] as usize], &whole[at[10] as usize..]].concat();
+    let cut = &whole[..at[8] as usize];
+    let mut in_use = cut.to_vec();
+    in_use[MAGIC.len() + HEADER_LEN - 2] |= flags::IN_USE as u8;
+    for is in [false, true] {
+        assert_eq!(imported(&with_hole, is, false).is_ok(), is);
+        assert_eq!(imported(&in_use, false, is).is_ok(), is);
+        assert!(imported(cut, false, is).is_err());
     }
 }

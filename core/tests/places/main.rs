@@ -219,11 +219,16 @@ fn replica_with_more_of_the_source_than_the_store_waits() {
 /// mysqlbinlog prints a file's head also when it is to leave out all that is in it.
 #[test]
 fn head_of_a_named_file_comes_whatever_the_client_has() {
-    let shapes = [Shape::Small(30), Shape::File, Shape::Small(1), Shape::File];
-    for busy in [false, true] {
+    for (busy, count) in [(false, 1), (true, 1), (true, 40), (true, 50)] {
+        let shapes = [
+            Shape::Small(30),
+            Shape::File,
+            Shape::Small(count),
+            Shape::File,
+        ];
         let (files, store) = stored(&shapes, 0, busy);
         let mut executed = GtidSet::new();
-        executed.add_range(Tsid::untagged(binlog::UUID), 31, 31);
+        executed.add_range(Tsid::untagged(binlog::UUID), 31, 30 + count as u64);
         let place = Coordinate {
             file: "binlog.000002".to_owned(),
             position: 4,

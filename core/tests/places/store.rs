@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kingbus_core::chunk::{Chunk, Part};
 use kingbus_core::event::{Header, event_len, flags, kind};
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::gtid::{GtidSet, Uuid};
 use kingbus_core::log::{End, HardState, Recovered};
 use kingbus_core::node::applied::Applied;
 use kingbus_core::node::catalog::{Catalog, Identity};
@@ -460,5 +460,25 @@ fn a_connection_that_brought_a_chunk_twice_brings_no_more() {
     for (body, epoch, count) in [(first, 1, 1), (second, 1, 1), (second, 2, 2)] {
         store.put(body, epoch);
         assert_eq!(store.applied.executed.count(), count);
+    }
+}
+
+#[test]
+fn only_a_file_of_another_source_begins_a_generation() {
+    let mut binlog = Binlog::new(true);
+    let mut store = Store::of(&binlog, 0, false);
+    store.applied.speaks = Version::LAST;
+    for (source, generations) in [(0x8b, 0), (1, 1), (1, 1), (0x8b, 2)] {
+        binlog.next_file();
+        let identity = store.applied.catalog.identity.as_mut().expect("it has one");
+        identity.server_uuid = Uuid([source; 16]);
+        store.put(
+            Store::of(&binlog, 0, false)
+                .bodies
+                .last()
+                .expect("its head"),
+            1,
+        );
+        assert_eq!(store.applied.generations.len(), generations);
     }
 }

@@ -349,6 +349,20 @@ fn prepared_statements() {
 }
 
 #[test]
+fn prepared_statement_has_its_nulls_in_a_map_and_ends_with_a_reset() {
+    let mut client = Client::logged_in(PYMYSQL, greeting());
+    client.packet(0, b"\x16SELECT @a, 'x', @a, @a, @a, @a, @a");
+    client.take_packets();
+    let execute = b"\x17\x01\0\0\0\0\x01\0\0\0";
+    client.packet(0, execute);
+    let told = client.take_packets();
+    assert_eq!(told[told.len() - 2].1, [0, 0b1111_0100, 1, 1, b'x']);
+    client.packet(0, &[0x1f]);
+    client.packet(0, execute);
+    assert!(answers(&client.take_packets()).contains("ERR 1243"));
+}
+
+#[test]
 fn commands_of_drivers() {
     let mut client = Client::logged_in(PYMYSQL, greeting());
     client.packet(0, &[0x09]);
