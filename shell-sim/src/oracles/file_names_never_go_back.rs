@@ -69,8 +69,14 @@ impl ServedFiles {
         self.all.get(ordinal as usize - 1)
     }
 
+    /// Whether the file with this number and the last one came from this source.
+    pub fn are_of(&self, source: &Source, ordinal: u64) -> bool {
+        let file = self.by_ordinal(ordinal);
+        file.is_some_and(|file| file.source == source.number) && self.ends_in_one_of(source)
+    }
+
     /// Whether the last one came from this source.
-    pub fn ends_in_one_of(&self, source: &Source) -> bool {
+    fn ends_in_one_of(&self, source: &Source) -> bool {
         let last = self.all.last();
         last.is_some_and(|file| file.source == source.number)
     }

@@ -224,10 +224,11 @@ impl OneHistory {
         Err(Violation::new("no_silent_merge", text))
     }
 
-    /// Whether the source must show that it has this transaction of the store's, the last one.
+    /// Whether the source must show that it has this transaction of the store's, the last one. One that came
+    /// through another server has the time at which that server committed it, which proves nothing.
     fn is_shown_by(&self, last: &Stored, source: &Source) -> bool {
         let gtid = last.recipe.gtid;
-        let is_own = gtid.tsid.uuid == source.uuid() && self.files.ends_in_one_of(source);
+        let is_own = gtid.tsid.uuid == source.uuid() && self.files.are_of(source, last.file);
         is_own && last.whole && !source.purged().contains(&gtid)
     }
 

@@ -118,7 +118,8 @@ impl Commands {
     pub fn schemas(&self, said: &Schemas, applied: Index, first: Index) -> Result<(), Violation> {
         let due = self.behind(applied).schemas;
         let is_lost = due.is_some_and(|(_, needs)| needs < first);
-        match said.kept.map(|kept| (kept.entry, kept.needs)) == due && said.is_lost == is_lost {
+        let kept = said.kept.map(|kept| (kept.entry, kept.needs));
+        match (kept, said.is_lost) == (due, is_lost) && (due.is_some() || !said.is_due) {
             true => Ok(()),
             false => wrong(format!("the schema history is at {due:?}, not {said:?}")),
         }

@@ -100,6 +100,7 @@ fn reports_are_true(status: &Status, all: &Oracles) -> bool {
 fn node_is_true(status: &Status, seen: &Seen<'_>) -> bool {
     let state = &*status.disk.state;
     status.serving == seen.serves
+        && status.findings.is_sorted_by_key(|finding| finding.urgency)
         && status.not_serving_because.is_none() == seen.serves
         && (state == "damaged" || (state == "full") == seen.is_full)
         && (state == "ok" || status.disk.error.is_some())

@@ -146,9 +146,9 @@ fn settings(rng: &mut Rng) -> Settings {
 }
 
 /// A heavy load takes ten times as long as the usual one, and most of that goes into copying bytes. One
-/// schedule in four that has drawn it keeps it.
+/// schedule in eight that has drawn it keeps it.
 fn lighten(seed: u64, settings: &mut Settings) {
-    if Rng::new(seed, "heavy", 0).chance(250_000) {
+    if Rng::new(seed, "heavy", 0).chance(125_000) {
         return;
     }
     settings.commit_us = settings.commit_us.max(10_000);
