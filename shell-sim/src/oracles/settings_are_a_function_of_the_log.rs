@@ -111,7 +111,11 @@ impl Commands {
         {
             return Ok(());
         }
-        wrong(format!("{set:?} is set, and a node says {status:?}"))
+        let said = (&source.host, &source.state, status.retention, policy);
+        wrong(format!(
+            "{set:?} is set, and node {} says {said:?}, {:?}",
+            status.node, status.consumers
+        ))
     }
 
     /// A node that has `applied` so much, and begins with entry `first`, says where the schema history is.

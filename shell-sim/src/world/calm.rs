@@ -134,6 +134,13 @@ impl World {
         rest.is_some_and(|rest| rest.since_us + SETTLED_US < self.now_us)
     }
 
+    /// Whether retention may give an idle cluster something to do.
+    pub(super) fn has_limits(&self) -> bool {
+        let agreed = self.oracles.commands.behind(Index(u64::MAX)).limits;
+        let Limits { bytes, seconds, .. } = agreed.unwrap_or(self.schedule.limits());
+        bytes.or(seconds).is_some()
+    }
+
     pub(super) fn disturbs_rest(
         &mut self,
         node: usize,
@@ -148,9 +155,7 @@ impl World {
                     rest.checkpointed.push(node);
                     return Ok(());
                 }
-                let agreed = self.oracles.commands.behind(Index(u64::MAX)).limits;
-                let Limits { bytes, seconds, .. } = agreed.unwrap_or(self.schedule.limits());
-                uses_no_disk(node, effect, bytes.or(seconds).is_some())
+                uses_no_disk(node, effect, self.has_limits())
             }
             Some(_) | None => Ok(()),
         }

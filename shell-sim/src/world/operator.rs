@@ -193,11 +193,9 @@ impl World {
         } = host.process;
         host.process.requests.watch(node, ticks)?;
         if self.is_idle() && self.takes_part(node) {
-            // Nothing before a seal is a tail.
-            has_settled(
-                status,
-                Some(host.process.commit_written).filter(|_| !host.process.is_sealed),
-            )?;
+            // Nothing before a seal is a tail, and a purge may just have been committed.
+            let is_due = !host.process.is_sealed && !self.has_limits();
+            has_settled(status, is_due.then_some(host.process.commit_written))?;
         }
         let seen = Seen {
             serves: host.serves,
