@@ -125,8 +125,8 @@ pub struct Process {
     pub commit_written: Index,
     /// Whether its log ends with a seal.
     pub is_sealed: bool,
-    /// The tick of its last patch.
-    pub patched: Option<u64>,
+    /// The tick of its last patch, and the log's first entry then.
+    pub patched: Option<(u64, Index)>,
     /// Dumps that it has ended.
     pub ended: BTreeSet<ReplicaId>,
     /// Requests that it has not answered.

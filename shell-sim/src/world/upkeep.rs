@@ -51,9 +51,16 @@ impl World {
             self.hosts[node].process.unnoted.noted();
         }
         let host = &mut self.hosts[node];
+        if let Chore::Reindex { .. } = chore {
+            // A failure of the index ends a repair, and the next one begins without a pause.
+            host.process.patched = None;
+        }
         if let Chore::Patch(..) = chore {
             let tick = host.process.ticks;
-            repairs_are_paced(node, tick, host.process.patched.replace(tick))?;
+            let before = host.process.patched.replace((tick, log.first));
+            // A patch that a purge has overtaken is made again at once.
+            let before = before.filter(|(_, first)| *first == log.first);
+            repairs_are_paced(node, tick, before.map(|(tick, _)| tick))?;
         }
         let is_unsound = host.disk.segments.is_flawed() || host.disk.bad_reads.is_some();
         host.upkeep.was_unsound |= is_unsound;
