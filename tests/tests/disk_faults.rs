@@ -239,7 +239,8 @@ fn one_full_node_of_three_frees_itself() {
     wait::throughout("the full one lacks some", seconds(2), || {
         cluster.nodes[0].text("/executed") != Some(source.executed())
     });
-    let (text, done) = cluster.nodes[1].command(&["retention", "set", "--size", "50MB"], None);
+    // It gives up three files and gets one. With two, its disk would be at the very edge of nearly full.
+    let (text, done) = cluster.nodes[1].command(&["retention", "set", "--size", "30MB"], None);
     assert!(done, "{text}");
     cluster.wait_executed(&source.executed(), seconds(90));
     wait_disk(&cluster, "there is space again", |state| state == "ok");
