@@ -163,7 +163,12 @@ proptest! {
             *byte.get_mut(log.files.get_mut(&segment).expect("a segment")) ^= 0x10;
         }
         let open = log.files[&settled.open].clone();
-        let spare = |row: &Row| Spare { index: row.index, term: row.term, crc: crc32c(&body()), body: body() };
+        let spare = |row: &Row| Spare {
+            index: row.index,
+            term: row.term,
+            crc: crc32c(&body()),
+            body: body(),
+        };
         let spares = log.rows.iter().map(spare).collect();
         let left = log.checked(Chore::Patch(first, last, spares), &settled).flaws;
         prop_assert!(left.iter().all(|flaw| flaw.reaches == settled.open), "{:?}", left);

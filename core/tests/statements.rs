@@ -1,4 +1,5 @@
-//! What a reader of changes is told of statements, what they make of the schema history, and how they are found.
+//! What a reader of changes is told of statements, what they make of the schema history, and how they are
+//! found.
 
 #[path = "source/binlog.rs"]
 #[allow(dead_code)]

@@ -309,8 +309,9 @@ fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
 /// For an account that is not there, a source names any of its plugins.
 fn unknown_plugin(name: &[u8], settings: &Settings) -> String {
     format!(
-        "the account '{}' is not there, or uses the authentication plugin '{}', which kingbus does not know: \
-         make it, or give it caching_sha2_password with ALTER USER .. IDENTIFIED WITH caching_sha2_password BY '..'",
+        "the account '{}' is not there, or uses the authentication plugin '{}', which kingbus does not \
+         know: make it, or give it caching_sha2_password with ALTER USER .. IDENTIFIED WITH \
+         caching_sha2_password BY '..'",
         settings.user,
         String::from_utf8_lossy(name)
     )

@@ -69,8 +69,8 @@ pub fn found_is_true(
     }
 }
 
-/// A node that begins with entry `first` has looked for a time. Where commit times grow with the log, it finds
-/// the first transaction from then on; elsewhere one of them.
+/// A node that begins with entry `first` has looked for a time. Where commit times grow with the log, it
+/// finds the first transaction from then on; elsewhere one of them.
 pub fn found_by_time_is_true(
     found: &FoundTransaction,
     us: u64,
