@@ -451,6 +451,9 @@ impl Node {
     }
 
     fn propose_chunks(&mut self) {
+        if self.is_handing_over() {
+            return;
+        }
         while let Some((seq, body)) = self.ingest.queue.front() {
             let (seq, body) = (*seq, body.clone());
             let Some(index) = self.propose(body) else {

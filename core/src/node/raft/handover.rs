@@ -72,12 +72,21 @@ impl Node {
         self.hand_over_if_stuck();
     }
 
-    /// Asks the follower that has most to lead, and asks again if that came to nothing.
-    fn hand_over_if_stuck(&mut self) {
+    fn is_disk_stuck(&self) -> bool {
         let since = self.pending.front().map(|oldest| oldest.since);
         let since = since.or(self.stall.as_ref().map(|stall| stall.since));
-        let stuck = since.is_some_and(|since| since.after_ms(DISK_STUCK_MS) < self.now)
-            || self.waits_for_index();
+        since.is_some_and(|since| since.after_ms(DISK_STUCK_MS) < self.now)
+    }
+
+    /// Whether the log is to stay as it is between two tries, too. A follower takes the lead only when it has
+    /// all entries, and over a busy link it would never get there.
+    pub(in crate::node) fn is_handing_over(&self) -> bool {
+        self.handover.is_some() || self.is_disk_stuck()
+    }
+
+    /// Asks the follower that has most to lead, and asks again if that came to nothing.
+    fn hand_over_if_stuck(&mut self) {
+        let stuck = self.is_disk_stuck() || self.waits_for_index();
         let stuck = stuck && !planted(Bug::StuckLeaderStays);
         if self.is_leader() && (stuck || self.leaves_for_space()) {
             self.hand_over();
