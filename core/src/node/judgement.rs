@@ -10,9 +10,11 @@ use super::config::LOOK_DOUBT_MS;
 use super::ingest::State;
 use super::state::applied::Applied;
 use super::state::catalog::{Command, Identity, Refusal, SourceFacts, Start};
+use super::state::meta::Change;
 use crate::gtid::GtidSet;
 use crate::planted::{Bug, planted};
 use crate::source::{Failure, Finding, lost_text, purged_text};
+use crate::types::Index;
 use crate::version::Version;
 
 impl Node {
@@ -95,7 +97,8 @@ impl Node {
     /// change under way, and its checksums are those of the file that came last.
     fn identify_again(&mut self, facts: &SourceFacts) {
         let known = self.applied.catalog.identity.as_ref();
-        if let Some(known) = known.filter(|known| known.variables != facts.variables) {
+        let known = known.filter(|known| known.variables != facts.variables);
+        if let Some(known) = known.filter(|_| !self.file_is_coming()) {
             let command = Command::Identify(Identity {
                 variables: facts.variables.clone(),
                 ..known.clone()
@@ -103,6 +106,14 @@ impl Node {
             // If it is not taken, the next look finds the same.
             self.propose_command(&command);
         }
+    }
+
+    /// Whether an entry that is not applied yet begins a binlog file, which may have other checksums.
+    fn file_is_coming(&self) -> bool {
+        let log = self.log();
+        let unapplied = self.applied.index.next().0..=log.last().0;
+        let mut metas = unapplied.filter_map(|index| log.meta(Index(index)));
+        metas.any(|meta| matches!(meta.change, Change::File { .. }))
     }
 
     /// Whether the source has purged for a while what the store still lacks. What is under way is there by
