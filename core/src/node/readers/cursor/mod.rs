@@ -195,10 +195,8 @@ impl Cursor {
             return cursor;
         }
         cursor.begin(view);
-        let gtids = view.ahead(&cursor.request.executed);
-        if !gtids.is_empty() {
-            let again = view.now;
-            cursor.start = Start::Ahead { gtids, again };
+        if !view.ahead(&cursor.request.executed).is_empty() {
+            cursor.start = Start::Ahead { again: view.now };
         }
         cursor
     }

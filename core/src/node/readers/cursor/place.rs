@@ -9,7 +9,6 @@ use serde::Serialize;
 use super::{Act, Cursor, Question, Step, View};
 use crate::chunk::Part;
 use crate::event::event_len;
-use crate::gtid::GtidSet;
 use crate::node::config::{CURSOR_ROWS_MAX, FILES_READ_MAX, PLACE_AWAITED_MS, PLACE_RETRY_MS};
 use crate::node::index::{BinlogFile, ChunkRow, Content};
 use crate::replica::dump_errors::{BEYOND_THE_FILE, NO_SUCH_FILE, hole_text, inside_of_event_text};
@@ -29,8 +28,8 @@ pub(super) enum Start {
     Named { place: Coordinate, from: Index },
     /// In a file that was found.
     Inside(Box<Inside>),
-    /// The client has these transactions of the source, and the store does not. It is looked into again then.
-    Ahead { gtids: GtidSet, again: Tick },
+    /// The client has transactions of the source that the store does not have. It is looked into again then.
+    Ahead { again: Tick },
     /// There is no such file.
     Nowhere { place: Coordinate },
     /// The place is not there. This node may be behind, and looks again then.
@@ -83,11 +82,11 @@ impl Cursor {
                 self.ask(Question::Files(from), acts)
             }
             Start::Inside(inside) => self.find_inside(inside, view, acts),
-            Start::Ahead { gtids, again } if again > view.now => {
-                self.start = Start::Ahead { gtids, again };
+            Start::Ahead { again } if again > view.now => {
+                self.start = Start::Ahead { again };
                 Step::Wait
             }
-            Start::Ahead { gtids, .. } => self.ahead_step(gtids, view, acts),
+            Start::Ahead { .. } => self.ahead_step(view, acts),
             Start::Nowhere { place } => {
                 self.not_there(place, NO_SUCH_FILE, view, acts);
                 Step::Made
@@ -106,8 +105,10 @@ impl Cursor {
 
     /// A client that has been further at another node, or at the source, waits until this node gets there.
     /// One that has what the source never had would miss what gets the same number there.
-    fn ahead_step(&mut self, gtids: GtidSet, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
-        if view.applied.executed.contains_set(&gtids) {
+    fn ahead_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+        // Another server may be the source by now.
+        let gtids = view.ahead(&self.request.executed);
+        if gtids.is_empty() {
             self.begin(view);
             return Step::Made;
         }
@@ -127,7 +128,7 @@ impl Cursor {
             acts.push(Act::Close);
         } else {
             let again = Tick(view.now.0 + 1);
-            self.start = Start::Ahead { gtids, again };
+            self.start = Start::Ahead { again };
             return Step::Wait;
         }
         Step::Wait
