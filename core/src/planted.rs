@@ -207,6 +207,8 @@ bugs! {
     QuestionsNotRepeated = "questions-not-repeated":
         "What a failed index was asked is never answered.",
     PromotedUnchecked = "promoted-unchecked": "A learner votes before it has read back its log.",
+    NeverPromoted = "never-promoted": "A learner that is to become a voter stays a learner.",
+    RejoinLosesVote = "rejoin-loses-vote": "A voter with a new disk comes back as a learner for good.",
     SilentBetweenSegments = "silent-between-segments":
         "A node sends nothing while a seal is being synced.",
 

@@ -3,7 +3,7 @@
 //! | version | since | new in it |
 //! |---|---|---|
 //! | 1 | 0.1 | |
-//! | 2 | 0.2 | its own number; refusals that stay; GTIDs that no source sends; compression towards a source |
+//! | 2 | 0.2 | its own number; refusals that stay; GTIDs that no source sends; compression; future voters |
 //!
 //! The log says which version its cluster speaks. Each message says which one the sender knows. The leader
 //! raises the cluster's by one when all members know the next. Until then no node writes what an older

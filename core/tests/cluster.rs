@@ -1,5 +1,4 @@
-//! What nodes say to each other beside Raft, where no message is late or lost. Above all, a node whose disk
-//! was replaced comes back under a new number: the simulator's nodes keep theirs.
+//! What nodes say to each other beside Raft, where no message is late or lost.
 
 #[allow(dead_code)]
 mod member;
@@ -104,10 +103,10 @@ impl Cluster {
         each.collect::<Vec<_>>().join(", ")
     }
 
-    /// The number that a node's shell was told to start with, and whether it is to vote.
-    fn renumbered(&self, id: u64) -> Option<(u64, bool)> {
+    /// The number that a node's shell was told to start with.
+    fn renumbered(&self, id: u64) -> Option<u64> {
         self.machines[&id].told.iter().find_map(|told| match told {
-            AdminEffect::Renumber { node, votes } => Some((node.0, *votes)),
+            AdminEffect::Renumber { node } => Some(node.0),
             _ => None,
         })
     }
@@ -159,17 +158,17 @@ const FOUNDERS: &str = "1 voter n1, 2 voter n2, 3 voter n3";
 fn node_with_a_new_disk_comes_back_under_the_next_number_each_time() {
     let mut cluster = Cluster::founded();
     let mut before = 2;
-    // A learner stays one.
-    for (number, votes) in [(1_002, true), (2_002, false)] {
+    for number in [1_002, 2_002] {
         cluster.machines.remove(&before);
         cluster.start(2, member::three(), true);
         cluster.wait(12_000);
-        assert_eq!(cluster.renumbered(2), Some((number, votes)));
+        assert_eq!(cluster.renumbered(2), Some(number));
         cluster.machines.remove(&2);
         cluster.start(number, Members::default(), true);
         cluster.wait(3_000);
         let members = format!("1 voter n1, 3 voter n3, {number} learner n2");
         assert_eq!(cluster.members(number), members);
+        assert!(cluster.status(number).members[2].becomes_voter);
         assert_eq!(cluster.status(number).applied, cluster.status(1).applied);
         assert_eq!(cluster.renumbered(number), None);
         before = number;
@@ -191,7 +190,7 @@ fn without_leave_it_waits_for_an_operator() {
         "{answer:?}"
     );
     cluster.wait(12_000);
-    assert_eq!(cluster.renumbered(2), Some((1_002, true)));
+    assert_eq!(cluster.renumbered(2), Some(1_002));
 }
 
 #[test]
@@ -243,4 +242,34 @@ fn node_that_was_removed_while_it_was_away_is_told_so() {
     cluster.machines.insert(follower, away);
     cluster.wait(3_000);
     assert_eq!(cluster.status(follower).role, "outside");
+}
+
+#[test]
+fn learner_that_has_fallen_silent_is_not_promoted() {
+    let mut cluster = Cluster::founded();
+    let (leader, _) = cluster.roles();
+    let (id, address) = (NodeId(4), "n4".to_owned());
+    let changes = vec![MemberChange::Add { id, address }];
+    cluster.start(4, Members::default(), false);
+    cluster.tell(
+        leader,
+        Input::Admin(AdminInput::ChangeMembers { token: 2, changes }),
+    );
+    cluster.wait(5_000);
+    let away = cluster.machines.remove(&4).expect("it runs");
+    cluster.wait(6_000);
+    let promote = || {
+        let changes = vec![MemberChange::Promote(id)];
+        AdminInput::ChangeMembers { token: 3, changes }
+    };
+    let answer = cluster.ask(leader, promote());
+    assert!(
+        matches!(&answer, AdminEffect::Refused { text, .. } if text.contains("is not heard of"))
+    );
+    cluster.machines.insert(4, away);
+    cluster.wait(2_000);
+    let answer = cluster.ask(leader, promote());
+    assert!(
+        !matches!(&answer, AdminEffect::Refused { text, .. } if text.contains("is not heard of"))
+    );
 }

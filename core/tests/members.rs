@@ -4,6 +4,7 @@ use kingbus_core::node::members::{
     MEMBERS_MAX, Member, MemberChange, Members, MembersError, Reconfiguration, Role, VOTERS_MAX,
 };
 use kingbus_core::types::{DiskId, NodeId};
+use kingbus_core::version::Version;
 
 fn member(id: u64, role: Role) -> Member {
     Member {
@@ -12,6 +13,7 @@ fn member(id: u64, role: Role) -> Member {
         role,
         outgoing: false,
         disk: None,
+        becomes_voter: false,
     }
 }
 
@@ -150,12 +152,43 @@ fn entries_read_back() {
         step(&four(), &[remove(1)]).leave(),
     ];
     for entry in entries {
-        let read = Reconfiguration::decode(&entry.encode()).expect("read");
+        let read = Reconfiguration::decode(&entry.encode(), Version::FIRST).expect("read");
         assert_eq!(
             (read.members, read.change.changes),
             (entry.members, entry.change.changes)
         );
     }
-    assert!(Reconfiguration::decode(b"").is_err());
-    assert!(Reconfiguration::decode(b"\x1a\x01\x09").is_err_and(|e| e.is_later()));
+    assert!(Reconfiguration::decode(b"", Version::LAST).is_err());
+    assert!(Reconfiguration::decode(b"\x1a\x01\x09", Version::LAST).is_err_and(|e| e.is_later()));
+}
+
+fn add_voter(id: u64) -> MemberChange {
+    let (id, address) = (NodeId(id), format!("n{id}"));
+    MemberChange::AddVoter { id, address }
+}
+
+#[test]
+fn future_voter_is_a_learner_until_it_is_promoted_or_that_is_called_off() {
+    let added = step(&four(), &[add_voter(5)]);
+    assert_eq!(added.conf_state(), step(&four(), &[add(5)]).conf_state());
+    assert_eq!(added.future_voters().collect::<Vec<_>>(), ids([5]));
+    assert_eq!(step(&added, &[demote(5)]), step(&four(), &[add(5)]));
+    let promoted = step(&added, &[promote(5)]);
+    assert!(promoted.is_voter(NodeId(5)) && promoted.future_voters().next().is_none());
+}
+
+#[test]
+fn future_voters_keep_their_places_among_the_voters() {
+    let seven = (5..9).fold(four(), |members, id| step(&members, &[add_voter(id)]));
+    assert_eq!(seven.change(&[add_voter(9)]), Err(MembersError::TooMany));
+    assert_eq!(seven.change(&[promote(4)]), Err(MembersError::TooMany));
+    assert!(seven.change(&[promote(8)]).is_ok());
+}
+
+#[test]
+fn only_a_change_with_a_future_voter_needs_the_second_version() {
+    let entry = four().change(&[add_voter(5)]).expect("it is possible");
+    let read = |knows| Reconfiguration::decode(&entry.encode(), knows);
+    assert_eq!(read(Version::SECOND), Ok(entry.clone()));
+    assert!(read(Version::FIRST).is_err_and(|error| error.is_later()));
 }

@@ -290,7 +290,10 @@ fn the_first_version_is_read_and_written_to_the_byte() {
         assert_eq!(command.encode(), of[name], "{name}");
     }
     let found = members().found();
-    assert_eq!(Reconfiguration::decode(&of["members"]), Ok(found.clone()));
+    assert_eq!(
+        Reconfiguration::decode(&of["members"], Version::FIRST),
+        Ok(found.clone())
+    );
     assert_eq!(found.encode(), of["members"]);
     for (name, first, base) in [
         ("beginning", SegmentId(2), Some(base())),

@@ -73,10 +73,12 @@ impl World {
             cut_bytes: opened.cut_bytes,
         });
         let (life, knows) = (self.hosts[node].life, self.hosts[node].knows);
-        let config = Config {
+        let mut config = Config {
             knows,
             ..self.schedule.config(node, life)
         };
+        // Nodes keep their numbers here.
+        config.conduct.rejoins = false;
         Ok(Some((Node::new(config, recovered), life)))
     }
 

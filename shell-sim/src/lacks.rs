@@ -47,7 +47,7 @@ pub fn lacks<'a>(
         return Some(text);
     }
     let members = oracles.members.last();
-    if !wishes.is_empty() || members.is_joint() {
+    if !wishes.is_empty() || members.is_joint() || members.future_voters().next().is_some() {
         return Some(format!("members are changing: {}", members_text(members)));
     }
     let (version, checksum) = source.describes_itself();

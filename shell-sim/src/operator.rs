@@ -218,6 +218,7 @@ impl Wishes {
             let address = address(id.0);
             match change {
                 Change::Add => MemberChange::Add { id, address },
+                Change::AddVoter => MemberChange::AddVoter { id, address },
                 Change::Promote => MemberChange::Promote(id),
                 Change::Demote => MemberChange::Demote(id),
                 Change::Remove => MemberChange::Remove(id),

@@ -9,7 +9,7 @@ use crate::schedule::{Harm, Structure};
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 188] = [
+pub const EXPECTED: [&str; 191] = [
     "account_of_the_log_used",
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
@@ -109,6 +109,8 @@ pub const EXPECTED: [&str; 188] = [
     "missing_noticed_in_the_file",
     "nobody_runs",
     "node_far_behind",
+    "node_renumbered",
+    "node_renumbered_again",
     "operator_refused",
     "order_failed",
     "outside_node_asks_for_votes",
@@ -118,6 +120,7 @@ pub const EXPECTED: [&str; 188] = [
     "patched_without_a_copy",
     "pre_vote_refused",
     "program_exchanged",
+    "promoted_by_itself",
     "promoted_source_lags_behind_the_store",
     "purge_done",
     "purge_waits_for_a_reader",

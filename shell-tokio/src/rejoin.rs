@@ -4,32 +4,22 @@
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
-use std::time::Duration;
 
-use kingbus_core::node::members::MemberChange;
 use kingbus_core::node::members::rejoin::configured;
 use kingbus_core::types::NodeId;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
-use tracing::{debug, info, warn};
+use tracing::info;
 
-use crate::admin::requests::Requests;
 use crate::config::Config;
 use crate::disk::{index_folder, log_folder};
 use crate::folder::Note;
 use crate::os;
-
-/// Between two requests to be promoted.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// `rejoined.toml`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Number {
     /// It counts in the place of `cluster.id`.
     pub node: u64,
-    /// Whether the node has still to become a voter.
-    pub votes: bool,
 }
 
 fn note(data: &Path) -> Note {
@@ -40,10 +30,6 @@ impl Number {
     /// If it cannot be read, `node.toml` keeps the node from starting under its old number.
     pub fn of(data: &Path) -> Option<Number> {
         toml::from_str(&note(data).read().ok()??).ok()
-    }
-
-    fn keep(self, data: &Path) -> Result<(), String> {
-        note(data).keep(&toml::to_string(&self).expect("a number can be written"))
     }
 
     /// Gives the folder of a node that has ended, and has applied nothing, to this number. After a crash in
@@ -59,7 +45,7 @@ impl Number {
             "this node has a new disk, and starts again as node {}",
             self.node
         );
-        self.keep(data)
+        note(data).keep(&toml::to_string(&self).expect("a number can be written"))
     }
 }
 
@@ -67,7 +53,7 @@ impl Config {
     /// The same with the number under which this node came back, if it did.
     pub(crate) fn renumbered(mut self) -> Config {
         if let Some(cluster) = &mut self.cluster
-            && let Some(Number { node, .. }) = Number::of(&self.data)
+            && let Some(Number { node }) = Number::of(&self.data)
             && configured(NodeId(node)) == configured(NodeId(cluster.id))
             && let Some(address) = cluster.nodes.remove(&cluster.id)
         {
@@ -87,29 +73,4 @@ pub fn start_again() -> String {
         Err(error) => error,
     };
     format!("kingbus cannot start itself again ({error}): start it")
-}
-
-/// Has a node that came back in the place of a voter promoted, once.
-pub async fn become_voter(data: std::path::PathBuf, requests: Arc<Requests>) {
-    let Some(Number { node, votes: true }) = Number::of(&data) else {
-        return;
-    };
-    while let Some(status) = requests.next_status().await {
-        if status
-            .members
-            .iter()
-            .any(|member| member.node == node && member.role == "voter")
-        {
-            return Number { node, votes: false }
-                .keep(&data)
-                .unwrap_or_else(|text| warn!("{text}"));
-        }
-        if let Err(text) = requests
-            .change_members(vec![MemberChange::Promote(NodeId(node))])
-            .await
-        {
-            debug!("not a voter yet: {text}");
-        }
-        sleep(PAUSE).await;
-    }
 }

@@ -200,7 +200,6 @@ impl Base<'_> {
             self.ports.dumps().archive().clone(),
             requests.clone(),
         ));
-        tokio::spawn(rejoin::become_voter(config.data.clone(), requests.clone()));
         let mut renumbered = requests.renumbered.subscribe();
         let result = tokio::select! {
             biased;

@@ -172,3 +172,43 @@ fn a_node_alone_grows_into_a_cluster_where_it_is() {
     let executed = stage.source.executed();
     stage.cluster.wait_executed(&executed, seconds(30));
 }
+
+#[test]
+fn the_cluster_remembers_who_is_to_vote() {
+    let scratch = Scratch::new("future-voter");
+    let mut cluster = Cluster::start(&scratch, 3);
+    wait_says(&cluster, 0, "speaks version 2", |s| s["speaks"] == 2);
+    let wait_listed = |cluster: &Cluster, line: &str| {
+        wait::until(line, seconds(30), || {
+            let (list, _) = cluster.nodes[0].command(&["members", "list"], None);
+            list.contains(line).then_some(())
+        });
+    };
+    // The command waits, since the new node is down.
+    let output = scratch.folder("commands").join("add");
+    let add_voter = |cluster: &mut Cluster, id: usize| {
+        let address = cluster.join(&scratch);
+        cluster.nodes[id - 1].stop();
+        let add = ["members", "add", &id.to_string(), &address, "--voter"];
+        let waits = cluster.nodes[0].spawn(&add, &output);
+        wait_listed(cluster, &format!("{id} learner {address}, votes when"));
+        waits
+    };
+
+    add_voter(&mut cluster, 4).kill();
+    cluster.nodes[3].start();
+    wait_listed(&cluster, "4 voter");
+
+    // A replacement gets the vote that node 5 never had.
+    add_voter(&mut cluster, 5).kill();
+    let address = cluster.join(&scratch);
+    members(&cluster, &["replace", "5", "6", &address]);
+    wait_listed(&cluster, "6 voter");
+
+    let _waits = add_voter(&mut cluster, 7);
+    members(&cluster, &["demote", "7"]);
+    wait::until("the command gives up", seconds(30), || {
+        let said = fs::read_to_string(&output).ok()?;
+        said.contains("stays a learner").then_some(())
+    });
+}

@@ -321,6 +321,7 @@ impl Node {
                 address: member.address.clone(),
                 role: member.role.name().to_owned(),
                 outgoing: member.outgoing,
+                becomes_voter: member.becomes_voter,
                 lacks: lacks(member.id.0),
                 knows: self.version_known_by(member.id).map(|knows| knows.0),
             })

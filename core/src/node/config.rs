@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
 use super::members::Members;
+use super::members::rejoin::REJOIN_STEP;
 use crate::gtid::Uuid;
 use crate::log::Layout;
 use crate::types::NodeId;
@@ -67,6 +68,8 @@ pub struct Conduct {
     pub scrub_s: u64,
     /// Whether this node comes back by itself when its disk was replaced.
     pub rejoins: bool,
+    /// What its number then grows by: [`REJOIN_STEP`], but in the simulator.
+    pub rejoin_step: u64,
 }
 
 impl Default for Conduct {
@@ -77,6 +80,7 @@ impl Default for Conduct {
             requires_archive: false,
             scrub_s: SCRUB_S_DEFAULT,
             rejoins: false,
+            rejoin_step: REJOIN_STEP,
         }
     }
 }

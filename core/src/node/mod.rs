@@ -40,7 +40,6 @@ use self::health::Health;
 use self::ingest::Ingest;
 pub use self::members::alone::go_on_alone;
 use self::members::reconfigure::Reconfiguring;
-use self::members::rejoin::Rejoin;
 use self::members::stranger::Stranger;
 use self::members::versions::Versions;
 use self::members::wiped::Disks;
@@ -87,7 +86,7 @@ pub struct Node {
     /// Term and vote, as Raft had them written last.
     hard: HardState,
     stall: Option<Stall>,
-    rejoin: Rejoin,
+    is_asked_to_rejoin: bool,
     disks: Disks,
     stranger: Option<Stranger>,
     /// What members said last of their logs, where a log had more than one founder.
@@ -155,7 +154,7 @@ impl Node {
             pending: VecDeque::new(),
             hard,
             stall: None,
-            rejoin: Rejoin::default(),
+            is_asked_to_rejoin: false,
             disks: Disks::default(),
             stranger: None,
             founders_heard: BTreeMap::new(),

@@ -220,6 +220,9 @@ pub struct MemberStatus {
     pub role: String,
     /// Whether a change runs before which it was a voter.
     pub outgoing: bool,
+    /// Whether it is a learner that the leader promotes when it has caught up.
+    #[serde(default)]
+    pub becomes_voter: bool,
     /// Entries of the log that it lacks; only the leader knows.
     pub lacks: Option<u64>,
     /// The newest version that its program knows, once it was heard of.

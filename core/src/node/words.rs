@@ -66,7 +66,6 @@ pub(super) enum Word {
     Missed {
         member: NodeId,
         disk: Option<DiskId>,
-        is_voter: bool,
     },
     /// Answer to `Missed`: that member's disk was replaced.
     Emptied(NodeId),
@@ -179,11 +178,7 @@ impl Node {
             Ok(Word::Spares { first, spares }) if is_member => {
                 self.spares_came(Some(envelope.from), first, Some(spares))
             }
-            Ok(Word::Missed {
-                member,
-                disk,
-                is_voter,
-            }) => self.hear_missed(envelope.from, member, disk, is_voter),
+            Ok(Word::Missed { member, disk }) => self.hear_missed(envelope.from, member, disk),
             Ok(Word::Emptied(member)) => self.hear_emptied(envelope.from, member),
             Ok(
                 Word::Ask { .. }

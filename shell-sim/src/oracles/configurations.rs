@@ -179,7 +179,8 @@ impl Configurations {
 pub fn text(members: &Members) -> String {
     let one = |member: &kingbus_core::node::members::Member| {
         let outgoing = if member.outgoing { "*" } else { "" };
-        format!("{}{outgoing} {}", member.id, member.role.name())
+        let future = if member.becomes_voter { "+" } else { "" };
+        format!("{}{outgoing} {}{future}", member.id, member.role.name())
     };
     members.iter().map(one).collect::<Vec<_>>().join(", ")
 }

@@ -4,6 +4,7 @@
 use kingbus_core::node::members::{Members, Reconfiguration};
 use kingbus_core::node::status::Status;
 use kingbus_core::types::{DiskId, Index};
+use kingbus_core::version::Version;
 
 use super::Violation;
 use super::configurations::Configurations;
@@ -16,7 +17,7 @@ pub(super) fn members_of(
     before: Option<&Members>,
     new_founders: &[DiskId],
 ) -> Result<Members, Violation> {
-    let Ok(Reconfiguration { members, .. }) = Reconfiguration::decode(body) else {
+    let Ok(Reconfiguration { members, .. }) = Reconfiguration::decode(body, Version::LAST) else {
         return wrong(format!(
             "entry {index} changes the members and cannot be read"
         ));
@@ -38,12 +39,12 @@ pub(super) fn members_are_a_function_of_the_log(
     let said: Vec<_> = status
         .members
         .iter()
-        .map(|m| (m.node, m.role.as_str(), m.outgoing))
+        .map(|m| (m.node, m.role.as_str(), m.outgoing, m.becomes_voter))
         .collect();
     let due = members.after(node, status.applied);
     let due: Vec<_> = due
         .iter()
-        .map(|m| (m.id.0, m.role.name(), m.outgoing))
+        .map(|m| (m.id.0, m.role.name(), m.outgoing, m.becomes_voter))
         .collect();
     if said == due {
         return Ok(());

@@ -163,7 +163,10 @@ impl Open {
 fn has(members: &Members, change: &MemberChange) -> bool {
     let role = |id| members.get(id).map(|member| member.role);
     match *change {
-        MemberChange::Add { id, .. } | MemberChange::Demote(id) => role(id) == Some(Role::Learner),
+        MemberChange::Add { id, .. } | MemberChange::Demote(id) => {
+            role(id) == Some(Role::Learner) && members.future_voters().all(|future| future != id)
+        }
+        MemberChange::AddVoter { id, .. } => members.future_voters().any(|future| future == id),
         MemberChange::Promote(id) => role(id) == Some(Role::Voter),
         MemberChange::Remove(id) => role(id).is_none(),
     }

@@ -33,13 +33,21 @@ impl Schedule {
     pub fn damaged_max(&self) -> usize {
         let has = |is: fn(&What) -> bool| self.faults.iter().any(|fault| is(&fault.what));
         let changes = has(|what| matches!(what, What::Members { .. }));
-        let wipes = has(|what| matches!(what, What::Hardware(Hardware::Wipe { .. })));
+        let wipes = self.wipes() > 0;
         if self.nodes == 0 || changes && wipes || has(|what| matches!(what, What::Recover { .. })) {
             return 0;
         }
         let members = self.members();
         let voters = members.iter().filter(|member| member.role == Role::Voter);
         (voters.count() - 1) / 2
+    }
+
+    /// How often a disk is emptied.
+    pub(super) fn wipes(&self) -> u64 {
+        let faults = self.faults.iter();
+        let wipes =
+            faults.filter(|fault| matches!(fault.what, What::Hardware(Hardware::Wipe { .. })));
+        wipes.count() as u64
     }
 
     /// Nodes that its faults may damage: those that are named, and one more for each fault that strikes

@@ -96,6 +96,8 @@ impl Sides {
 pub enum Change {
     /// It joins as a learner.
     Add,
+    /// It joins as a learner, and becomes a voter by itself.
+    AddVoter,
     /// The learner becomes a voter.
     Promote,
     /// The voter becomes a learner.

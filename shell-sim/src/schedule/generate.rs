@@ -67,6 +67,7 @@ impl Schedule {
         schedule.generate_outage();
         schedule.generate_steady();
         schedule.keep_majority();
+        schedule.generate_rejoin();
         schedule
     }
 }

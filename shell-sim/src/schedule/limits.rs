@@ -11,7 +11,7 @@ const GIB: u64 = 1 << 30;
 /// The smallest and the largest value of a setting.
 fn limits(name: &str) -> (u64, u64) {
     match name {
-        "begin_now" => (0, 1),
+        "begin_now" | "rejoins" => (0, 1),
         "learners" | "spares" | "near" => (0, NODES_MAX),
         "replicas" => (0, 64),
         "segment_bytes" => (4 << 10, GIB),

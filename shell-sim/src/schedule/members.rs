@@ -11,6 +11,17 @@ impl Schedule {
         self.settings.spares.min(self.nodes.saturating_sub(1))
     }
 
+    /// What the number of a node grows by when it rejoins.
+    pub fn rejoin_step(&self) -> u64 {
+        self.nodes + 1
+    }
+
+    /// The highest number that a node can come to have.
+    pub fn numbers(&self) -> u64 {
+        let rejoins = self.wipes() * self.settings.rejoins;
+        self.nodes + rejoins * self.rejoin_step()
+    }
+
     /// The members at the beginning.
     pub fn members(&self) -> Members {
         let inside = self.nodes - self.spares();
@@ -25,6 +36,7 @@ impl Schedule {
             },
             outgoing: false,
             disk: None,
+            becomes_voter: false,
         };
         Members::new((1..=inside).map(member).collect())
     }

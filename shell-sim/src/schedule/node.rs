@@ -44,6 +44,7 @@ impl Schedule {
                     SCRUB_S_DEFAULT
                 },
                 rejoins: settings.rejoins > 0,
+                rejoin_step: self.rejoin_step(),
                 ..Conduct::default()
             },
             knows: Version::LAST,

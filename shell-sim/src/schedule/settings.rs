@@ -45,7 +45,7 @@ settings! {
     learner_kib_s = 100 << 10,
     /// Nodes, from the first, that begin with the program before.
     older = 0,
-    /// 1: nodes may come back under a new number. No disk is emptied then, and none of them is to do so.
+    /// 1: a node whose disk was emptied comes back under a new number.
     rejoins = 0,
     /// 1: a server follows the store and can take the source's place. 2: SRV records name it.
     standby = 0,

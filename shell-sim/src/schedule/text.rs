@@ -131,6 +131,7 @@ impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Change::Add => "add",
+            Change::AddVoter => "add-voter",
             Change::Promote => "promote",
             Change::Demote => "demote",
             Change::Remove => "remove",
@@ -412,10 +413,15 @@ impl<'a> Words<'a> {
         loop {
             let change = match self.word("what to do with a node")? {
                 "add" => Change::Add,
+                "add-voter" => Change::AddVoter,
                 "promote" => Change::Promote,
                 "demote" => Change::Demote,
                 "remove" => Change::Remove,
-                other => return Err(format!("'{other}' is not add, promote, demote or remove")),
+                other => {
+                    return Err(format!(
+                        "'{other}' is not add, add-voter, promote, demote or remove"
+                    ));
+                }
             };
             changes.push((change, self.target()?));
             if self.0.clone().next() != Some("and") {

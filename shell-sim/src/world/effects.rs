@@ -138,9 +138,8 @@ impl World {
                 self.after(0, Event::Input { node, life, input });
                 Ok(())
             }
-            AdminEffect::Schemas { .. } | AdminEffect::Renumber { .. } => {
-                unreachable!("no operator here asks for this")
-            }
+            AdminEffect::Schemas { .. } => unreachable!("no operator here asks for this"),
+            AdminEffect::Renumber { node: id } => self.renumber(node, id),
             AdminEffect::Done { token } => self.operator_answered(node, token, None),
             AdminEffect::Refused { token, text } => {
                 self.operator_answered(node, token, Some(&text))

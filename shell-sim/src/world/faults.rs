@@ -14,7 +14,9 @@ const SOON_US: u64 = 100_000;
 impl World {
     /// The node a fault is about, from 0.
     pub(super) fn resolve(&self, target: Target) -> usize {
-        target.resolve(self.hosts.len(), self.oracles.elections.leader())
+        let leader = self.oracles.elections.leader();
+        let leader = leader.map(|node| self.machine_of(node));
+        self.runs_as(target.resolve(self.schedule.nodes as usize, leader))
     }
 
     /// Whether it runs, and is the last leader there was.
@@ -378,7 +380,7 @@ impl World {
         probes.hit_if(host.disk.full, "crash_with_a_full_disk");
         probes.hit_if(host.paused > 0, "crash_while_paused");
         probes.hit_if(running == 1, "nobody_runs");
-        let majority = self.hosts.len() / 2 + 1;
+        let majority = self.schedule.nodes as usize / 2 + 1;
         probes.hit_if(running == majority, "majority_lost");
     }
 

@@ -37,8 +37,8 @@ pub struct Host {
     pub upkeep: Upkeep,
     /// Whether its disk was emptied.
     pub wiped: bool,
-    /// Another node went on without it: it never starts again.
-    pub lost: bool,
+    /// It does not start: another node went on without it, or its machine runs under another number.
+    pub is_absent: bool,
     /// What it sent to learners that lack much, as the leader of its last term.
     pub paced: Paced,
     /// Whether it does not reach the source.
@@ -154,7 +154,7 @@ impl Host {
             damaged: false,
             upkeep: Upkeep::default(),
             wiped: false,
-            lost: false,
+            is_absent: false,
             paced: Paced::default(),
             given_up: false,
             paused: 0,

@@ -21,7 +21,7 @@ impl World {
             (*change, node)
         });
         let resolved: Vec<_> = resolved.collect();
-        if resolved.iter().any(|(_, node)| self.hosts[*node].lost) {
+        if resolved.iter().any(|(_, node)| self.hosts[*node].is_absent) {
             return;
         }
         self.wishes.wish(resolved.into_iter());
@@ -98,6 +98,8 @@ impl World {
             let is = |was: Option<Role>, now: Role| role == was && member.role == now;
             probes.hit_if(is(None, Role::Learner), "member_added");
             probes.hit_if(is(Some(Role::Learner), Role::Voter), "member_promoted");
+            let was_due = old.is_some_and(|old| old.becomes_voter);
+            probes.hit_if(was_due && member.role == Role::Voter, "promoted_by_itself");
             probes.hit_if(is(Some(Role::Voter), Role::Learner), "member_demoted");
         }
         let gone = before.iter().any(|old| after.get(old.id).is_none());

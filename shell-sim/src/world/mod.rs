@@ -20,6 +20,7 @@ mod programs;
 mod purge;
 mod recorded;
 mod recover;
+mod rejoin;
 mod replicas;
 mod retention;
 mod source_wire;
@@ -133,7 +134,7 @@ pub enum Progress {
 impl World {
     /// The world of a schedule, before anything has happened.
     pub fn new(schedule: Schedule, plant: Option<Plant>, trace: Trace) -> World {
-        let (seed, nodes) = (schedule.seed, schedule.nodes);
+        let (seed, nodes) = (schedule.seed, schedule.numbers());
         let world = &schedule.settings;
         let sources = Sources::new(seed, world);
         let replicas =
@@ -145,7 +146,10 @@ impl World {
             sequence: 0,
             heap: BinaryHeap::new(),
             hosts: (1..=nodes)
-                .map(|number| Host::new(seed, number, world))
+                .map(|number| Host {
+                    is_absent: number > schedule.nodes,
+                    ..Host::new(seed, number, world)
+                })
                 .collect(),
             network: Network::new(seed),
             commits: Rng::new(seed, "commits", 0),

@@ -40,9 +40,10 @@ impl World {
     }
 
     pub(super) fn name_source(&mut self) -> Result<(), Violation> {
-        let (nodes, settings) = (self.hosts.len(), &self.schedule.settings);
+        let (nodes, settings) = (self.schedule.nodes as usize, &self.schedule.settings);
         let history = &mut self.oracles.history;
         let (node, ask) = self.naming.ask(nodes, settings, &self.sources, history);
+        let node = self.runs_as(node);
         let life = self.hosts[node].life;
         if self.hosts[node].paused > 0 {
             return Ok(());
@@ -303,6 +304,7 @@ impl World {
         let replicas = self.replicas.iter_mut();
         lacks(&self.sources, &self.oracles, &self.wishes, said, replicas)
             .or_else(|| self.consumer_lacks())
+            .or_else(|| self.lacks_rejoin())
             .or_else(|| self.lacks_repair())
             .or_else(|| self.lacks_deletion())
             .or_else(|| self.lacks_answer())

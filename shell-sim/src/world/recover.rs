@@ -37,8 +37,8 @@ impl World {
         self.probes.hit("recovered");
         self.wishes.forget();
         for node in 0..nodes {
-            let is_new = !self.oracles.was_member(node) && !self.hosts[node].lost;
-            self.hosts[node].lost = node != survivor && !is_new;
+            let is_new = !self.oracles.was_member(node) && !self.hosts[node].is_absent;
+            self.hosts[node].is_absent = node != survivor && !is_new;
             if is_new {
                 let target = Target::Node(node as u64 + 1);
                 self.wish(&[(Change::Add, target)]);

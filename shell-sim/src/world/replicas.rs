@@ -24,17 +24,17 @@ const RETRY_US: u64 = 60_000;
 
 impl World {
     pub(super) fn replica_connect(&mut self, replica: usize) -> Result<(), Violation> {
-        let nodes = self.hosts.len();
+        let machine = self.replicas[replica].next_node % self.schedule.nodes as usize;
+        let node = self.runs_as(machine);
         let model = &mut self.replicas[replica];
         if model.conn.is_some() {
             return Ok(());
         }
-        let node = model.next_node % nodes;
         let host = &mut self.hosts[node];
         if host.node.is_none() || !host.serves || host.paused > 0 {
             let alive = host.node.is_some() && host.paused == 0;
             self.probes.hit_if(alive, "replica_finds_no_service");
-            model.next_node = node + 1;
+            model.next_node = machine + 1;
             self.after(RETRY_US, Event::ReplicaConnect { replica });
             return Ok(());
         }
@@ -372,9 +372,10 @@ impl World {
         );
         self.probes
             .hit_if(inside, "replica_left_inside_a_transaction");
+        let next_node = self.machine_of(node) + 1;
         let model = &mut self.replicas[replica];
         model.conn = None;
-        model.next_node = node + 1;
+        model.next_node = next_node;
         self.note(Note::ReplicaLost {
             replica: replica as u64 + 1,
             node: node as u64 + 1,
@@ -395,7 +396,7 @@ impl World {
         let Some(Conn { node, life, id, .. }) = self.replicas[replica].conn.take() else {
             return;
         };
-        self.replicas[replica].next_node = node;
+        self.replicas[replica].next_node = self.machine_of(node);
         self.note(Note::ReplicaLost {
             replica: number,
             node: node as u64 + 1,

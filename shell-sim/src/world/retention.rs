@@ -19,7 +19,7 @@ impl World {
     /// The operator sets the time, until the cluster has taken it.
     pub(super) fn set_age(&mut self) -> Result<(), Violation> {
         let seconds = self.schedule.settings.retain_s;
-        let node = (self.now_us / 1_000_000) as usize % self.hosts.len();
+        let node = self.runs_as((self.now_us / 1_000_000 % self.schedule.nodes) as usize);
         if seconds == 0 || self.age_agreed || self.hosts[node].paused > 0 {
             return Ok(());
         }

@@ -43,7 +43,7 @@ impl World {
                 promotes: true,
             }),
         };
-        let node = (self.now_us / 1_000_000) as usize % self.hosts.len();
+        let node = self.runs_as((self.now_us / 1_000_000 % self.schedule.nodes) as usize);
         if self.hosts[node].paused > 0 {
             return Ok(());
         }

@@ -21,7 +21,7 @@ const EFFECTS_MAX: u64 = 8;
 
 impl World {
     pub(super) fn start(&mut self, node: usize) -> Result<(), Violation> {
-        if self.hosts[node].node.is_some() || self.hosts[node].lost {
+        if self.hosts[node].node.is_some() || self.hosts[node].is_absent {
             return Ok(());
         }
         match self.read_log(node)? {

@@ -273,7 +273,9 @@ impl World {
             }
         }
         promoted.map_or(Ok(()), |id| {
-            a_voter_has_checked_its_log(id, self.hosts[id as usize - 1].disk.has_checked)
+            // The disk that it has checked may be lost by now.
+            let host = &self.hosts[id as usize - 1];
+            a_voter_has_checked_its_log(id, host.disk.has_checked || host.is_absent)
         })
     }
 }

@@ -16,12 +16,26 @@ impl World {
         let leads = self.is_leader(node);
         self.probes.hit("disk_emptied");
         self.probes.hit_if(leads, "leaders_disk_emptied");
-        if self.hosts[node].node.is_some() {
+        let runs = self.hosts[node].node.is_some();
+        if runs {
             self.probe_crash(node);
             self.take_down(node);
             self.end_replicas_of(node);
-            self.after(down_us, Event::Start { node });
         }
+        self.empty(node);
+        // The number under which it came back was on that disk.
+        let machine = self.machine_of(node);
+        if machine != node {
+            self.hosts[node].is_absent = true;
+            self.hosts[machine].is_absent = false;
+        }
+        if runs || machine != node {
+            self.after(down_us, Event::Start { node: machine });
+        }
+    }
+
+    /// The disk of a node that does not run has nothing any more.
+    pub(super) fn empty(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         host.disk.lose_all(self.schedule.seed, node as u64 + 1);
         host.wiped = true;

@@ -54,6 +54,9 @@ pub enum Change {
         node: u64,
         /// Where other nodes reach it.
         address: String,
+        /// Whether the leader promotes it when it has caught up.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        voter: bool,
     },
     /// This learner becomes a voter.
     Promote(u64),
@@ -66,9 +69,13 @@ pub enum Change {
 impl From<Change> for MemberChange {
     fn from(change: Change) -> MemberChange {
         match change {
-            Change::Add { node, address } => MemberChange::Add {
-                id: NodeId(node),
+            Change::Add {
+                node,
                 address,
+                voter,
+            } => match (NodeId(node), voter) {
+                (id, true) => MemberChange::AddVoter { id, address },
+                (id, false) => MemberChange::Add { id, address },
             },
             Change::Promote(node) => MemberChange::Promote(NodeId(node)),
             Change::Demote(node) => MemberChange::Demote(NodeId(node)),
@@ -206,7 +213,7 @@ impl Port {
         }
         let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
         for change in &changes {
-            if let MemberChange::Add { address, .. } = change
+            if let Some(address) = change.new_address()
                 && !config::is_address(address)
             {
                 return Err(format!(

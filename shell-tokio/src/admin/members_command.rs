@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use kingbus_core::node::status::{MemberStatus, Status};
+use kingbus_core::version::Version;
 
 use super::cli::{pretty, say};
 use super::client::{Client, Method, note};
@@ -17,6 +18,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// A node that runs says how it is in this time.
 const HEARD_MAX: Duration = Duration::from_secs(10);
+
+/// Times that a change is tried again because the leader has made one itself.
+const OVERTAKEN_MAX: u32 = 5;
 
 /// A leader gives a new number to a node that it misses in this time.
 const RENUMBERED_MAX: Duration = Duration::from_secs(30);
@@ -40,7 +44,7 @@ pub enum MembersCommand {
         id: u64,
         /// Where other nodes reach it
         address: String,
-        /// Wait until it has caught up, and make it a voter
+        /// Have the leader make it a voter when it has caught up, and wait for that
         #[arg(long)]
         voter: bool,
     },
@@ -118,7 +122,7 @@ impl MembersCommand {
             } => return add_voter(&node.client()?, id, address),
             MembersCommand::Add {
                 node, id, address, ..
-            } => (node, vec![Change::Add { node: id, address }]),
+            } => (node, vec![add(id, address, false)]),
             MembersCommand::Promote { node, ids, remove } => {
                 let promoted = ids.into_iter().map(Change::Promote);
                 let removed = remove.into_iter().map(Change::Remove);
@@ -136,6 +140,14 @@ impl MembersCommand {
     }
 }
 
+fn add(node: u64, address: String, voter: bool) -> Change {
+    Change::Add {
+        node,
+        address,
+        voter,
+    }
+}
+
 fn change(client: &Client, changes: Vec<Change>) -> Result<(), String> {
     let body = serde_json::to_value(changes).expect("changes are always encodable");
     client.ask(Method::Post(body), "/members").map(drop)
@@ -146,26 +158,49 @@ fn members(client: &Client) -> Result<Vec<MemberStatus>, String> {
     serde_json::from_value(value).map_err(|error| format!("members of another version ({error})"))
 }
 
+fn find(members: &[MemberStatus], id: u64) -> Option<&MemberStatus> {
+    members.iter().find(|member| member.node == id)
+}
+
+fn is_to_vote(member: &MemberStatus) -> bool {
+    member.role == "voter" || member.becomes_voter
+}
+
 /// Goes on where an earlier try ended.
 fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
-    add_missing(client, &members(client)?, id, address)?;
-    when_caught_up(client, || vec![Change::Promote(id)])?;
+    let before = members(client)?;
+    let speaks = client.ask(Method::Get, "/status")?["speaks"].as_u64();
+    let by_itself = match find(&before, id) {
+        Some(member) => is_to_vote(member),
+        None => speaks >= Some(Version::SECOND.0.into()),
+    };
+    add_missing(client, &before, id, add(id, address, by_itself))?;
+    if !by_itself {
+        note("only this command promotes the node: if it is interrupted, run it again");
+    }
+    when_caught_up(client, |members| match find(members, id) {
+        Some(member) if member.role == "voter" => Ok(Vec::new()),
+        Some(member) if by_itself && !is_to_vote(member) => Err(format!(
+            "node {id} was demoted meanwhile, and stays a learner"
+        )),
+        Some(_) | None => Ok(vec![Change::Promote(id)]),
+    })?;
     say(&format!("done: node {id} is a voter\n"))
 }
 
 /// Goes on where an earlier try ended.
 fn replace(client: &Client, old: u64, new: u64, address: String) -> Result<(), String> {
     let before = members(client)?;
-    let Some(leaves) = before.iter().find(|member| member.node == old) else {
+    let Some(leaves) = find(&before, old) else {
         return Err(format!(
             "node {old} is not a member: nothing is to be replaced"
         ));
     };
-    add_missing(client, &before, new, address)?;
-    let has_vote = leaves.role == "voter";
-    when_caught_up(client, || {
-        let promoted = has_vote.then_some(Change::Promote(new));
-        promoted.into_iter().chain([Change::Remove(old)]).collect()
+    add_missing(client, &before, new, add(new, address, false))?;
+    when_caught_up(client, |members| {
+        let votes = find(members, new).is_some_and(|member| member.role == "voter");
+        let promoted = (is_to_vote(leaves) && !votes).then_some(Change::Promote(new));
+        Ok(promoted.into_iter().chain([Change::Remove(old)]).collect())
     })?;
     say(&format!(
         "done: node {new} is there in the place of node {old}, which can be stopped\n"
@@ -199,22 +234,36 @@ fn add_missing(
     client: &Client,
     members: &[MemberStatus],
     id: u64,
-    address: String,
+    add: Change,
 ) -> Result<(), String> {
-    if members.iter().any(|member| member.node == id) {
+    if find(members, id).is_some() {
         return Ok(());
     }
-    change(client, vec![Change::Add { node: id, address }])?;
+    change(client, vec![add])?;
     note(&format!("node {id} is added, and gets the log"));
     Ok(())
 }
 
-/// Makes changes that have to wait for a new node, and says what it lacks meanwhile.
-fn when_caught_up(client: &Client, changes: impl Fn() -> Vec<Change>) -> Result<(), String> {
-    let (begun, mut told) = (Instant::now(), String::new());
+/// Makes the changes that the members still lack, which have to wait for a new node. Says what that lacks
+/// meanwhile.
+fn when_caught_up(
+    client: &Client,
+    lacking: impl Fn(&[MemberStatus]) -> Result<Vec<Change>, String>,
+) -> Result<(), String> {
+    let (begun, mut told, mut overtaken) = (Instant::now(), String::new(), 0);
     loop {
-        match change(client, changes()) {
+        let changes = lacking(&members(client)?)?;
+        if changes.is_empty() {
+            return Ok(());
+        }
+        match change(client, changes) {
             Ok(()) => return Ok(()),
+            Err(text)
+                if overtaken < OVERTAKEN_MAX
+                    && (text.contains("is running") || text.contains("is a voter already")) =>
+            {
+                overtaken += 1;
+            }
             // It has not caught up, or was not heard of yet.
             Err(text)
                 if text.contains("promote it when it has caught up")

@@ -270,11 +270,8 @@ impl Requests {
                 self.wanted.send_replace(Some((first, *file, rows)));
                 return;
             }
-            AdminEffect::Renumber { node, votes } => {
-                self.renumbered.send_replace(Some(Number {
-                    node: node.0,
-                    votes,
-                }));
+            AdminEffect::Renumber { node } => {
+                self.renumbered.send_replace(Some(Number { node: node.0 }));
                 return;
             }
         };

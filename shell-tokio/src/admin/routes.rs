@@ -1,4 +1,4 @@
-//! What the port for operators can be asked. `docs/reference.md` and `docs/openapi.json` have their texts
+//! What the port for operators can be asked. `docs/reference/` and `docs/openapi.json` have their texts
 //! from here.
 
 use axum::Router;
@@ -69,7 +69,12 @@ pub fn first() -> Vec<Route> {
             TEXT,
             "The state of the node and the cluster, as Prometheus reads it",
         ),
-        route("GET /status", status, "NodeStatus", "The [status](#status)"),
+        route(
+            "GET /status",
+            status,
+            "NodeStatus",
+            "The [status](status.md)",
+        ),
         route(
             "GET /source",
             source,
@@ -114,7 +119,8 @@ pub fn first() -> Vec<Route> {
             DONE,
             "Changes the members, in one step. Body: a list of changes such as \
              `[{\"add\": {\"node\": 4, \"address\": \"10.0.0.4:7307\"}}, {\"promote\": 3}, {\"demote\": 2}, \
-             {\"remove\": 1}]`",
+             {\"remove\": 1}]`. With `\"voter\": true` in `add`, the leader promotes the node when it has \
+             caught up",
         ),
     ]
 }
@@ -132,7 +138,7 @@ pub fn second() -> Vec<Route> {
             "GET /v1/status",
             status,
             "NodeStatus",
-            "The [status](#status)",
+            "The [status](status.md)",
         ),
         route(
             "GET /v1/findings",
@@ -253,7 +259,7 @@ pub fn second() -> Vec<Route> {
             "GET /v1/changes",
             changes::changes,
             LINES,
-            "The changes of rows, a JSON object a line, for as long as you read: [changes.md](changes.md)",
+            "The changes of rows, a JSON object a line, for as long as you read: [changes.md](../changes.md)",
         ),
         route(
             "GET /v1/schema",

@@ -122,7 +122,11 @@ fn nodes(status: &Status) -> String {
             Some(report) => report.role.clone(),
             None => "?".to_owned(),
         };
-        let change = if member.outgoing { ", changing" } else { "" };
+        let change = match (member.outgoing, member.becomes_voter) {
+            (true, _) => ", changing",
+            (false, true) => ", to vote",
+            (false, false) => "",
+        };
         let text = |of: fn(&Report) -> String| report.map_or_else(String::new, of);
         [
             format!("{}{}", member.node, if is_own { "*" } else { "" }),
@@ -271,6 +275,9 @@ pub(crate) fn member(member: &MemberStatus) -> String {
     let mut text = format!("{} {} {}", member.node, member.role, member.address);
     if member.outgoing {
         text.push_str(", a change is running");
+    }
+    if member.becomes_voter {
+        text.push_str(", votes when it has caught up");
     }
     if let Some(lacks) = member.lacks.filter(|lacks| *lacks > 0) {
         write!(text, ", lacks {lacks} entries").expect("text can be written to a string");

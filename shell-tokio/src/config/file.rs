@@ -11,6 +11,7 @@ use kingbus_core::compression::{Algorithms, Wanted};
 use kingbus_core::gtid::Uuid;
 use kingbus_core::node::config::{Conduct, LEARNER_BYTES_S_DEFAULT, SEGMENT_BYTES_DEFAULT};
 use kingbus_core::node::limits::{HELD_BYTES_DEFAULT, Limits};
+use kingbus_core::node::members::rejoin::REJOIN_STEP;
 
 use super::sections::{
     AdminSection, File, IdentitySection, OperatorSection, ReplicasSection, SourceSection,
@@ -64,6 +65,7 @@ pub(super) fn parse(
         learner_bytes_s: at.join_rate(file.join_bytes_per_second)?,
         scrub_s: at.scrub_s(file.scrub_within)?,
         rejoins,
+        rejoin_step: REJOIN_STEP,
         requires_archive: file
             .archive
             .as_ref()

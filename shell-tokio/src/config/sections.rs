@@ -1,6 +1,6 @@
 //! The keys of the TOML file.
 //!
-//! `docs/reference.md` has its texts from here. A line `Default:` says what counts when the key is left out.
+//! `docs/reference/` has its texts from here. A line `Default:` says what counts when the key is left out.
 //! What stands there in backticks is a value, and tested to be that.
 
 use std::path::PathBuf;

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kingbus_core::node::members::Members;
-use kingbus_core::node::members::rejoin::configured;
+use kingbus_core::node::members::rejoin::{REJOIN_STEP, configured};
 use kingbus_core::node::peer::{Envelope, Frame};
 use kingbus_core::types::NodeId;
 use kingbus_core::version::Version;
@@ -137,17 +137,22 @@ impl Peers {
         if !self.peers.contains_key(&id) {
             // Not a member, as far as this node knows: it can be answered if it called.
             let caller = self.caller.as_ref()?;
-            // A member whose disk was replaced once more has the number of its configuration again.
-            let member = self
-                .peers
-                .iter()
-                .find(|(member, _)| configured(**member) == id);
-            let address = member
-                .map(|(_, peer)| peer.address.clone())
-                .or_else(|| caller.heard.address(id))?;
+            // A member whose disk was replaced still runs under a former number.
+            let address_of = |is: &dyn Fn(NodeId) -> bool| {
+                let found = self.peers.iter().find(|(member, _)| is(**member));
+                found.map(|(_, peer)| peer.address.clone())
+            };
+            let address = address_of(&|member| configured(member) == id)
+                .or_else(|| caller.heard.address(id))
+                .or_else(|| {
+                    address_of(&|member| member.0.checked_sub(REJOIN_STEP) == Some(id.0))
+                })?;
             self.peers.insert(id, caller.call(id, &address));
         }
-        if configured(id) != id && self.peers[&id].state.connected.load(Ordering::Relaxed) {
+        let Peer {
+            is_member, state, ..
+        } = &self.peers[&id];
+        if configured(id) != id && *is_member && state.connected.load(Ordering::Relaxed) {
             self.stop_calling_before(id);
         }
         let peer = self.peers.get_mut(&id)?;
@@ -165,11 +170,14 @@ impl Peers {
         unreachable.then_some(id)
     }
 
-    /// A member that came back answers: nobody is at its address under its former number.
+    /// A member that came back answers: nobody is at its address under a former number.
     fn stop_calling_before(&mut self, member: NodeId) {
-        let before = configured(member);
-        if self.peers.get(&before).is_some_and(|peer| !peer.is_member) {
-            self.peers.remove(&before);
+        let address = &self.peers[&member].address;
+        let is_former =
+            |id: NodeId, peer: &Peer| !peer.is_member && id < member && peer.address == *address;
+        let former = self.peers.iter().find(|(id, peer)| is_former(**id, peer));
+        if let Some(id) = former.map(|(id, _)| *id) {
+            self.peers.remove(&id);
         }
     }
 }

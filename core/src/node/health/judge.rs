@@ -218,7 +218,7 @@ impl Node {
                 false => self.ms_since(self.currency.caught_up().unwrap_or(Tick(0))),
             },
             disk: self.disk_status().state,
-            checked: self.is_checked(),
+            checked: !damaged && self.is_checked(),
             kept_bytes,
             free_bytes,
             full_in_s,

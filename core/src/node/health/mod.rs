@@ -79,6 +79,7 @@ impl Node {
         let report = Word::Report(Box::new(self.report()), self.pulse());
         self.say(&report, others.copied());
         self.call_the_missed();
+        self.promote_caught_up();
     }
 
     /// A member says how it is.

@@ -74,6 +74,7 @@ fn only_member(config: &Config, recovered: &Recovered, founder: DiskId) -> Membe
         role: Role::Voter,
         outgoing: false,
         disk: recovered.disk,
+        becomes_voter: false,
         ..own.cloned().unwrap_or_else(|| Member::voter(config.id, ""))
     };
     let kept = before

@@ -4,6 +4,7 @@
 //! the log is an assignment. What Raft makes of the same entry is held against it.
 
 pub(super) mod alone;
+mod entry;
 pub(super) mod reconfigure;
 pub mod rejoin;
 pub(super) mod stranger;
@@ -12,16 +13,14 @@ pub(super) mod wiped;
 
 use std::fmt;
 
-use protobuf::Message as _;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
 };
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-use crate::node::state::stored::{self, first};
+pub use self::entry::Reconfiguration;
 use crate::planted::{Bug, planted};
 use crate::types::{DiskId, NodeId};
-use crate::version::{Unreadable, Version};
 
 /// Voters at most.
 pub const VOTERS_MAX: usize = 7;
@@ -47,6 +46,8 @@ pub struct Member {
     /// The only disk with which it counts. A voter has one, but in the configuration file that begins a
     /// cluster; a learner that never voted has none.
     pub disk: Option<DiskId>,
+    /// Whether it is a learner that the leader promotes when it has caught up. Since version 2.
+    pub becomes_voter: bool,
 }
 
 impl Member {
@@ -58,14 +59,7 @@ impl Member {
             role: Role::Voter,
             outgoing: false,
             disk: None,
-        }
-    }
-
-    /// One that joins.
-    fn learner(id: NodeId, address: impl Into<String>) -> Member {
-        Member {
-            role: Role::Learner,
-            ..Member::voter(id, address)
+            becomes_voter: false,
         }
     }
 }
@@ -113,16 +107,26 @@ pub enum MemberChange {
     },
     /// The learner becomes a voter.
     Promote(NodeId),
-    /// The voter becomes a learner.
+    /// The voter becomes a learner, or the learner that was to become a voter stays one.
     Demote(NodeId),
     /// It leaves.
     Remove(NodeId),
+    /// It joins as a learner, and the leader promotes it when it has caught up.
+    AddVoter {
+        /// The node.
+        id: NodeId,
+        /// Where other nodes reach it.
+        address: String,
+    },
 }
 
 impl fmt::Display for MemberChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             MemberChange::Add { id, address } => write!(f, "add node {id} at {address}"),
+            MemberChange::AddVoter { id, address } => {
+                write!(f, "add node {id} at {address} as a voter")
+            }
             MemberChange::Promote(id) => write!(f, "promote node {id}"),
             MemberChange::Demote(id) => write!(f, "demote node {id}"),
             MemberChange::Remove(id) => write!(f, "remove node {id}"),
@@ -135,9 +139,20 @@ impl MemberChange {
     pub fn id(&self) -> NodeId {
         match self {
             MemberChange::Add { id, .. }
+            | MemberChange::AddVoter { id, .. }
             | MemberChange::Promote(id)
             | MemberChange::Demote(id)
             | MemberChange::Remove(id) => *id,
+        }
+    }
+
+    /// The address of the node, if it joins.
+    pub fn new_address(&self) -> Option<&str> {
+        match self {
+            MemberChange::Add { address, .. } | MemberChange::AddVoter { address, .. } => {
+                Some(address)
+            }
+            MemberChange::Promote(_) | MemberChange::Demote(_) | MemberChange::Remove(_) => None,
         }
     }
 }
@@ -253,6 +268,20 @@ impl Members {
         voters.map(|member| member.id)
     }
 
+    /// The learners that are promoted when they have caught up.
+    pub fn future_voters(&self) -> impl Iterator<Item = NodeId> {
+        let future = self.all.iter().filter(|member| member.becomes_voter);
+        future.map(|member| member.id)
+    }
+
+    /// The same, of which these learners are promoted when they have caught up.
+    pub(in crate::node) fn with_future_voters(mut self, ids: &[NodeId]) -> Members {
+        for member in &mut self.all {
+            member.becomes_voter = member.role == Role::Learner && ids.contains(&member.id);
+        }
+        self
+    }
+
     /// The voters before the running change.
     pub fn outgoing(&self) -> impl Iterator<Item = NodeId> {
         let outgoing = self.all.iter().filter(|member| member.outgoing);
@@ -293,7 +322,8 @@ impl Members {
         if joint {
             after.keep_outgoing(self);
         }
-        if voters.len() > VOTERS_MAX || after.all.len() > MEMBERS_MAX {
+        let votes = voters.len() + after.future_voters().count();
+        if votes > VOTERS_MAX || after.all.len() > MEMBERS_MAX {
             return Err(MembersError::TooMany);
         }
         let mut change = ConfChangeV2::default();
@@ -362,8 +392,10 @@ impl Members {
         let id = change.id();
         let at = self.all.iter().position(|member| member.id == id);
         match change {
-            MemberChange::Add { .. } if id == NodeId(0) => return Err(MembersError::Zero),
-            MemberChange::Add { address, .. } => {
+            MemberChange::Add { address, .. } | MemberChange::AddVoter { address, .. } => {
+                if id == NodeId(0) {
+                    return Err(MembersError::Zero);
+                }
                 if at.is_some() {
                     return Err(MembersError::Known(id));
                 }
@@ -372,21 +404,26 @@ impl Members {
                     return Err(MembersError::Address(address.clone()));
                 }
                 let place = self.all.partition_point(|member| member.id < id);
-                self.all.insert(place, Member::learner(id, address));
+                let member = Member {
+                    role: Role::Learner,
+                    becomes_voter: matches!(change, MemberChange::AddVoter { .. }),
+                    ..Member::voter(id, address)
+                };
+                self.all.insert(place, member);
             }
             MemberChange::Promote(_) => {
                 let member = &mut self.all[at.ok_or(MembersError::Unknown(id))?];
                 if member.role == Role::Voter {
                     return Err(MembersError::Voter(id));
                 }
-                member.role = Role::Voter;
+                (member.role, member.becomes_voter) = (Role::Voter, false);
             }
             MemberChange::Demote(_) => {
                 let member = &mut self.all[at.ok_or(MembersError::Unknown(id))?];
-                if member.role == Role::Learner {
+                if member.role == Role::Learner && !member.becomes_voter {
                     return Err(MembersError::Learner(id));
                 }
-                member.role = Role::Learner;
+                (member.role, member.becomes_voter) = (Role::Learner, false);
             }
             MemberChange::Remove(_) => {
                 self.all.remove(at.ok_or(MembersError::Unknown(id))?);
@@ -465,65 +502,15 @@ fn single(change: &MemberChange) -> ConfChangeSingle {
     };
     single.set_change_type(match change {
         MemberChange::Promote(_) => ConfChangeType::AddNode,
-        MemberChange::Add { .. } | MemberChange::Demote(_) if planted(Bug::LearnerCounted) => {
-            ConfChangeType::AddNode
+        MemberChange::Add { .. } | MemberChange::AddVoter { .. } | MemberChange::Demote(_) => {
+            match planted(Bug::LearnerCounted) {
+                true => ConfChangeType::AddNode,
+                false => ConfChangeType::AddLearnerNode,
+            }
         }
-        MemberChange::Add { .. } | MemberChange::Demote(_) => ConfChangeType::AddLearnerNode,
         MemberChange::Remove(_) => ConfChangeType::RemoveNode,
     });
     single
-}
-
-/// A change of the configuration, as an entry of the log.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Reconfiguration {
-    /// What it makes of the membership.
-    pub members: Members,
-    /// What it is for Raft.
-    pub change: ConfChangeV2,
-}
-
-impl Eq for Reconfiguration {}
-
-impl Serialize for Reconfiguration {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_bytes(&self.encode())
-    }
-}
-
-impl<'de> Deserialize<'de> for Reconfiguration {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let body = Vec::<u8>::deserialize(from)?;
-        Reconfiguration::decode(&body).map_err(serde::de::Error::custom)
-    }
-}
-
-impl Reconfiguration {
-    /// The body of an entry of Raft's type `EntryConfChangeV2`: Raft's own encoding, whose context is a
-    /// version byte and the members (postcard).
-    pub fn encode(&self) -> Vec<u8> {
-        let mut change = self.change.clone();
-        let members = first::members(&self.members);
-        change.set_context(stored::encode(&[1], &members).into());
-        change
-            .write_to_bytes()
-            .expect("a change of the configuration is always encodable")
-    }
-
-    /// Reads what [`encode`](Self::encode) made.
-    pub fn decode(body: &[u8]) -> Result<Reconfiguration, Unreadable> {
-        let malformed = || Unreadable::from("a malformed change of the members");
-        let mut change = ConfChangeV2::parse_from_bytes(body).map_err(|_| malformed())?;
-        let context = change.take_context();
-        let (_, members) = stored::version("a change of the members", &context, 1, Version::FIRST)?;
-        let members = Members::from(stored::decode::<Vec<first::Member>>(members)?);
-        let right =
-            members.all.is_sorted_by(|a, b| a.id < b.id) && members.voters().next().is_some();
-        match right {
-            true => Ok(Reconfiguration { members, change }),
-            false => Err(malformed()),
-        }
-    }
 }
 
 /// Whether both say the same, in whatever order.

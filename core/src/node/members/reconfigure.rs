@@ -89,7 +89,7 @@ impl Node {
         if self.applied.members.is_empty() || self.raft.raft.has_pending_conf() {
             return Err(super::MembersError::Running.to_string());
         }
-        let adds = |change: &MemberChange| matches!(change, MemberChange::Add { .. });
+        let adds = |change: &MemberChange| change.new_address().is_some();
         let lost = self
             .members()
             .iter()
@@ -105,6 +105,12 @@ impl Node {
             .members()
             .change(changes)
             .map_err(|error| error.to_string())?;
+        let has_future = entry.members.future_voters().next().is_some();
+        if has_future && self.applied.speaks < Version::SECOND {
+            let text = "not all members run a program that promotes a learner by itself: add the node as a \
+                        learner and promote it, or upgrade all nodes first";
+            return Err(text.to_owned());
+        }
         entry.members = self.with_disks(&entry.members);
         for change in changes {
             if let MemberChange::Promote(id) = change {
@@ -116,6 +122,19 @@ impl Node {
             Ok(entry.members.after_change())
         } else {
             Err("the leadership is being handed over; try again".to_owned())
+        }
+    }
+
+    /// The leader promotes one of the learners that are to become voters, if one is ready.
+    pub(in crate::node) fn promote_caught_up(&mut self) {
+        if planted(Bug::NeverPromoted) {
+            return;
+        }
+        for id in self.members().future_voters().collect::<Vec<_>>() {
+            // What is refused now is tried again with the next report.
+            if self.propose_change(&[MemberChange::Promote(id)]).is_ok() {
+                return;
+            }
         }
     }
 
@@ -156,6 +175,11 @@ impl Node {
         if self.disk_of(id).is_none() || !self.is_in_the_present(id) {
             return Err(format!(
                 "node {id} was not heard of yet, or is only beginning; promote it when it has caught up"
+            ));
+        }
+        if self.report_of(id).is_some() && !self.is_heard(id) {
+            return Err(format!(
+                "node {id} is not heard of any more; start it, and promote it when it has caught up"
             ));
         }
         let progress = self.raft.raft.prs().get(id.0);
@@ -305,6 +329,9 @@ impl Node {
         if self.reconfiguring.untold {
             self.reconfiguring.untold = false;
             let members = self.members().clone();
+            let stays = |id: &NodeId| *id == self.config.id || members.get(*id).is_some();
+            self.disk.nearly_full.retain(stays);
+            self.founders_heard.retain(|id, _| stays(id));
             self.out.push_back(Effect::Members(members));
         }
         self.answer_members();
@@ -345,7 +372,11 @@ impl Node {
         let token = asked.token;
         let outside = self.reconfiguring.gone && asked.wanted.get(self.config.id).is_none();
         let (is, wanted) = (self.members().conf_state(), asked.wanted.conf_state());
-        if outside || (same_conf(&is, &wanted) && self.is_known()) {
+        let same_future = self
+            .members()
+            .future_voters()
+            .eq(asked.wanted.future_voters());
+        if outside || (same_conf(&is, &wanted) && same_future && self.is_known()) {
             self.reconfiguring.asked = None;
             self.answer_done(token);
         } else if asked.deadline < self.now {

@@ -6,13 +6,16 @@
 //! leader <─Emptied(2)──────────── node 2        one change removes 2, and adds the learner 1002
 //! leader ──Missed(1002)─────────> node 2        the shell starts again, as node 1002
 //! ```
+//!
+//! That change also says whether the learner becomes a voter, so no crash makes the cluster forget a vote.
 
-use serde::Serialize;
+use std::collections::BTreeSet;
 
 use super::{MemberChange, Role};
 use crate::node::Node;
 use crate::node::port::{AdminEffect, Effect};
 use crate::node::words::Word;
+use crate::planted::{Bug, planted};
 use crate::types::{DiskId, Index, NodeId};
 
 /// What a node's number grows by.
@@ -23,13 +26,6 @@ pub fn configured(id: NodeId) -> NodeId {
     NodeId(id.0 % REJOIN_STEP)
 }
 
-/// The side of the node that comes back.
-#[derive(Debug, Default, Serialize)]
-pub(in crate::node) struct Rejoin {
-    is_asked: bool,
-    was_voter: bool,
-}
-
 impl Node {
     /// An operator wants this node back in its cluster.
     pub(in crate::node) fn rejoin_asked(&mut self, token: u64) {
@@ -38,7 +34,7 @@ impl Node {
                         majority, stop it, move its data folder aside, and start it again first";
             return self.refuse_request(token, text);
         }
-        self.rejoin.is_asked = true;
+        self.is_asked_to_rejoin = true;
         self.answer_done(token);
     }
 
@@ -51,22 +47,29 @@ impl Node {
             .members()
             .iter()
             .filter(|member| self.is_missed(member.id));
-        for (member, role) in missed
-            .map(|member| (member.id, member.role))
-            .collect::<Vec<_>>()
-        {
-            let word = Word::Missed {
-                member,
-                disk: self.disk_of(member),
-                is_voter: role == Role::Voter,
-            };
-            let before = Some(configured(member)).filter(|id| self.members().get(*id).is_none());
-            self.say(&word, before.into_iter().chain([member]));
+        for member in missed.map(|member| member.id).collect::<Vec<_>>() {
+            let disk = self.disk_of(member);
+            let word = Word::Missed { member, disk };
+            self.say(&word, self.may_run_as(member));
         }
     }
 
+    /// The numbers that a member's node may have now: its own, that of its configuration, or the one before.
+    fn may_run_as(&self, member: NodeId) -> BTreeSet<NodeId> {
+        let before = member.0.checked_sub(self.config.conduct.rejoin_step);
+        let former = [self.configured(member)]
+            .into_iter()
+            .chain(before.map(NodeId));
+        let former = former.filter(|id| self.members().get(*id).is_none());
+        former.chain([member]).collect()
+    }
+
     fn is_missed(&self, id: NodeId) -> bool {
-        !self.is_heard(id) && !self.answers(id) && configured(id) != NodeId(0)
+        !self.is_heard(id) && !self.answers(id) && self.configured(id) != NodeId(0)
+    }
+
+    fn configured(&self, id: NodeId) -> NodeId {
+        NodeId(id.0 % self.config.conduct.rejoin_step)
     }
 
     pub(in crate::node) fn hear_missed(
@@ -74,35 +77,34 @@ impl Node {
         leader: NodeId,
         member: NodeId,
         disk: Option<DiskId>,
-        is_voter: bool,
     ) {
-        let may = self.rejoin.is_asked || self.config.conduct.rejoins;
-        if !may || self.applied.index > Index(0) || configured(member) != configured(self.config.id)
-        {
+        let may = self.is_asked_to_rejoin || self.config.conduct.rejoins;
+        let is_meant = self.configured(member) == self.configured(self.config.id);
+        if !may || !is_meant || self.applied.index > Index(0) {
             return;
         }
-        if disk.is_some() && disk != self.writer.disk() {
-            self.rejoin.was_voter |= is_voter;
+        // The log names no disk of a learner, so a new leader may know of none.
+        let knows_itself = member == self.config.id && self.disks.is_emptied;
+        if knows_itself || disk.is_some() && disk != self.writer.disk() {
             self.say(&Word::Emptied(member), [leader]);
         } else if disk.is_none() && member > self.config.id {
-            let votes = self.rejoin.was_voter;
-            self.out.push_back(Effect::Admin(AdminEffect::Renumber {
-                node: member,
-                votes,
-            }));
+            self.out
+                .push_back(Effect::Admin(AdminEffect::Renumber { node: member }));
         }
     }
 
     pub(in crate::node) fn hear_emptied(&mut self, from: NodeId, old: NodeId) {
-        let is_its = configured(from) == configured(old) && self.is_missed(old);
+        let is_its = self.configured(from) == self.configured(old) && self.is_missed(old);
         if let Some(member) = self.members().get(old).filter(|_| is_its) {
-            let (id, address) = (
-                NodeId(old.0.saturating_add(REJOIN_STEP)),
-                member.address.clone(),
-            );
+            let id = NodeId(old.0.saturating_add(self.config.conduct.rejoin_step));
+            let address = member.address.clone();
+            let votes = member.role == Role::Voter || member.becomes_voter;
+            let comes = match votes && !planted(Bug::RejoinLosesVote) {
+                true => MemberChange::AddVoter { id, address },
+                false => MemberChange::Add { id, address },
+            };
             // If it cannot be done now, the node says it again.
-            let _ = self
-                .propose_change(&[MemberChange::Remove(old), MemberChange::Add { id, address }]);
+            let _ = self.propose_change(&[MemberChange::Remove(old), comes]);
         }
     }
 }

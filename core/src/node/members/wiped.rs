@@ -33,6 +33,8 @@ pub(in crate::node) struct Disks {
     /// With which disk. What a node acknowledged to this leader is not counted for another disk.
     heard: BTreeMap<NodeId, DiskId>,
     votes: Votes,
+    /// Whether another node has shown that this one's disk was emptied.
+    pub(super) is_emptied: bool,
 }
 
 /// Votes for this node, of one kind and term, that Raft is not told of before all are there.
@@ -123,7 +125,8 @@ impl Node {
         false
     }
 
-    /// Whether the sender knows this node by another disk. Then this one was emptied, and is not trusted.
+    /// Whether the sender knows this node by another disk. Then the message is dropped. Unless it is of an
+    /// earlier term, this node was emptied and is not trusted.
     pub(in crate::node) fn was_emptied(&mut self, envelope: &Envelope) -> bool {
         let known = envelope
             .disk_known
@@ -131,6 +134,11 @@ impl Node {
         let Some(known) = known.filter(|known| self.writer.disk() != Some(*known)) else {
             return false;
         };
+        // What a node heard of a learner's disk holds for one term. A late message may name the disk before.
+        if envelope.message.term < self.term() {
+            return true;
+        }
+        self.disks.is_emptied = true;
         self.disk.damaged = Some(format!(
             "node {} knows this node by data that began as {known}, and it has other data now: they were \
              lost or emptied. {COME_BACK}",
@@ -147,6 +155,7 @@ impl Node {
         if !counts || message.commit <= last {
             return false;
         }
+        self.disks.is_emptied = true;
         self.disk.damaged = Some(format!(
             "node {} knows that this node acknowledged entry {}, and its log ends with entry {last}: its \
              data was lost or emptied. {COME_BACK}",

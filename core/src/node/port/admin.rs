@@ -215,7 +215,5 @@ pub enum AdminEffect {
     Renumber {
         /// Its number.
         node: NodeId,
-        /// Whether it is to be promoted.
-        votes: bool,
     },
 }

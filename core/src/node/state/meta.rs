@@ -79,7 +79,7 @@ type Read = (Content, Change, Option<LastTransaction>);
 fn read_entry(entry: &Entry, knows: Version) -> Result<Read, Unreadable> {
     match entry.entry_type {
         EntryType::EntryNormal => read_body(&entry.data, knows),
-        EntryType::EntryConfChangeV2 => Reconfiguration::decode(&entry.data)
+        EntryType::EntryConfChangeV2 => Reconfiguration::decode(&entry.data, knows)
             .map(|entry| (Content::Members, Change::Members(Box::new(entry)), None)),
         EntryType::EntryConfChange => Err(Unreadable::Later(
             "a change of the configuration in a form that this program does not know".to_owned(),

@@ -111,8 +111,15 @@ fn story(rng: &mut Rng, at_ms: u64, nodes: u64, settings: &Settings) -> Vec<Faul
             one(Change::Add, any),
             vec![(Change::Promote, any), (Change::Remove, voter)],
         ],
-        2 => vec![one(Change::Add, any), one(Change::Promote, any)],
-        3 => vec![one(Change::Remove, voter), one(Change::Add, voter)],
+        2 => match rng.below(4) {
+            0 | 1 => vec![one(Change::Add, any), one(Change::Promote, any)],
+            2 => vec![one(Change::AddVoter, Target::Node(nodes))],
+            _ => vec![one(Change::AddVoter, any), one(Change::Demote, any)],
+        },
+        3 => {
+            let comes = *rng.pick(&[Change::Add, Change::AddVoter]);
+            vec![one(Change::Remove, voter), one(comes, voter)]
+        }
         4 => vec![one(Change::Demote, voter), one(Change::Promote, voter)],
         // All voters are replaced by all others.
         _ => {

@@ -1,6 +1,6 @@
 //! Nodes that lose their disks and come again with empty ones.
 
-use super::super::{Fault, Hardware, IndexLoss, Moment, Settings, Sides, Target, What};
+use super::super::{Fault, Hardware, IndexLoss, Moment, Schedule, Settings, Sides, Target, What};
 use crate::rng::Rng;
 
 /// Schedules with such a node.
@@ -9,6 +9,10 @@ const SCHEDULES_PPM: u64 = 200_000;
 /// Those of them in which it meets nodes that lag; those of these that missed the very beginning.
 const STORIES_PPM: u64 = 500_000;
 const BEGINNINGS_PPM: u64 = 400_000;
+
+/// Those in which it comes back; those of these in which it loses its disk once more.
+const REJOINS_PPM: u64 = 400_000;
+const AGAIN_PPM: u64 = 400_000;
 
 pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "wipe", 0);
@@ -26,6 +30,44 @@ pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
         rng.range(1, 4_000),
         target,
     )]
+}
+
+impl Schedule {
+    /// Lets nodes with an emptied disk come back. Some lose the new disk, too, while they do or soon after.
+    pub(super) fn generate_rejoin(&mut self) {
+        let rng = &mut Rng::new(self.seed, "rejoin", 0);
+        if self.wipes() == 0 || !rng.chance(REJOINS_PPM) {
+            return;
+        }
+        self.settings.rejoins = 1;
+        // A node is missed after some seconds, and its way back is to meet faults.
+        let later_ms = rng.range(4_000, 12_000);
+        let is_wipe = |fault: &&Fault| matches!(fault.what, What::Hardware(Hardware::Wipe { .. }));
+        let first = self
+            .faults
+            .iter()
+            .find(is_wipe)
+            .expect("there is one")
+            .clone();
+        let at_ms = first.at_ms + first.for_ms + later_ms;
+        self.settings.faults_ms = self.settings.faults_ms.max(at_ms + 1);
+        let own = first.what.damages().expect("it loses a disk");
+        let what = What::Crash {
+            target: *rng.pick(&[own, own, Target::Leader]),
+            moment: Moment::Now,
+            index: IndexLoss::Suffix,
+        };
+        let for_ms = rng.range(1, 1_500);
+        self.faults.push(match own {
+            Target::Node(_) if rng.chance(AGAIN_PPM) => wipe(at_ms, for_ms, own),
+            Target::Node(_) | Target::Leader | Target::Follower => Fault {
+                at_ms,
+                for_ms,
+                what,
+            },
+        });
+        self.faults.sort_by_key(|fault| fault.at_ms);
+    }
 }
 
 fn wipe(at_ms: u64, for_ms: u64, target: Target) -> Fault {

@@ -279,6 +279,7 @@ impl From<Vec<Member>> for Members {
             role: member.role,
             outgoing: member.outgoing,
             disk: member.disk,
+            becomes_voter: false,
         });
         Members::founded_by(founder.and_then(|member| member.disk), all.collect())
     }

@@ -10,12 +10,13 @@ use crate::compression::Wanted;
 use crate::encryption::Encryption;
 use crate::gtid::{Gtid, GtidSet, Uuid};
 use crate::node::limits::Limits;
+use crate::node::members;
 use crate::node::state::consumers::{ConsumerChange, Consumers};
 use crate::node::state::schemas::{KeptSchemas, NewSchemas};
 use crate::node::state::succession::{self, Policy, Server, Switch, Targets};
 use crate::node::state::{applied, base, catalog, index};
 use crate::source::LastTransaction;
-use crate::types::{DiskId, Index, SegmentId, Term};
+use crate::types::{DiskId, Index, NodeId, SegmentId, Term};
 use crate::version::Version;
 
 #[derive(Serialize, Deserialize)]
@@ -40,6 +41,13 @@ pub struct Applied {
     generations: Vec<u64>,
     consumers: Consumers,
     schemas: Option<KeptSchemas>,
+    future_voters: Vec<NodeId>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Members {
+    first: Vec<first::Member>,
+    future_voters: Vec<NodeId>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -168,6 +176,7 @@ impl From<&applied::Applied> for Applied {
             generations: of.generations.clone(),
             consumers: of.catalog.consumers.clone(),
             schemas: of.schemas,
+            future_voters: of.members.future_voters().collect(),
             compression: source.map(|source| source.compression.clone()),
             encryption: source.map(|source| source.encryption.clone()),
         }
@@ -185,6 +194,7 @@ impl From<Applied> for applied::Applied {
         applied.generations = is.generations;
         applied.catalog.consumers = is.consumers;
         applied.schemas = is.schemas;
+        applied.members = applied.members.with_future_voters(&is.future_voters);
         applied.catalog.paused = is.paused;
         applied.catalog.accounts = is.accounts;
         applied.catalog.limits = is.limits;
@@ -206,6 +216,21 @@ impl From<Applied> for applied::Applied {
             source.encryption = encryption;
         }
         applied
+    }
+}
+
+impl From<&members::Members> for Members {
+    fn from(of: &members::Members) -> Members {
+        Members {
+            first: first::members(of),
+            future_voters: of.future_voters().collect(),
+        }
+    }
+}
+
+impl From<Members> for members::Members {
+    fn from(is: Members) -> members::Members {
+        members::Members::from(is.first).with_future_voters(&is.future_voters)
     }
 }
 

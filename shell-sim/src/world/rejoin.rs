@@ -1,0 +1,51 @@
+//! A node with an emptied disk comes back under a new number. Each number has a host of its own, of which one
+//! for each machine is present.
+
+use kingbus_core::types::NodeId;
+
+use super::World;
+use crate::oracles::{Violation, only_an_empty_node_is_renumbered};
+
+impl World {
+    /// The host that has the number of a node's configuration.
+    pub(super) fn machine_of(&self, node: usize) -> usize {
+        node % self.schedule.rejoin_step() as usize
+    }
+
+    /// The host that stands for a machine now.
+    pub(super) fn runs_as(&self, machine: usize) -> usize {
+        let mut all = (machine..self.hosts.len()).step_by(self.schedule.rejoin_step() as usize);
+        all.find(|node| !self.hosts[*node].is_absent)
+            .unwrap_or(machine)
+    }
+
+    /// The shell deletes the log, and starts the node again under this number.
+    pub(super) fn renumber(&mut self, node: usize, id: NodeId) -> Result<(), Violation> {
+        let next = id.0 as usize - 1;
+        let is_own = next < self.hosts.len() && self.machine_of(next) == self.machine_of(node);
+        only_an_empty_node_is_renumbered(node, id, self.hosts[node].wiped && is_own)?;
+        self.probes.hit("node_renumbered");
+        let is_again = next >= 2 * self.schedule.rejoin_step() as usize;
+        self.probes.hit_if(is_again, "node_renumbered_again");
+        self.take_down(node);
+        self.end_replicas_of(node);
+        self.empty(node);
+        self.hosts[node].is_absent = true;
+        self.hosts[next].is_absent = false;
+        self.start(next)
+    }
+
+    /// Where nodes may rejoin, none stays away, and as many vote as at the beginning.
+    pub(super) fn lacks_rejoin(&self) -> Option<String> {
+        if self.hosts.len() as u64 == self.schedule.nodes || self.oracles.history.speaks_first() {
+            return None;
+        }
+        let (members, founders) = (self.oracles.members.last(), self.schedule.members());
+        let mut ids = members.iter().map(|member| member.id);
+        if let Some(id) = ids.find(|id| self.hosts[id.0 as usize - 1].given_up) {
+            return Some(format!("node {id} has not come back"));
+        }
+        let (are, were) = (members.voters().count(), founders.voters().count());
+        (are != were).then(|| format!("{are} nodes vote, of {were}"))
+    }
+}
