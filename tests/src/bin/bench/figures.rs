@@ -120,7 +120,7 @@ impl Figures {
         self.all.iter().map(line).collect()
     }
 
-    /// A chapter of `BENCHMARKS.md`.
+    /// A chapter of `docs/figures.md`.
     pub fn lap(&self, title: &str) -> String {
         let mut out = format!(
             "\n## {title}\n\n| figure | unit | min | median | max | runs |\n|---|---|---|---|---|---|\n"
