@@ -5,8 +5,8 @@ use clap::{Arg, Command, CommandFactory};
 use super::table;
 use crate::cli::Cli;
 
-const HEAD: &str = "
-## Commands
+const HEAD: &str = "\
+# Commands
 
 `kingbus --help`, and `--help` after each command, say the same. `KINGBUS_LOG` in the environment chooses what
 `kingbus serve` logs: `error`, `warn`, `info` (the default) or `debug`.
@@ -15,8 +15,8 @@ const HEAD: &str = "
 /// The command that has no options but those for the node that it asks.
 const ASKS_ONLY: &str = "hand-over";
 
-/// The part of the page.
-pub fn part() -> String {
+/// The page.
+pub fn page() -> String {
     let mut all = Cli::command();
     all.build();
     let asks = all.find_subcommand(ASKS_ONLY).expect("it is there");
@@ -32,7 +32,7 @@ pub fn part() -> String {
     for (path, command) in leaves("kingbus", &all) {
         let about = command.get_about();
         let about = about.unwrap_or_else(|| panic!("`{path}` has no text: write one above it"));
-        page += &format!("\n### `{path}`\n\n{about}.\n");
+        page += &format!("\n## `{path}`\n\n{about}.\n");
         let own = arguments(command).filter(|argument| !is_of_nodes(argument));
         let rows: Vec<[String; 3]> = own.map(row).collect();
         if !rows.is_empty() {
@@ -45,7 +45,7 @@ pub fn part() -> String {
     let rows = table(head, of_nodes.iter().map(|argument| row(argument)));
     let others = others.join(", ");
     page + &format!(
-        "\n### Which node is asked\n\n\
+        "\n## Which node is asked\n\n\
          All commands ask a running node, and have these options, except {others}:\n{rows}"
     )
 }

@@ -91,7 +91,7 @@ impl Field {
     pub fn said(&self) -> String {
         assert!(
             !self.text.is_empty(),
-            "`{}` has no text: write one above it, for docs/reference.md",
+            "`{}` has no text: write one above it, for docs/reference/",
             self.name
         );
         let text = self.text.trim_end_matches('.');

@@ -38,12 +38,12 @@ const BASE: &str = r#"
     url = "/a"
 "#;
 
-const HEAD: &str = "
-## Configuration
+const HEAD: &str = "\
+# Configuration
 
 `kingbus serve --config FILE` reads these keys from a TOML file. Other keys are errors.
-[kingbus.example.toml](../kingbus.example.toml) is one to copy from. In paths, `~` is the home folder of the
-user that runs the node.
+[kingbus.example.toml](../../kingbus.example.toml) is one to copy from. In paths, `~` is the home folder of
+the user that runs the node.
 
 A secret is given by its key, by the key that ends in `_file`, or in the variable of the environment that is
 named as its default. A line end after a secret in a file or a variable does not count.
@@ -51,8 +51,8 @@ named as its default. A line end after a secret in a file or a variable does not
 After a change, SIGHUP (`kill -HUP`) is enough where the table says so. Other keys count from the next start.
 ";
 
-/// The part of the page.
-pub fn part() -> String {
+/// The page.
+pub fn page() -> String {
     HEAD.to_owned() + &section("", "File")
 }
 
@@ -79,7 +79,7 @@ fn section(path: &str, kind: &str) -> String {
     });
     let title = match path {
         "" => String::new(),
-        path => format!("\n### `[{}]`\n", path.trim_end_matches('.')),
+        path => format!("\n## `[{}]`\n", path.trim_end_matches('.')),
     };
     let head = ["key", "value", "default", "after a change", "meaning"];
     let inner = sections.iter().map(|field| {

@@ -1,5 +1,5 @@
-//! `docs/reference.md` and `docs/openapi.json`, made from the code. The test fails when one of them says
-//! something else, and writes both if `REFERENCE=write` is set.
+//! `docs/reference/` and `docs/openapi.json`, made from the code. The tests fail when a file says something
+//! else, and write it if `REFERENCE=write` is set.
 
 mod commands;
 mod fields;
@@ -7,15 +7,10 @@ mod keys;
 mod openapi;
 mod requests;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference.md");
+const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference");
 const OPENAPI: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
 
-const HEAD: &str = "\
-# Reference
-
-Every key of the configuration, every command, every request of the operators' port and every field of the
-status. This page is made from the code of the program.
-";
+const MADE: &str = "<!-- Made from the code: see docs/internals/tests.md -->\n\n";
 
 const EXIT_CODES: &str = "
 ## Exit codes
@@ -28,9 +23,15 @@ const EXIT_CODES: &str = "
 ";
 
 #[test]
-fn page_says_what_the_code_does() {
-    let parts = [keys::part(), commands::part(), requests::part()];
-    is(PAGE, &format!("{HEAD}{}{EXIT_CODES}", parts.concat()));
+fn pages_say_what_the_code_does() {
+    for (name, page) in [
+        ("configuration", keys::page()),
+        ("commands", commands::page() + EXIT_CODES),
+        ("http", requests::page()),
+        ("status", requests::status_page()),
+    ] {
+        is(&format!("{PAGES}/{name}.md"), &format!("{MADE}{page}"));
+    }
 }
 
 #[test]

@@ -74,7 +74,7 @@ impl Types {
         });
         let mut operation = json!({
             "operationId": words.join("_"),
-            "summary": route.text.replace("](#status)", "").replace('[', ""),
+            "summary": without_link(route.text),
             "responses": { code: answer, "default": wrong },
         });
         if OPEN.contains(&path) {
@@ -232,4 +232,14 @@ fn changes() -> Value {
         one("remove", node),
     ];
     json!({ "type": "array", "items": { "oneOf": each } })
+}
+
+/// A text whose link to a page, if it has one, is replaced by the link's words.
+fn without_link(text: &str) -> String {
+    let Some((before, target)) = text.split_once("](") else {
+        return text.to_owned();
+    };
+    let (before, words) = before.rsplit_once('[').expect("it was opened");
+    let (_, after) = target.split_once(')').expect("it is closed");
+    [before, words, after].concat()
 }

@@ -30,13 +30,13 @@ pub const SOURCES: [&str; 18] = [
 /// What the text of a body's type begins with.
 pub const BODY: &str = "/// Body of `";
 
-const HEAD: &str = "
-## HTTP
+const HEAD: &str = "\
+# HTTP
 
 The port of `admin.listen` takes these requests, over HTTP and HTTPS. Where a token is configured, they need
 the header `Authorization: Bearer TOKEN`. Bodies and answers are JSON. Programs find the same in
-[openapi.json](openapi.json), which each node answers, too. Every node has the leader do what only the leader
-can.
+[openapi.json](../openapi.json), which each node answers, too. Every node has the leader do what only the
+leader can.
 
 What answers with an `Operation` takes long: it is begun, and `GET /v1/operations/{id}` says how it goes.
 ";
@@ -56,14 +56,14 @@ const ANSWERS: &str = r#"
 | 405 | There is a request with this path, and another method |
 "#;
 
-const STATUS: &str = "
-## Status
+const STATUS: &str = "\
+# Status
 
 `GET /status` and `kingbus status --json` answer with these fields. `[]` stands for each entry of a list.
 ";
 
-/// The part of the page.
-pub fn part() -> String {
+/// The page of the requests.
+pub fn page() -> String {
     let all: Vec<Route> = routes::first()
         .into_iter()
         .chain(routes::second())
@@ -97,11 +97,15 @@ pub fn part() -> String {
             ]
         });
         let rows = table(["field", "value", "needed", "meaning"], rows);
-        format!("\n### Body of `{request}`\n{rows}")
+        format!("\n## Body of `{request}`\n{rows}")
     });
     let bodies: String = bodies.collect();
-    let status = table(["field", "value", "meaning"], status("", "NodeStatus"));
-    format!("{HEAD}{requests}{ANSWERS}{bodies}{STATUS}{status}")
+    format!("{HEAD}{requests}{ANSWERS}{bodies}")
+}
+
+/// The page of the status.
+pub fn status_page() -> String {
+    STATUS.to_owned() + &table(["field", "value", "meaning"], status("", "NodeStatus"))
 }
 
 /// The type whose text this is a part of.
