@@ -39,7 +39,7 @@ pub struct OneHistory {
     skipped: Vec<(Index, GtidSet)>,
     /// The entry that says that the source is followed no more, since another one takes its place.
     pub left: Option<Index>,
-    /// The histories that an operator has named.
+    /// The histories that an operator has named, or that were rightly followed.
     vouched: BTreeSet<usize>,
     /// The history that the last chunk was of.
     last: Option<usize>,
@@ -148,6 +148,8 @@ impl OneHistory {
         if self.last != Some(history) {
             self.is_the_same(sources.history(history), sources)?;
             self.last = Some(history);
+            // What could not be noticed now is not noticed at a later connection either.
+            self.vouched.insert(history);
         }
         let events = &body[chunk.events_from as usize..chunk.events_to as usize];
         self.files.chunk(&is, sources.history(history))?;

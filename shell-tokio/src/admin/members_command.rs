@@ -270,7 +270,8 @@ fn when_caught_up(
                     || (text.contains("is not heard of") && begun.elapsed() < HEARD_MAX) =>
             {
                 if text != told {
-                    note(&text);
+                    // The advice is for an operator who does not wait.
+                    note(text.split_once("; ").map_or(&text, |(lacks, _)| lacks));
                 }
                 told = text;
             }
