@@ -5,9 +5,33 @@ use kingbus_core::node::config::DISK_STUCK_MS;
 
 use super::Violation;
 
-/// After the node has noticed, by a clock that may be slow by a tenth: tries of a second each, of which
-/// the network may lose some, and an election.
-const HAND_OVER_US_MAX: u64 = DISK_STUCK_MS * 1_100 + 4_000_000;
+/// A node notices a stuck disk in this time, by a clock that may be slow by a tenth.
+const NOTICED_US: u64 = DISK_STUCK_MS * 1_100;
+
+/// Then come tries of a second each, of which the network may lose some, and an election.
+const HAND_OVER_US_MAX: u64 = NOTICED_US + 4_000_000;
+
+/// What a leader had when it noticed that its disk is stuck. Over a slow link it takes its time to reach a
+/// follower, which cannot lead before.
+#[derive(Debug, Default)]
+pub struct Backlog {
+    last: u64,
+    lacked_us: u64,
+}
+
+impl Backlog {
+    /// The leader's log ends with `last`, and the longest of another node with `furthest`. Returns from when
+    /// the leader's time counts in the place of `since_us`.
+    pub fn excuses(&mut self, now_us: u64, since_us: u64, last: u64, furthest: u64) -> u64 {
+        if now_us <= since_us + NOTICED_US {
+            self.last = last;
+        }
+        if furthest < self.last {
+            self.lacked_us = now_us;
+        }
+        since_us.max(self.lacked_us.saturating_sub(NOTICED_US))
+    }
+}
 
 /// A node has led since `since_us` without an answer of its disk, and nothing kept the others from taking
 /// over.
@@ -29,5 +53,14 @@ mod tests {
     fn a_stuck_leader_has_its_time_and_no_more() {
         assert!(hands_over_when_stuck(0, 8_000_000, 1_000_000).is_ok());
         assert!(hands_over_when_stuck(0, 9_000_000, 1_000_000).is_err());
+    }
+
+    #[test]
+    fn only_entries_from_before_it_noticed_excuse_it() {
+        let mut backlog = Backlog::default();
+        assert_eq!(backlog.excuses(1_000_000, 0, 30, 10), 0);
+        let counted_us = 9_000_000 - NOTICED_US;
+        assert_eq!(backlog.excuses(9_000_000, 0, 40, 29), counted_us);
+        assert_eq!(backlog.excuses(20_000_000, 0, 90, 30), counted_us);
     }
 }

@@ -95,7 +95,7 @@ pub use self::a_refused_source_is_reported::{
 };
 pub use self::a_silent_node_is_found::a_silent_node_is_found;
 pub use self::a_sound_cluster_is_steady::Steady;
-pub use self::a_stuck_leader_hands_over::hands_over_when_stuck;
+pub use self::a_stuck_leader_hands_over::{Backlog, hands_over_when_stuck};
 pub use self::a_successor_has_everything::{a_left_source_is_left, a_successor_has_everything};
 pub use self::a_survivor_begins_anew::a_survivor_begins_anew;
 pub use self::a_voter_has_checked_its_log::a_voter_has_checked_its_log;

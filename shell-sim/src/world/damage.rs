@@ -6,7 +6,7 @@ use kingbus_core::node::port::{DiskInput, Input};
 use kingbus_core::node::status::Status;
 use kingbus_core::types::Span;
 
-use super::host::Host;
+use super::host::{Host, Process};
 use super::{CLUSTER, Event, World};
 use crate::disk::open::Opened;
 use crate::oracles::{
@@ -197,7 +197,7 @@ impl World {
     }
 
     /// A leader with a stuck disk goes, where the others are well and nothing happens to them.
-    pub(super) fn stuck_hands_over(&self, node: usize) -> Result<(), Violation> {
+    pub(super) fn stuck_hands_over(&mut self, node: usize) -> Result<(), Violation> {
         let host = &self.hosts[node];
         let stuck = host.disk.stuck > 0 && host.disk.is_syncing() && host.leads;
         if !stuck
@@ -212,7 +212,15 @@ impl World {
         if lossy || !self.network.is_whole() || !others.map(|(_, other)| other).all(Host::is_well) {
             return Ok(());
         }
-        let since_us = host.syncing_us.max(self.disturbed_us);
+        let mut since_us = host.syncing_us.max(self.disturbed_us);
+        if self.schedule.settings.link_kib_s > 0 {
+            let members = self.oracles.members.of(node);
+            let voters = members.voters().map(|id| id.0 as usize - 1);
+            let others = voters.filter(|other| *other != node);
+            let furthest = others.map(|other| self.hosts[other].process.last).max();
+            let Process { last, backlog, .. } = &mut self.hosts[node].process;
+            since_us = backlog.excuses(self.now_us, since_us, *last, furthest.unwrap_or(0));
+        }
         hands_over_when_stuck(node, self.now_us, since_us)
     }
 

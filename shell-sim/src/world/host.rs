@@ -13,7 +13,7 @@ use super::event::Event;
 use super::upkeep::Upkeep;
 use crate::disk::Disk;
 use crate::mysql::client::Client;
-use crate::oracles::{Looks, Paced, Requests, Shell, Told, Unnoted};
+use crate::oracles::{Backlog, Looks, Paced, Requests, Shell, Told, Unnoted};
 use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
 use crate::source::Link;
@@ -127,6 +127,10 @@ pub struct Process {
     pub is_sealed: bool,
     /// The tick of its last patch, and the log's first entry then.
     pub patched: Option<(u64, Index)>,
+    /// The last entry of its log, as it said last.
+    pub last: u64,
+    /// What others have to get before they can take over from its stuck disk.
+    pub backlog: Backlog,
     /// Dumps that it has ended.
     pub ended: BTreeSet<ReplicaId>,
     /// Requests that it has not answered.

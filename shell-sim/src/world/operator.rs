@@ -166,6 +166,7 @@ impl World {
         }
         self.hosts[node].executed = status.executed.clone();
         self.hosts[node].applied = status.applied;
+        self.hosts[node].process.last = status.last;
         let replaced = self.oracles.history.files.replaced > 0;
         self.probes.hit_if(replaced, "file_replaced");
         let raised = status.speaks > self.hosts[node].speaks.max(1);
