@@ -12,6 +12,8 @@ use super::{Violation, number};
 pub struct LogMatching {
     /// By index and term: checksum of its body, term of the entry before.
     entries: BTreeMap<(u64, u64), (u32, u64)>,
+    /// Those that only a lone voter has written, with that node.
+    of_lone_voters: BTreeMap<(u64, u64), usize>,
 }
 
 impl LogMatching {
@@ -26,6 +28,11 @@ impl LogMatching {
         let Entry { index, term, crc } = entry;
         let log = logs.of(node);
         let before = log.written.term_at(index - 1).expect("there is no gap");
+        if !alone {
+            self.of_lone_voters.remove(&(index, term));
+        } else if !self.entries.contains_key(&(index, term)) {
+            self.of_lone_voters.insert((index, term), node);
+        }
         let known = self.entries.entry((index, term)).or_insert((crc, before));
         // A node alone may lose the term that it gave itself, and give it to itself again, as long as
         // nobody has heard of it.
@@ -46,7 +53,12 @@ impl LogMatching {
 
     /// A node recovers a log: each entry in it is one that somebody wrote behind the one before it, and
     /// none is of a term after the log's own.
-    pub(super) fn recovered(&self, node: usize, found: &View) -> Result<(), Violation> {
+    pub(super) fn recovered(&mut self, node: usize, found: &View) -> Result<(), Violation> {
+        // A learner may write what comes in the place of these before the voter does.
+        let is_lost = |(_, term): &(u64, u64), of: &mut usize| *of == node && *term > found.term;
+        for (lost, _) in self.of_lone_voters.extract_if(.., is_lost) {
+            self.entries.remove(&lost);
+        }
         let mut before = 0;
         for (index, entry_term) in (1..).zip(found.terms.iter().copied()) {
             let known = self.entries.get(&(index, entry_term));
