@@ -77,7 +77,7 @@ impl Node {
     /// Sends as much of it as the rate allows.
     pub(in crate::node) fn pace_tick(&mut self) {
         let term = self.term();
-        if !self.is_leader() || self.pace.term != term {
+        if !self.is_leader() || self.out_of_cluster() || self.pace.term != term {
             self.pace = Pace {
                 term,
                 ..Pace::default()
