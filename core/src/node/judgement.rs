@@ -14,7 +14,6 @@ use super::state::meta::Change;
 use crate::gtid::GtidSet;
 use crate::planted::{Bug, planted};
 use crate::source::{Failure, Finding, lost_text, purged_text};
-use crate::types::Index;
 use crate::version::Version;
 
 impl Node {
@@ -110,10 +109,8 @@ impl Node {
 
     /// Whether an entry that is not applied yet begins a binlog file, which may have other checksums.
     fn file_is_coming(&self) -> bool {
-        let log = self.log();
-        let unapplied = self.applied.index.next().0..=log.last().0;
-        let mut metas = unapplied.filter_map(|index| log.meta(Index(index)));
-        metas.any(|meta| matches!(meta.change, Change::File { .. }))
+        self.unapplied()
+            .any(|meta| matches!(meta.change, Change::File { .. }))
     }
 
     /// Whether the source has purged for a while what the store still lacks. What is under way is there by

@@ -20,7 +20,7 @@ use crate::node::raft::peer::Envelope;
 use crate::node::state::meta::Change;
 use crate::node::{Node, fingerprint};
 use crate::planted::{Bug, planted};
-use crate::types::{DiskId, Index, NodeId};
+use crate::types::{DiskId, NodeId};
 
 /// What an operator can do.
 const COME_BACK: &str = "With an empty data folder, `kingbus members rejoin` on this node brings it back \
@@ -80,9 +80,7 @@ impl Node {
         if !self.applied.members.is_empty() {
             return &self.applied.members;
         }
-        let log = self.log();
-        let unapplied = self.applied.index.next().0..=log.last().0;
-        let mut changes = unapplied.filter_map(|index| match &log.meta(Index(index))?.change {
+        let mut changes = self.unapplied().filter_map(|meta| match &meta.change {
             Change::Members(entry) => Some(&entry.members),
             Change::None | Change::Command(_) | Change::File { .. } => None,
         });

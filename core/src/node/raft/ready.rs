@@ -115,6 +115,12 @@ impl Node {
         self.raft.store()
     }
 
+    /// The entries of the log that are not applied yet.
+    pub(in crate::node) fn unapplied(&self) -> impl Iterator<Item = &Meta> {
+        let log = self.log();
+        (self.applied.index.next().0..=log.last().0).filter_map(|index| log.meta(Index(index)))
+    }
+
     pub(in crate::node) fn campaign_if_alone(&mut self) {
         self.fix_election_timeout();
         if self.is_only_voter() {

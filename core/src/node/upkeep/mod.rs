@@ -203,11 +203,8 @@ impl Node {
 
     /// A body could not be read, for whomever.
     pub(super) fn unreadable(&mut self, span: Span, text: String) {
-        let log = self.log();
-        let mut unapplied =
-            (self.applied.index.next().0..=log.last().0).filter_map(|index| log.meta(Index(index)));
         // No other node may have such an entry, and this one has promised it.
-        if unapplied.any(|meta| meta.row.span == span) || planted(Bug::FlawCostsVote) {
+        if self.unapplied().any(|meta| meta.row.span == span) || planted(Bug::FlawCostsVote) {
             self.disk.damaged = Some(text);
             return;
         }
