@@ -173,7 +173,13 @@ impl World {
     }
 
     fn can_be_repaired(&self, node: usize, status: &Status) -> bool {
-        let helps = |other: &usize| *other == node || status.speaks > 1 && self.takes_part(*other);
+        let answers = |other: usize| {
+            let host = &self.hosts[other];
+            host.node.is_some() && host.paused == 0 && !self.network.is_cut((other, node))
+        };
+        let helps = |other: &usize| {
+            *other == node || status.speaks > 1 && self.takes_part(*other) && answers(*other)
+        };
         let mut entries = status
             .disk
             .damage
