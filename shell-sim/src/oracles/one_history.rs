@@ -39,7 +39,7 @@ pub struct OneHistory {
     skipped: Vec<(Index, GtidSet)>,
     /// The entry that says that the source is followed no more, since another one takes its place.
     pub left: Option<Index>,
-    /// The histories that an operator has named, or that were rightly followed.
+    /// The histories that an operator has named, or whose difference could not be noticed.
     vouched: BTreeSet<usize>,
     /// The history that the last chunk was of.
     last: Option<usize>,
@@ -146,10 +146,11 @@ impl OneHistory {
             return Err(wrong(row, "a chunk that nobody brought"));
         };
         if self.last != Some(history) {
-            self.is_the_same(sources.history(history), sources)?;
+            if !self.is_the_same(sources.history(history), sources)? {
+                // What could not be noticed now is not noticed at a later connection either.
+                self.vouched.insert(history);
+            }
             self.last = Some(history);
-            // What could not be noticed now is not noticed at a later connection either.
-            self.vouched.insert(history);
         }
         let events = &body[chunk.events_from as usize..chunk.events_to as usize];
         self.files.chunk(&is, sources.history(history))?;
@@ -192,8 +193,9 @@ impl OneHistory {
     }
 
     /// A source is followed from here on. What it has under the GTIDs of the store's transactions must be
-    /// these, unless an operator has named a source that had something else there, too.
-    fn is_the_same(&self, source: &Source, sources: &Sources) -> Result<(), Violation> {
+    /// these, unless an operator has named a source that had something else there, too. False: they are
+    /// not, and no node can tell.
+    fn is_the_same(&self, source: &Source, sources: &Sources) -> Result<bool, Violation> {
         let differs = |is: &Transaction| {
             let place = self.places.get(&is.gtid());
             place.is_some_and(|at| self.transactions[*at].recipe != is.recipe)
@@ -207,7 +209,7 @@ impl OneHistory {
         };
         let mut all = source.transactions().iter();
         let other = all.find(|is| differs(is) && !vouched(is.gtid()));
-        let Some(other) = other else { return Ok(()) };
+        let Some(other) = other else { return Ok(true) };
         let noted = self.knows_last.and_then(|from| {
             let last = self.transactions.last();
             last.filter(|last| last.index >= from)
@@ -216,7 +218,7 @@ impl OneHistory {
         let shown = noted.is_some_and(|last| self.is_shown_by(last, source))
             || self.files.shows_a_loss(source, &self.executed);
         if noted.is_none() || !shown {
-            return Ok(());
+            return Ok(false);
         }
         let text = format!(
             "source {} is followed, whose {} is another transaction than the store's",
