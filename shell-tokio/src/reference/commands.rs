@@ -12,11 +12,39 @@ const HEAD: &str = "\
 `kingbus serve` logs: `error`, `warn`, `info` (the default) or `debug`.
 ";
 
+const TO_OVERVIEW: &str = "
+[commands.md](commands.md) has the options that say which node is asked, and the exit codes.
+";
+
 /// The command that has no options but those for the node that it asks.
 const ASKS_ONLY: &str = "hand-over";
 
-/// The page.
-pub fn page() -> String {
+/// The pages: name, title, and the first words of their commands.
+const TOPICS: [(&str, &str, &str); 4] = [
+    (
+        "commands-node",
+        "Commands for a node",
+        "init convert serve check-config status health",
+    ),
+    (
+        "commands-cluster",
+        "Commands for the cluster",
+        "hand-over members recover upgrade user",
+    ),
+    (
+        "commands-source",
+        "Commands for the source",
+        "source schema",
+    ),
+    (
+        "commands-binlog",
+        "Commands for binlog",
+        "purge retention binlogs replicas find changes consumers restore-point archive dump import verify",
+    ),
+];
+
+/// The overview, and a page for each topic with its name.
+pub fn pages() -> (String, Vec<(&'static str, String)>) {
     let mut all = Cli::command();
     all.build();
     let asks = all.find_subcommand(ASKS_ONLY).expect("it is there");
@@ -27,16 +55,22 @@ pub fn page() -> String {
         same.any(|known| known.get_help() == argument.get_help())
     };
     let head = ["option", "default", "meaning"];
-    let mut page = HEAD.to_owned();
+    let mut pages = TOPICS.map(|(name, title, _)| (name, format!("# {title}\n{TO_OVERVIEW}")));
     let mut others = Vec::new();
     for (path, command) in leaves("kingbus", &all) {
         let about = command.get_about();
         let about = about.unwrap_or_else(|| panic!("`{path}` has no text: write one above it"));
-        page += &format!("\n## `{path}`\n\n{about}.\n");
+        let word = path.split(' ').nth(1).expect("it follows `kingbus`");
+        let topic = TOPICS
+            .iter()
+            .position(|(.., words)| words.split(' ').any(|one| one == word));
+        let (_, page) =
+            &mut pages[topic.unwrap_or_else(|| panic!("`{path}` is in none of TOPICS"))];
+        *page += &format!("\n## `{path}`\n\n{about}.\n");
         let own = arguments(command).filter(|argument| !is_of_nodes(argument));
         let rows: Vec<[String; 3]> = own.map(row).collect();
         if !rows.is_empty() {
-            page += &table(head, rows);
+            *page += &table(head, rows);
         }
         if !arguments(command).any(|argument| is_of_nodes(&argument)) {
             others.push(format!("`{path}`"));
@@ -44,10 +78,18 @@ pub fn page() -> String {
     }
     let rows = table(head, of_nodes.iter().map(|argument| row(argument)));
     let others = others.join(", ");
-    page + &format!(
-        "\n## Which node is asked\n\n\
+    let topics = TOPICS.map(|(name, title, words)| {
+        [
+            format!("[{title}]({name}.md)"),
+            format!("`{}`", words.replace(' ', "`, `")),
+        ]
+    });
+    let topics = table(["page", "commands"], topics);
+    let overview = format!(
+        "{HEAD}{topics}\n## Which node is asked\n\n\
          All commands ask a running node, and have these options, except {others}:\n{rows}"
-    )
+    );
+    (overview, pages.into())
 }
 
 /// The commands that do something, with their whole names.

@@ -24,12 +24,14 @@ const EXIT_CODES: &str = "
 
 #[test]
 fn pages_say_what_the_code_does() {
-    for (name, page) in [
+    let (overview, commands) = commands::pages();
+    let pages = [
         ("configuration", keys::page()),
-        ("commands", commands::page() + EXIT_CODES),
+        ("commands", overview + EXIT_CODES),
         ("http", requests::page()),
         ("status", requests::status_page()),
-    ] {
+    ];
+    for (name, page) in pages.into_iter().chain(commands) {
         is(&format!("{PAGES}/{name}.md"), &format!("{MADE}{page}"));
     }
 }
