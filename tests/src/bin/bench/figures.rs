@@ -120,7 +120,7 @@ impl Figures {
         self.all.iter().map(line).collect()
     }
 
-    /// A chapter of `docs/figures.md`.
+    /// The tables for `docs/figures.md` and its pages.
     pub fn lap(&self, title: &str) -> String {
         let mut out = format!(
             "\n## {title}\n\n| figure | unit | min | median | max | runs |\n|---|---|---|---|---|---|\n"
