@@ -6,7 +6,7 @@ mod member;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
-use kingbus_core::log::Recovered;
+use kingbus_core::log::{Checked, Chore, Done, Recovered};
 use kingbus_core::node::members::{MemberChange, Members};
 use kingbus_core::node::peer::{Body, Envelope};
 use kingbus_core::node::port::{
@@ -15,6 +15,7 @@ use kingbus_core::node::port::{
 use kingbus_core::node::status::Status;
 use kingbus_core::node::{Config, Node};
 use kingbus_core::types::{NodeId, SegmentId, TICK_MS};
+use kingbus_core::version::Version;
 
 /// A node, its segments, and what its operator was told.
 struct Machine {
@@ -27,6 +28,8 @@ struct Machine {
 struct Cluster {
     machines: BTreeMap<u64, Machine>,
     starts: u32,
+    /// The node whose program knows only the first version.
+    old_program: Option<u64>,
 }
 
 impl Cluster {
@@ -48,6 +51,9 @@ impl Cluster {
             ..member::config(members)
         };
         config.conduct.rejoins = rejoins;
+        if self.old_program == Some(id) {
+            config.knows = Version::FIRST;
+        }
         let machine = Machine {
             node: Node::new(config, Recovered::default()),
             segments: BTreeMap::new(),
@@ -91,6 +97,21 @@ impl Cluster {
         }
     }
 
+    /// Has a node change the members, which takes it a second at most.
+    fn change(&mut self, id: u64, change: MemberChange) -> Result<(), String> {
+        let changes = vec![change];
+        self.tell(
+            id,
+            Input::Admin(AdminInput::ChangeMembers { token: 2, changes }),
+        );
+        self.wait(1_000);
+        match self.machines.get_mut(&id).expect("it runs").told.pop() {
+            Some(AdminEffect::Done { .. }) => Ok(()),
+            Some(AdminEffect::Refused { text, .. }) => Err(text),
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// The leader, and a follower.
     fn roles(&mut self) -> (u64, u64) {
         let leader = self.status(1).leader.expect("one leads");
@@ -128,6 +149,9 @@ impl Machine {
                 file.extend(parts.concat());
                 sync.then_some((id, Input::Disk(DiskInput::Written { seq })))
             }
+            Effect::Disk(DiskEffect::Chore(chore)) => {
+                Some((id, Input::Disk(DiskInput::Done(on_a_sound_disk(chore.0)))))
+            }
             Effect::Peer(envelope) => {
                 let (to, frame) = (envelope.to.0, envelope.into_frame());
                 let mut bytes = BytesMut::from(frame.head);
@@ -152,6 +176,21 @@ impl Machine {
     }
 }
 
+fn on_a_sound_disk(chore: Chore) -> Done {
+    match chore {
+        Chore::Check(first, last) => Done::Checked(Box::new(Checked {
+            first,
+            last,
+            bytes: 0,
+            flaws: Vec::new(),
+            lacking: Vec::new(),
+            file: None,
+        })),
+        Chore::Note(_) => Done::Noted,
+        other => panic!("{other:?}"),
+    }
+}
+
 const FOUNDERS: &str = "1 voter n1, 2 voter n2, 3 voter n3";
 
 #[test]
@@ -165,10 +204,9 @@ fn node_with_a_new_disk_comes_back_under_the_next_number_each_time() {
         assert_eq!(cluster.renumbered(2), Some(number));
         cluster.machines.remove(&2);
         cluster.start(number, Members::default(), true);
-        cluster.wait(3_000);
-        let members = format!("1 voter n1, 3 voter n3, {number} learner n2");
+        cluster.wait(8_000);
+        let members = format!("1 voter n1, 3 voter n3, {number} voter n2");
         assert_eq!(cluster.members(number), members);
-        assert!(cluster.status(number).members[2].becomes_voter);
         assert_eq!(cluster.status(number).applied, cluster.status(1).applied);
         assert_eq!(cluster.renumbered(number), None);
         before = number;
@@ -233,43 +271,65 @@ fn node_that_was_removed_while_it_was_away_is_told_so() {
     let mut cluster = Cluster::founded();
     let (leader, follower) = cluster.roles();
     let away = cluster.machines.remove(&follower).expect("it runs");
-    let changes = vec![MemberChange::Remove(NodeId(follower))];
-    cluster.tell(
-        leader,
-        Input::Admin(AdminInput::ChangeMembers { token: 2, changes }),
+    assert_eq!(
+        cluster.change(leader, MemberChange::Remove(NodeId(follower))),
+        Ok(())
     );
-    cluster.wait(1_000);
     cluster.machines.insert(follower, away);
     cluster.wait(3_000);
     assert_eq!(cluster.status(follower).role, "outside");
 }
 
-#[test]
-fn learner_that_has_fallen_silent_is_not_promoted() {
+/// A cluster with the learner 4, which has caught up, and its leader.
+fn with_learner() -> (Cluster, u64) {
     let mut cluster = Cluster::founded();
     let (leader, _) = cluster.roles();
     let (id, address) = (NodeId(4), "n4".to_owned());
-    let changes = vec![MemberChange::Add { id, address }];
     cluster.start(4, Members::default(), false);
-    cluster.tell(
-        leader,
-        Input::Admin(AdminInput::ChangeMembers { token: 2, changes }),
+    assert_eq!(
+        cluster.change(leader, MemberChange::Add { id, address }),
+        Ok(())
     );
     cluster.wait(5_000);
+    (cluster, leader)
+}
+
+#[test]
+fn learner_that_has_fallen_silent_is_not_promoted() {
+    let (mut cluster, leader) = with_learner();
     let away = cluster.machines.remove(&4).expect("it runs");
     cluster.wait(6_000);
-    let promote = || {
-        let changes = vec![MemberChange::Promote(id)];
-        AdminInput::ChangeMembers { token: 3, changes }
-    };
-    let answer = cluster.ask(leader, promote());
-    assert!(
-        matches!(&answer, AdminEffect::Refused { text, .. } if text.contains("is not heard of"))
-    );
+    let refusal = cluster.change(leader, MemberChange::Promote(NodeId(4)));
+    assert!(refusal.is_err_and(|text| text.contains("is not heard of")));
     cluster.machines.insert(4, away);
     cluster.wait(2_000);
-    let answer = cluster.ask(leader, promote());
-    assert!(
-        !matches!(&answer, AdminEffect::Refused { text, .. } if text.contains("is not heard of"))
+    assert_eq!(
+        cluster.change(leader, MemberChange::Promote(NodeId(4))),
+        Ok(())
     );
+}
+
+#[test]
+fn learner_whose_disk_failed_after_its_check_is_not_promoted() {
+    let (mut cluster, leader) = with_learner();
+    let text = "a write failed".to_owned();
+    cluster.tell(4, Input::Disk(DiskInput::Damaged { text }));
+    cluster.wait(2_000);
+    let refusal = cluster.change(leader, MemberChange::Promote(NodeId(4)));
+    assert!(refusal.is_err_and(|text| text.contains("node 4")));
+}
+
+#[test]
+fn future_voter_is_refused_while_a_member_cannot_read_of_one() {
+    let mut cluster = Cluster {
+        old_program: Some(3),
+        ..Cluster::default()
+    };
+    (1..=3).for_each(|id| cluster.start(id, member::three(), false));
+    cluster.wait(5_000);
+    let (leader, _) = cluster.roles();
+    let (id, address) = (NodeId(4), "n4".to_owned());
+    let refusal = cluster.change(leader, MemberChange::AddVoter { id, address });
+    assert!(refusal.is_err_and(|text| text.contains("upgrade all nodes")));
+    assert_eq!(cluster.members(leader), FOUNDERS);
 }

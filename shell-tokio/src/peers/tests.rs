@@ -74,10 +74,17 @@ fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
     peers
 }
 
-/// What arrives first of what node `from` says again and again.
+/// What arrives first of what node `from` says to node 2 again and again.
 async fn first(peers: &mut Peers, from: u64, inputs: &mut Inputs) -> Option<PeerInput> {
+    first_to(2, peers, from, inputs).await
+}
+
+async fn first_to(to: u64, peers: &mut Peers, from: u64, inputs: &mut Inputs) -> Option<PeerInput> {
     for commit in 1..100 {
-        peers.send(envelope(from, commit));
+        peers.send(Envelope {
+            to: NodeId(to),
+            ..envelope(from, commit)
+        });
         match timeout_20_ms(inputs).await {
             Some(Input::Peer(input)) => return Some(input),
             Some(other) => panic!("a message, not {other:?}"),
@@ -121,6 +128,17 @@ async fn the_own_file_says_where_a_node_is_called() {
         "127.0.0.1:1",
     );
     assert!(is_message(first(&mut peers, 1, &mut inputs).await));
+}
+
+#[tokio::test]
+async fn member_that_comes_back_is_called_under_its_former_numbers() {
+    for (runs_as, member) in [(2, 1_002), (2, 2_002), (1_002, 2_002)] {
+        let (address, mut inputs) = listening(credentials(runs_as, keys(NEW, None))).await;
+        let mut peers = calling(credentials(1, keys(NEW, None)), None, "127.0.0.1:1");
+        peers.set(&Members::new(vec![Member::voter(NodeId(member), address)]));
+        let arrived = first_to(runs_as, &mut peers, 1, &mut inputs).await;
+        assert!(is_message(arrived), "{member} as {runs_as}");
+    }
 }
 
 #[tokio::test]
