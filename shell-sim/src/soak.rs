@@ -19,7 +19,7 @@ use crate::trace::Print;
 /// Failures kept in full.
 const FAILURES_MAX: usize = 50;
 
-/// A seed takes milliseconds. One that takes longer than this never ends.
+/// A seed takes milliseconds, seldom seconds. One that takes more processor time than this never ends.
 const ENDLESS: Duration = Duration::from_secs(120);
 
 /// What many runs came to.
@@ -99,7 +99,9 @@ pub fn soak(
     told: impl FnMut(u64, Option<&Failure>),
 ) -> Summary {
     let play = move |seed| twice_now_and_then(seed, nodes, plant);
-    soak_with(play, seeds, jobs, ENDLESS, told)
+    // By the wall clock, a seed would also be late on a machine that sleeps or has other work.
+    let clock = || Duration::from_secs_f64(cpu_seconds() / jobs.max(1) as f64);
+    soak_with(play, seeds, jobs, (clock, ENDLESS), told)
 }
 
 /// What a thread says.
@@ -113,7 +115,7 @@ fn soak_with(
     play: impl Fn(u64) -> Outcome + Copy + Send + 'static,
     seeds: Range<u64>,
     jobs: u64,
-    endless: Duration,
+    (clock, endless): (impl Fn() -> Duration, Duration),
     mut told: impl FnMut(u64, Option<&Failure>),
 ) -> Summary {
     let (start, cpu) = (Instant::now(), cpu_seconds());
@@ -137,7 +139,7 @@ fn soak_with(
     while summary.seeds < seeds.end - seeds.start {
         match said.recv_timeout(endless / 4) {
             Ok(Said::Begins(seed)) => {
-                running.insert(seed, Instant::now());
+                running.insert(seed, clock());
             }
             Ok(Said::Done(seed, outcome)) if running.remove(&seed).is_some() => {
                 told(seed, outcome.failure.as_ref());
@@ -147,9 +149,8 @@ fn soak_with(
             Ok(Said::Done(..)) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => unreachable!("this thread can send, too"),
         }
-        let late = running
-            .iter()
-            .filter(|(_, begun)| begun.elapsed() > endless);
+        let now = clock();
+        let late = running.iter().filter(|(_, begun)| now > **begun + endless);
         let late: Vec<u64> = late.map(|(seed, _)| *seed).collect();
         for seed in late {
             running.remove(&seed);
@@ -238,7 +239,9 @@ mod tests {
         };
         let mut failed = Vec::new();
         let told = |seed, failure: Option<&Failure>| failed.extend(failure.map(|_| seed));
-        let summary = soak_with(play, 0..20, 1, Duration::from_millis(200), told);
+        let start = Instant::now();
+        let watch = (|| start.elapsed(), Duration::from_millis(200));
+        let summary = soak_with(play, 0..20, 1, watch, told);
         assert_eq!((summary.seeds, summary.failed), (20, 1));
         assert_eq!(failed, [3]);
         assert_eq!(summary.exit_code(), FailureKind::Liveness.exit_code());
