@@ -170,19 +170,50 @@ fn who_has_replicas_hears_first_and_who_has_none_at_the_next_tick() {
     assert_eq!(leader.writes(), [vec![1, 3], vec![1, 3]]);
 }
 
+/// What makes the leader write an entry of some more bytes than these.
+fn long_entry(bytes: usize) -> Input {
+    set_source(SourceDefinition {
+        password: Sealed(vec![1; bytes]),
+        ..source()
+    })
+}
+
+fn set_source(definition: SourceDefinition) -> Input {
+    Input::Admin(AdminInput::SetSource {
+        token: 1,
+        definition: Some(definition),
+    })
+}
+
+fn source() -> SourceDefinition {
+    SourceDefinition {
+        host: "db1".to_owned(),
+        port: 3306,
+        user: "repl".to_owned(),
+        password: Sealed(vec![1]),
+        start: Start::Earliest,
+        semi_sync: true,
+        compression: Default::default(),
+        encryption: Default::default(),
+    }
+}
+
 #[test]
 fn a_learner_is_promoted_only_when_it_lacks_little() {
     let mut members = [1, 2, 3].map(|id| Member::voter(NodeId(id), format!("n{id}")));
     members[2].role = Role::Learner;
     let members = Members::new(members.to_vec());
-    for (lacks, refused) in [
-        (PROMOTED_BEHIND_MAX, false),
-        (PROMOTED_BEHIND_MAX + 1, true),
+    // A quarter of a segment has room for 256 KiB.
+    for (lacks, bytes, refused) in [
+        (PROMOTED_BEHIND_MAX, 1, false),
+        (PROMOTED_BEHIND_MAX + 1, 1, true),
+        (5, 50_000, false),
+        (6, 50_000, true),
     ] {
         let mut leader = Leader::new(member::two_of(members.clone()), [u64::MAX; 2]);
         leader.silent = Some(NodeId(3));
         for _ in 0..lacks {
-            leader.talk(entry());
+            leader.talk(long_entry(bytes));
         }
         for _ in 0..1_000 / TICK_MS {
             leader.talk(Input::Tick);
@@ -200,20 +231,10 @@ fn a_learner_is_promoted_only_when_it_lacks_little() {
 
 #[test]
 fn compression_towards_the_source_waits_until_all_members_can_read_it() {
-    let source = |algorithms| {
-        let definition = Some(SourceDefinition {
-            host: "db1".to_owned(),
-            port: 3306,
-            user: "repl".to_owned(),
-            password: Sealed(vec![1]),
-            start: Start::Earliest,
-            semi_sync: true,
+    let compressed = |algorithms| {
+        set_source(SourceDefinition {
             compression: Wanted::of_settings(Some(algorithms), None).expect("settings"),
-            encryption: Default::default(),
-        });
-        Input::Admin(AdminInput::SetSource {
-            token: 1,
-            definition,
+            ..source()
         })
     };
     for (knows, algorithms, refused) in [
@@ -222,7 +243,7 @@ fn compression_towards_the_source_waits_until_all_members_can_read_it() {
         (Version::LAST, "zstd", false),
     ] {
         let mut leader = Leader::among(member::two(), [1, 1], knows);
-        leader.talk(source(algorithms));
+        leader.talk(compressed(algorithms));
         let why = leader.refused.pop().unwrap_or_default();
         assert_eq!(
             why.contains("upgrade"),

@@ -184,6 +184,9 @@ pub const HAND_OVER_MS_MAX: u64 = 2_000;
 /// A learner that lacks more entries than this is not made a voter.
 pub const PROMOTED_BEHIND_MAX: u64 = 1_000;
 
+/// Nor is one that lacks more bytes than a segment has, divided by this.
+pub const PROMOTED_BEHIND_SEGMENT_PARTS: u64 = 4;
+
 /// Operator's requests waiting at once.
 pub const REQUESTS_MAX: usize = 64;
 

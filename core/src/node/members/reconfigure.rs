@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{MemberChange, Members, Reconfiguration, same_conf};
 use crate::node::Node;
-use crate::node::config::{PROMOTED_BEHIND_MAX, REQUEST_MS_MAX};
+use crate::node::config::{PROMOTED_BEHIND_MAX, PROMOTED_BEHIND_SEGMENT_PARTS, REQUEST_MS_MAX};
 use crate::node::port::Effect;
 use crate::node::raft::peer::Envelope;
 use crate::planted::{Bug, planted};
@@ -185,12 +185,13 @@ impl Node {
         let progress = self.raft.raft.prs().get(id.0);
         let matched = progress.map_or(0, |progress| progress.matched);
         let lacks = self.log().last().0.saturating_sub(matched);
-        if lacks <= PROMOTED_BEHIND_MAX {
+        let bytes_max = self.config.segment_bytes / PROMOTED_BEHIND_SEGMENT_PARTS;
+        if lacks <= PROMOTED_BEHIND_MAX && self.log().recent_bytes(lacks) <= bytes_max {
             return self.has_checked(id);
         }
         Err(format!(
             "node {id} lacks {lacks} entries of the log; promote it when it has caught up (at most \
-             {PROMOTED_BEHIND_MAX} behind)"
+             {PROMOTED_BEHIND_MAX} entries and {bytes_max} bytes behind)"
         ))
     }
 

@@ -120,6 +120,12 @@ impl RaftLog {
         self.metas.get(at as usize)
     }
 
+    /// Bytes of the bodies of the last so many entries, as far as these are in memory.
+    pub fn recent_bytes(&self, entries: u64) -> u64 {
+        let recent = self.metas.iter().rev().take(entries as usize);
+        recent.map(|meta| u64::from(meta.row.span.len)).sum()
+    }
+
     /// An entry that is applied now, so that its row gets to say whether it counts; and the terms.
     pub fn being_applied(&mut self, index: Index) -> (&mut Meta, &[(Index, Term)]) {
         let at = (index.0 - self.first.0) as usize;
