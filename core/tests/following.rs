@@ -382,6 +382,16 @@ fn binlog_waits_while_the_disk_is_nearly_full_and_commands_do_not() {
 
 #[test]
 fn source_that_was_made_read_only_for_nothing_takes_writes_again_however_often_that_fails() {
+    switch_comes_to_nothing(|_| {});
+}
+
+#[test]
+fn source_that_is_named_again_during_a_switch_takes_writes_again() {
+    switch_comes_to_nothing(|alone| alone.set_source(Start::Earliest));
+}
+
+/// `retired` happens when the source has become read-only.
+fn switch_comes_to_nothing(retired: fn(&mut Alone)) {
     let mut alone = Alone::following();
     alone.established(GtidSet::new());
     alone.add_candidate();
@@ -401,6 +411,7 @@ fn source_that_was_made_read_only_for_nothing_takes_writes_again_however_often_t
                 Order::Begins { .. } | Order::Ends { .. } => Ok(Outcome::Done),
                 Order::Retire => {
                     read_only = true;
+                    retired(&mut alone);
                     Ok(Outcome::Done)
                 }
                 Order::Stay => {

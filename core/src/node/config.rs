@@ -153,10 +153,10 @@ pub const DISK_STUCK_MS: u64 = 3_000;
 /// The others are asked again after this time whether a node leads.
 pub const CONFIRM_MS: u64 = 200;
 
-/// First and longest pause before the source is tried again: commits wait for that after a restart.
+/// First pause before the source is tried again.
 pub const RETRY_MS_MIN: u64 = 100;
-/// Longest pause before the source is tried again.
-pub const RETRY_MS_MAX: u64 = 1_000;
+/// Longest pause before the source is tried again: commits wait for that after its restart.
+pub const RETRY_MS_MAX: u64 = 500;
 /// Longest pause where connections end inside of one transaction: each brings its parts again, which stay in
 /// the log.
 pub const RETRY_INSIDE_MS_MAX: u64 = 600_000;
