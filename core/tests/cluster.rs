@@ -1,4 +1,4 @@
-//! What nodes say to each other beside Raft, where no message is late or lost.
+//! What nodes say to each other beside Raft, where no message is lost.
 
 #[allow(dead_code)]
 mod member;
@@ -13,7 +13,7 @@ use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
 use kingbus_core::node::status::Status;
-use kingbus_core::node::{Config, Node};
+use kingbus_core::node::{Config, Node, words};
 use kingbus_core::types::{NodeId, SegmentId, TICK_MS};
 use kingbus_core::version::Version;
 
@@ -30,15 +30,23 @@ struct Cluster {
     starts: u32,
     /// The node whose program knows only the first version.
     old_program: Option<u64>,
+    seed: u64,
+    ticks: u64,
+    /// Ticks that a message takes, and those on their way: when they arrive, and where.
+    distance: u64,
+    on_the_way: VecDeque<(u64, u64, Input)>,
 }
 
 impl Cluster {
     /// Three voters that have a leader.
     fn founded() -> Cluster {
-        let mut cluster = Cluster::default();
-        (1..=3).for_each(|id| cluster.start(id, member::three(), false));
-        cluster.wait(5_000);
-        cluster
+        Cluster::default().found()
+    }
+
+    fn found(mut self) -> Cluster {
+        (1..=3).for_each(|id| self.start(id, member::three(), false));
+        self.wait(5_000);
+        self
     }
 
     /// A node starts with an empty disk.
@@ -46,6 +54,7 @@ impl Cluster {
         self.starts += 1;
         let mut config = Config {
             id: NodeId(id),
+            seed: self.seed,
             opening: self.starts,
             recent_rows_max: 4_096,
             ..member::config(members)
@@ -64,6 +73,12 @@ impl Cluster {
 
     fn wait(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
+            self.ticks += 1;
+            while let Some((_, to, input)) =
+                self.on_the_way.pop_front_if(|(at, ..)| *at <= self.ticks)
+            {
+                self.tell(to, input);
+            }
             for id in self.machines.keys().copied().collect::<Vec<_>>() {
                 self.tell(id, Input::Tick);
             }
@@ -79,7 +94,13 @@ impl Cluster {
             };
             machine.node.step(input);
             while let Some(effect) = machine.node.poll() {
-                inputs.extend(machine.carry_out(id, effect));
+                match machine.carry_out(id, effect) {
+                    Some((to, input)) if to != id && self.distance > 0 => {
+                        self.on_the_way
+                            .push_back((self.ticks + self.distance, to, input));
+                    }
+                    next => inputs.extend(next),
+                }
             }
         }
     }
@@ -324,12 +345,61 @@ fn future_voter_is_refused_while_a_member_cannot_read_of_one() {
     let mut cluster = Cluster {
         old_program: Some(3),
         ..Cluster::default()
-    };
-    (1..=3).for_each(|id| cluster.start(id, member::three(), false));
-    cluster.wait(5_000);
+    }
+    .found();
     let (leader, _) = cluster.roles();
     let (id, address) = (NodeId(4), "n4".to_owned());
     let refusal = cluster.change(leader, MemberChange::AddVoter { id, address });
     assert!(refusal.is_err_and(|text| text.contains("upgrade all nodes")));
     assert_eq!(cluster.members(leader), FOUNDERS);
+}
+
+#[test]
+fn node_that_runs_twice_does_not_count() {
+    let mut cluster = Cluster::founded();
+    let (leader, follower) = cluster.roles();
+    // Another process says once a second to be the follower.
+    let wait_beside_a_copy = |cluster: &mut Cluster, seconds| {
+        for _ in 0..seconds {
+            let to = [NodeId(leader)].into_iter();
+            for word in words::of_damaged(NodeId(follower), "a copy", to) {
+                cluster.tell(leader, Input::Peer(PeerInput::Message(word)));
+            }
+            cluster.wait(1_000);
+        }
+    };
+    wait_beside_a_copy(&mut cluster, 10);
+    cluster.machines.remove(&(6 - leader - follower));
+    let applied = cluster.status(leader).applied;
+    let (token, definition) = (2, None);
+    cluster.tell(
+        leader,
+        Input::Admin(AdminInput::SetSource { token, definition }),
+    );
+    wait_beside_a_copy(&mut cluster, 3);
+    assert_eq!(cluster.status(leader).applied, applied);
+    cluster.wait(15_000);
+    assert!(cluster.status(leader).applied > applied);
+}
+
+#[test]
+fn nodes_that_are_far_apart_seldom_need_a_second_election() {
+    let terms_used = |seed| {
+        let mut cluster = Cluster {
+            seed,
+            distance: 100 / TICK_MS,
+            ..Cluster::default()
+        }
+        .found();
+        cluster.wait(15_000);
+        let (leader, follower) = cluster.roles();
+        let before = cluster.status(follower).term;
+        cluster.machines.remove(&leader);
+        cluster.wait(15_000);
+        let status = cluster.status(follower);
+        assert!(status.leader.is_some_and(|next| next != leader));
+        status.term - before
+    };
+    let terms: u64 = (0..200).map(terms_used).sum();
+    assert!(terms <= 280, "{terms} terms for 200 leaders");
 }

@@ -259,7 +259,8 @@ impl Kind {
             Kind::NodeDoubled => (
                 "node-doubled",
                 Critical,
-                "The cluster may count a copy of binlog, or a vote, that only one of the two has.",
+                "Only one of the two may have what it acknowledged. So the others count neither of them, for \
+                 commits or for votes, until 10 s after one has stopped.",
                 "Stop the one that you did not mean to run. A node is restored from a copy of its disk only \
                  while the original is gone for good.",
             ),

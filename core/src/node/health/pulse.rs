@@ -162,6 +162,12 @@ impl Node {
         self.health.pulses.way(id).map(|ticks| ticks * TICK_MS)
     }
 
+    /// Whether a member runs twice. What one of the two promises does not bind the other, so neither counts.
+    pub(in crate::node) fn is_doubled(&self, id: NodeId) -> bool {
+        let heard = self.health.pulses.0.get(&id);
+        heard.is_some_and(|heard| heard.turns.are_two(self.now))
+    }
+
     /// Members that run twice: a copy of their data is in use.
     pub(super) fn doubled(&self) -> impl Iterator<Item = Finding> {
         let all = self.health.pulses.0.iter();

@@ -148,7 +148,7 @@ impl Node {
         if self.out_of_cluster() {
             return;
         }
-        if self.is_of_another_log(&envelope) {
+        if self.is_of_another_log(&envelope) || self.is_doubled(envelope.from) {
             return;
         }
         let message = &envelope.message;
