@@ -24,6 +24,9 @@ use crate::{os, srv};
 /// An operators' command is done in this time.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
 
+const PROMOTION_NEEDS: &str =
+    "Its account needs REPLICATION_SLAVE_ADMIN and SYSTEM_VARIABLES_ADMIN";
+
 /// Since this release statements speak of sources and replicas.
 const NEW_WORDS: [u32; 3] = [8, 0, 23];
 
@@ -72,13 +75,38 @@ pub async fn obey(
                 .await
                 .map(Outcome::Targets);
         }
+        Order::Promote { .. } if config.hooks.promote => {
+            info!("{to}: is made writable by the hook");
+            promoted_by_hook(identity, definition, &config.hooks).await?;
+        }
         Order::Retire | Order::Stay | Order::Promote { .. } | Order::CatchUp => {
             info!("{to}: {}", what(order));
             let told = source::told(identity, definition, Some(&statements)).await;
-            told.inspect_err(|text| warn!("{to}: {text}"))?;
+            let told = told.inspect_err(|text| warn!("{to}: {text}"));
+            told.map_err(|text| match order {
+                Order::Promote { .. } => format!("{text}. {PROMOTION_NEEDS}"),
+                _ => text,
+            })?;
         }
     }
     Ok(Outcome::Done)
+}
+
+/// The hook is to be done when it ends. Otherwise it would be run again and again.
+async fn promoted_by_hook(
+    identity: &Identity,
+    definition: &SourceDefinition,
+    hooks: &Hooks,
+) -> Result<(), String> {
+    hook(hooks, "promote", None, &definition.server()).await?;
+    match source::told(identity, definition, None)
+        .await?
+        .facts
+        .read_only
+    {
+        true => Err("it is still read-only after the hook's event `promote`".to_owned()),
+        false => Ok(()),
+    }
 }
 
 fn what(order: &Order) -> &'static str {

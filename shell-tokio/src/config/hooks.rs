@@ -9,14 +9,44 @@ pub struct Hooks {
     pub command: Option<String>,
     /// Where the same is posted to.
     pub url: Option<String>,
+    /// Whether these make the next source writable.
+    pub promote: bool,
 }
 
 /// As the file says. Error: the key, and what is wrong with it.
 pub(super) fn read(section: HooksSection) -> Result<Hooks, (&'static str, &'static str)> {
-    let HooksSection { command, url } = section;
+    let HooksSection {
+        command,
+        url,
+        promote,
+    } = section;
     if url.as_ref().is_some_and(|url| !url.starts_with("http://")) {
         let text = "must begin with http://; for others let `command` run curl";
         return Err(("hooks.url", text));
     }
-    Ok(Hooks { command, url })
+    let promote = promote.unwrap_or(false);
+    if promote && command.is_none() && url.is_none() {
+        return Err((
+            "hooks.promote",
+            "needs a `command` or a `url` that promotes",
+        ));
+    }
+    Ok(Hooks {
+        command,
+        url,
+        promote,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hooks_promote_only_if_there_are_some() {
+        let promotes = |text| read(toml::from_str(text).expect("TOML")).map(|hooks| hooks.promote);
+        assert_eq!(promotes("command = 'true'"), Ok(false));
+        assert_eq!(promotes("command = 'true'\npromote = true"), Ok(true));
+        assert!(promotes("promote = true").is_err_and(|(key, _)| key == "hooks.promote"));
+    }
 }

@@ -235,10 +235,7 @@ impl Node {
                 ));
             }
             (Order::Promote { .. }, Err(text)) => {
-                self.give_up(&format!(
-                    "{server} cannot be made writable: {text}. Its account needs REPLICATION_SLAVE_ADMIN and \
-                     SYSTEM_VARIABLES_ADMIN"
-                ));
+                self.give_up(&format!("{server} cannot be made writable: {text}"));
             }
             (Order::Stay, Err(text)) => {
                 let text = format!(
