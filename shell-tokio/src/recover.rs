@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use kingbus_core::gtid::GtidSet;
 use kingbus_core::node::go_on_alone;
 use kingbus_core::node::index::Checkpoint;
 use kingbus_core::node::port::{DiskEffect, DiskInput};
@@ -44,7 +45,7 @@ struct Found {
     folder: PathBuf,
     /// Of the last entry.
     last: (Term, Index),
-    transactions: u64,
+    executed: GtidSet,
     /// Where the binlog ends.
     binlog: String,
     /// The last transaction, as far as that is known.
@@ -84,7 +85,7 @@ impl RecoverArgs {
         }
         say(&missing(&all[0]))?;
         if !self.begin {
-            return say("Nothing was changed. With --begin, this node goes on alone\n");
+            return say("No log was changed. With --begin, this node goes on alone\n");
         }
         let opened = open(&config.data)?;
         if opened.recovered.disk.is_none() {
@@ -112,10 +113,13 @@ impl RecoverArgs {
 
 fn found(folder: &Path, opened: &Opened) -> Found {
     let recovered = &opened.recovered;
-    let applied = &recovered.applied;
-    let last = Index(applied.index.0 + recovered.metas.len() as u64);
+    // A node that goes on alone commits all that it has.
+    let mut applied = recovered.applied.clone();
+    for meta in &recovered.metas {
+        applied.apply(&mut meta.clone());
+    }
     let terms = Checkpoint {
-        applied: applied.clone(),
+        applied: recovered.applied.clone(),
         segment: recovered.first_segment,
         offset: 0,
         terms: recovered.terms.clone(),
@@ -127,8 +131,8 @@ fn found(folder: &Path, opened: &Opened) -> Found {
     let file = applied.file.as_ref().map(|file| file.name.clone());
     Found {
         folder: folder.to_owned(),
-        last: (term, last),
-        transactions: applied.executed.count(),
+        last: (term, applied.index),
+        executed: applied.executed.clone(),
         binlog: file.map_or_else(
             || "none".to_owned(),
             |file| format!("{file}:{}", applied.complete_position()),
@@ -146,7 +150,7 @@ fn shown(all: &[Found]) -> String {
         [
             found.folder.display().to_string(),
             format!("{index} of term {term}"),
-            found.transactions.to_string(),
+            found.executed.count().to_string(),
             found.binlog.clone(),
         ]
     });
@@ -157,7 +161,10 @@ fn shown(all: &[Found]) -> String {
 /// What nobody can know from these folders.
 fn missing(own: &Found) -> String {
     let last = match &own.commit {
-        Some(last) => format!("The last transaction here is {last}. "),
+        Some(last) => format!(
+            "This node has {}\nIts last transaction is {last}. ",
+            own.executed
+        ),
         None => String::new(),
     };
     format!(

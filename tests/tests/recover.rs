@@ -123,7 +123,11 @@ fn one_node_of_three_goes_on_alone_and_gets_company() {
     let (text, done) = recover(&stage, 2, &[&data(&stage, 1), "--begin"]);
     assert!(!done && text.contains("has more"), "{text}");
     let (text, done) = recover(&stage, 1, &[&data(&stage, 2)]);
-    assert!(done && text.contains("Nothing was changed"), "{text}");
+    assert!(done && text.contains("No log was changed"), "{text}");
+    assert!(
+        text.contains(&format!("This node has {}\n", stage.source.executed())),
+        "{text}"
+    );
     let (text, done) = recover(&stage, 1, &[&data(&stage, 2), "--begin"]);
     assert!(done && text.contains("done: start this node"), "{text}");
 
