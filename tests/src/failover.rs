@@ -54,6 +54,16 @@ pub fn hand_over(
     gap
 }
 
+/// Stops the leader in good order, in the same way, and starts it again.
+pub fn stop_leader(cluster: &mut Cluster, source: &Server, replicas: [&Server; 2], number: u64) {
+    let leader = read_from_leader(cluster, replicas);
+    let start = Instant::now();
+    cluster.nodes[leader].stop();
+    news(source, replicas, number, start);
+    cluster.nodes[leader].start();
+    cluster.wait_serving();
+}
+
 /// The first replica reads from the leader, which is returned, the second one from another node.
 fn read_from_leader(cluster: &Cluster, replicas: [&Server; 2]) -> usize {
     let leader = cluster.leader();

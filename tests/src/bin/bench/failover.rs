@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kingbus_tests::check::follow;
-use kingbus_tests::failover::{hand_over, kill_leader};
+use kingbus_tests::failover::{hand_over, kill_leader, stop_leader};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::stage::Stage;
@@ -29,7 +29,7 @@ pub fn succession(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// Kills the leader again and again, then has it hand over as often.
+/// Kills the leader again and again, then has it hand over as often, and stops it as often.
 pub fn failover(arguments: &Arguments, figures: &mut Figures) {
     println!("kill -9 of the leader, and its handing over, with semi-sync on and under load");
     let mut stage = Stage::new("bench-kill", 3, &[SEMI_SYNC]);
@@ -61,6 +61,20 @@ pub fn failover(arguments: &Arguments, figures: &mut Figures) {
         figures.add("leader_move_ms", "ms", gap.elsewhere * 1e3);
         figures.add(
             "leader_move_commit_ms",
+            "ms",
+            load.longest().as_secs_f64() * 1e3,
+        );
+    }
+    for round in 2 * rounds..3 * rounds {
+        load.longest();
+        stop_leader(
+            &mut stage.cluster,
+            &stage.source,
+            [&stage.replica, &second],
+            round,
+        );
+        figures.add(
+            "leader_stop_commit_ms",
             "ms",
             load.longest().as_secs_f64() * 1e3,
         );

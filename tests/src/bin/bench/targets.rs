@@ -211,6 +211,8 @@ impl Measured<'_> {
         self.at_most("leader killed, worst, s", worst, Some(1.5));
         for (name, most) in [
             ("leader_move_ms", 200.0),
+            ("leader_move_commit_ms", 200.0),
+            ("leader_stop_commit_ms", 200.0),
             ("watched_metrics_p99_ms", 20.0),
             ("watched_status_p99_ms", 20.0),
             ("dump_start_1tib_ms", 5.0),
