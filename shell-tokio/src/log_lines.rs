@@ -113,18 +113,19 @@ impl MakeWriter<'_> for Lines {
 
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(line).into_owned();
-        let taken = LINES
-            .get()
-            .is_some_and(|lines| lines.try_send(Job::Line(text, moment::now())).is_ok());
-        if !taken {
-            LOST.fetch_add(1, Ordering::Relaxed);
-        }
+        queue(LINES.get(), &LOST, line);
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+fn queue(lines: Option<&SyncSender<Job>>, lost: &AtomicU64, line: &[u8]) {
+    let job = Job::Line(String::from_utf8_lossy(line).into_owned(), moment::now());
+    if lines.is_none_or(|lines| lines.try_send(job).is_err()) {
+        lost.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -273,10 +274,10 @@ mod tests {
 
     #[test]
     fn who_logs_never_waits() {
-        let before = LOST.load(Ordering::Relaxed);
-        // There is no thread that writes.
-        let done = Lines.write(b"a line\n");
-        assert_eq!(done.ok(), Some(7));
-        assert!(LOST.load(Ordering::Relaxed) > before);
+        // Nothing takes lines from the queue, as when standard error is blocked.
+        let (to, jobs) = sync_channel(2);
+        let lost = AtomicU64::new(0);
+        (0..5).for_each(|_| queue(Some(&to), &lost, b"a line\n"));
+        assert_eq!((jobs.try_iter().count(), lost.into_inner()), (2, 3));
     }
 }

@@ -1,5 +1,6 @@
 //! A TCP proxy that can be cut, as a network can, and that can stand for a long way.
 
+use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -39,6 +40,15 @@ struct Shared {
 }
 
 impl Shared {
+    fn passing() -> Arc<Shared> {
+        Arc::new(Shared {
+            mode: AtomicU8::new(Mode::Pass as u8),
+            bytes_left: AtomicU64::new(u64::MAX),
+            delay_us: AtomicU64::new(0),
+            end: AtomicBool::new(false),
+        })
+    }
+
     fn mode(&self) -> Mode {
         match self.mode.load(Ordering::SeqCst) {
             0 => Mode::Pass,
@@ -62,19 +72,19 @@ pub struct Proxy {
 impl Proxy {
     /// Starts a proxy to a port of 127.0.0.1.
     pub fn start(target: u16) -> Proxy {
+        Proxy::start_for(target, None)
+    }
+
+    /// The same. With a process, only its connections are cut or delayed.
+    pub fn start_for(target: u16, process: Option<u32>) -> Proxy {
         let port = ports::free();
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
         listener
             .set_nonblocking(true)
             .expect("a listener that does not block");
-        let shared = Arc::new(Shared {
-            mode: AtomicU8::new(Mode::Pass as u8),
-            bytes_left: AtomicU64::new(u64::MAX),
-            delay_us: AtomicU64::new(0),
-            end: AtomicBool::new(false),
-        });
+        let shared = Shared::passing();
         let for_thread = Arc::clone(&shared);
-        thread::spawn(move || accept(&listener, target, &for_thread));
+        thread::spawn(move || accept(&listener, target, &for_thread, process));
         Proxy { port, shared }
     }
 
@@ -112,17 +122,37 @@ impl Drop for Proxy {
     }
 }
 
-fn accept(listener: &TcpListener, target: u16, shared: &Arc<Shared>) {
+fn accept(listener: &TcpListener, target: u16, shared: &Arc<Shared>, process: Option<u32>) {
+    let of_others = Shared::passing();
     while !shared.ended() {
         match listener.accept() {
-            Ok((client, _)) => {
-                let shared = Arc::clone(shared);
+            Ok((client, from)) => {
+                let is_meant = process.is_none_or(|process| has_port(process, from.port()));
+                let shared = Arc::clone(if is_meant { shared } else { &of_others });
                 thread::spawn(move || connect(client, target, &shared));
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(LOOK),
-            Err(_) => return,
+            Err(_) => break,
         }
     }
+    of_others.end.store(true, Ordering::SeqCst);
+}
+
+/// Whether a process has a TCP socket with this local port.
+fn has_port(process: u32, port: u16) -> bool {
+    let open = fs::read_dir(format!("/proc/{process}/fd"))
+        .into_iter()
+        .flatten();
+    let open: Vec<_> = open
+        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok())
+        .collect();
+    let sockets = fs::read_to_string("/proc/net/tcp").expect("the machine's sockets");
+    sockets.lines().skip(1).any(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let (local, inode) = (fields[1], fields[9]);
+        local.ends_with(&format!(":{port:04X}"))
+            && open.contains(&format!("socket:[{inode}]").into())
+    })
 }
 
 fn connect(client: TcpStream, target: u16, shared: &Arc<Shared>) {

@@ -1,10 +1,14 @@
-//! The lead moves because an operator wants it, or because the leader is stopped: nobody waits for an
-//! election.
+//! The lead moves because an operator wants it, because the leader is stopped, or because another node has a
+//! better way to the source: nobody waits for an election.
 
 use std::time::Duration;
 
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
+use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
+use kingbus_tests::mysqld::Server;
+use kingbus_tests::proxy::{Mode, Proxy};
+use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
 
@@ -54,4 +58,34 @@ fn a_node_alone_has_nobody_to_lead_in_its_place() {
     assert!(!done, "it handed over to nobody: {text}");
     assert!(text.contains("the only voter"), "{text}");
     stage.cluster.nodes[0].stop();
+}
+
+#[test]
+fn leader_without_a_good_way_to_the_source_hands_over() {
+    let scratch = Scratch::new("way");
+    let cluster = Cluster::start(&scratch, 3);
+    let source = Server::start(&scratch, "source", &[]);
+    let port = source.port();
+    let mut stage = Stage::with(scratch, cluster, source, port);
+    load::prepare(&stage.source);
+    let troubles: [fn(&Proxy); 2] = [
+        |way| way.set(Mode::Closed),
+        |way| way.set_delay(Duration::from_millis(50)),
+    ];
+    let mut ways = Vec::new();
+    for (number, trouble) in troubles.into_iter().enumerate() {
+        let leader = stage.cluster.leader();
+        let way = Proxy::start_for(port, Some(stage.cluster.nodes[leader].process().id()));
+        stage.cluster.follow(way.port(), "earliest");
+        stage.cluster.wait_source("streaming", seconds(30));
+        trouble(&way);
+        ways.push(way);
+        wait::until("another node leads", seconds(90), || {
+            (stage.cluster.leader() != leader).then_some(())
+        });
+        let insert = format!("INSERT INTO load_.rows_ VALUES (1, {number}, 'another way')");
+        stage.source.run(&[&insert]);
+        wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    }
+    assert_same_data(&stage.source, &stage.replica);
 }

@@ -212,3 +212,27 @@ fn the_cluster_remembers_who_is_to_vote() {
         said.contains("stays a learner").then_some(())
     });
 }
+
+#[test]
+fn no_change_locks_the_cluster_out() {
+    let scratch = Scratch::new("lock-out");
+    let mut cluster = Cluster::start(&scratch, 3);
+    wait_says(&cluster, 0, "speaks version 2", |s| s["speaks"] == 2);
+    let leader = cluster.leader();
+    let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.nodes[dead].kill();
+    wait::until("the others miss it", seconds(30), || {
+        let found = cluster.nodes[leader].findings()?;
+        found
+            .iter()
+            .any(|(name, _)| name == "node-unreachable")
+            .then_some(())
+    });
+    let remove = ["members", "remove", &(alive + 1).to_string()];
+    wait::until("the reason is the majority", seconds(30), || {
+        let (text, done) = cluster.nodes[leader].command(&remove, None);
+        assert!(!done, "{text}");
+        text.contains("majority").then_some(())
+    });
+    members(&cluster, &["remove", &(dead + 1).to_string()]);
+}

@@ -35,6 +35,16 @@ fn end(stage: &mut Stage, at: usize, fault: Fault) {
     }
 }
 
+/// The term that the nodes beside this one are in, and the source's newest thread that sends binlog.
+fn term_and_dump(stage: &Stage, at: usize) -> (Option<u64>, Option<u64>) {
+    let status = stage.cluster.nodes[(at + 1) % 3].status();
+    let dump = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+    (
+        status.and_then(|status| status["term"].as_u64()),
+        stage.source.row(dump),
+    )
+}
+
 #[test]
 fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
     let scratch = Scratch::new("cut");
@@ -75,8 +85,15 @@ fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
                 "a node that is cut off serves"
             );
         }
+        let before = term_and_dump(&stage, at);
         end(&mut stage, at, fault);
         stage.cluster.wait_serving();
+        // A leader of before must not take the stream from the present one.
+        let after = term_and_dump(&stage, at);
+        assert!(
+            after == before || after.0 != before.0,
+            "{fault:?}: {before:?}, then {after:?}"
+        );
     }
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
     assert_same_data(&stage.source, &stage.replica);

@@ -2,11 +2,14 @@
 
 use std::fs;
 use std::process::{Command, Stdio};
+use std::thread;
 use std::time::Instant;
 
 use kingbus_tests::check::{follow, move_to, replica_status, wait_row, wait_same_executed};
+use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::programs;
+use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
 use kingbus_tests::told;
 use kingbus_tests::wait::{self, seconds};
@@ -162,4 +165,38 @@ fn operators_are_told_who_holds_old_binlog() {
     told::nowhere(&stage.scratch, node, "purge-hindered", &text);
     reader.kill().expect("it runs");
     reader.wait().expect("it ended");
+}
+
+#[test]
+fn old_binlog_goes_only_while_too_little_of_the_disk_is_free() {
+    let scratch = Scratch::new("free");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    // Less than a segment is not worth a purge.
+    cluster.nodes[0].configure("segment_mib = 8");
+    cluster.start_all();
+    let source = Server::start(&scratch, "source", &[]);
+    cluster.follow(source.port(), "earliest");
+    let (node, first) = (&cluster.nodes[0], source.newest_binlog());
+    let keep_free = |size| {
+        let (text, done) = node.command(&["retention", "set", "--free", size], None);
+        assert!(done, "{text}");
+    };
+    keep_free("1MB");
+    source.run(&[
+        "CREATE DATABASE free_",
+        "CREATE TABLE free_.big (id INT PRIMARY KEY, v LONGBLOB)",
+    ]);
+    for number in 0..3 {
+        let insert = format!("INSERT INTO free_.big VALUES ({number}, REPEAT('x', 10000000))");
+        source.run(&["FLUSH BINARY LOGS", &insert]);
+        cluster.wait_executed(&source.executed(), seconds(30));
+    }
+    // The leader looks once a second, from ten seconds after its start on.
+    thread::sleep(seconds(11));
+    assert_eq!(node.text("/first_file").as_ref(), Some(&first));
+    keep_free("100000TB");
+    let newest = source.newest_binlog();
+    wait::until("old files are purged", seconds(60), || {
+        (node.text("/first_file")? == newest).then_some(())
+    });
 }
