@@ -35,7 +35,7 @@ fn who_a_commit_waits_for_has_short_turns() {
     wait_until_short(&["log", "node"]);
     let source = Server::start(&scratch, "source", &[]);
     cluster.follow(source.port(), "earliest");
-    cluster.wait_source("streaming", wait::seconds(30));
+    cluster.wait_serving();
     let _waits = Dump::start(cluster.nodes[0].port(), 77, &source.executed());
     wait_until_short(&["clients", "log", "node"]);
     // A leader's thread has more to do when it has woken its log's: that one does not interrupt it.
