@@ -38,7 +38,8 @@ fn end(stage: &mut Stage, at: usize, fault: Fault) {
 /// The term that the nodes beside this one are in, and the source's newest thread that sends binlog.
 fn term_and_dump(stage: &Stage, at: usize) -> (Option<u64>, Option<u64>) {
     let status = stage.cluster.nodes[(at + 1) % 3].status();
-    let dump = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+    let dump = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist \
+                WHERE command LIKE 'Binlog Dump%'";
     (
         status.and_then(|status| status["term"].as_u64()),
         stage.source.row(dump),

@@ -92,7 +92,8 @@ pub(super) struct HooksSection {
     /// Gets the same as JSON by `POST`: `{"event": "before", "from": "db1:3306", "to": "db2:3306"}`. Begins
     /// with `http://`. If it answers with an error before, the source stays.
     pub(super) url: Option<String>,
-    /// Whether they make the next source writable, at the event `promote`. Otherwise kingbus does that by SQL.
+    /// Whether they make the next source writable, at the event `promote`. Otherwise kingbus does that
+    /// by SQL.
     /// Default: `false`
     pub(super) promote: Option<bool>,
 }
