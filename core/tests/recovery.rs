@@ -466,3 +466,30 @@ fn a_log_that_ends_before_its_index_is_damaged() {
     assert_eq!(damage.segment, SegmentId(1));
     assert!(damage.what.contains("the index has entry 3"), "{damage}");
 }
+
+#[test]
+fn a_segment_that_was_cut_behind_its_last_record_is_sealed() {
+    let mut log = Log::new();
+    log.append(1, 3, 0);
+    log.sync();
+    let end = log.disk.recover().expect("no damage").end.offset as usize;
+    log.disk
+        .files
+        .get_mut(&1)
+        .expect("the segment")
+        .truncate(end);
+    log.writer = Writer::new(
+        LAYOUT,
+        OPENING,
+        &log.disk.recover().expect("nothing is missing"),
+    );
+    // A write makes a real file longer.
+    log.disk
+        .files
+        .get_mut(&1)
+        .expect("the segment")
+        .resize(2 * end, 0);
+    log.append(4, 1, 0);
+    log.sync();
+    assert_eq!(found(&log.disk.recover().expect("no damage")), log.written);
+}

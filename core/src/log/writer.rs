@@ -142,7 +142,8 @@ impl Writer {
             segment: end.segment,
             first: recovered.first_segment,
             begins: recovered.begins.max(Index(1)),
-            capacity: end.len,
+            // A file that was cut short still gets its seal.
+            capacity: end.len.max(end.offset + record_len(0)),
             end: end.offset,
             durable: end.offset,
             last_crc: end.crc,
