@@ -199,11 +199,17 @@ bugs! {
         "A start misses the replaced entries that a repair overwrote.",
     RepairsHurry = "repairs-hurry": "One repair follows the other without a pause.",
     OneMemberAsked = "one-member-asked": "A repair asks one member alone.",
+    ArchiveNotAsked = "archive-not-asked": "A repair does without the archive.",
     SilenceIsDenial = "silence-is-denial":
         "A member that does not answer is taken to have no copy.",
     NewIndexMissesPurge = "new-index-misses-purge": "A new index begins with segments that are deleted.",
     NewIndexEndsEarly = "new-index-ends-early":
         "A new index lacks the entries whose commit is not written yet.",
+    NewIndexKeepsPurged = "new-index-keeps-purged":
+        "An index that is made whole keeps rows of deleted segments.",
+    BookmarkUnchecked = "bookmark-unchecked": "A start believes a bookmark that has gone bad.",
+    IndexNotMadeAfterStart = "index-not-made-after-start":
+        "A node that starts at its bookmark leaves the index as it is.",
     QuestionsNotRepeated = "questions-not-repeated":
         "What a failed index was asked is never answered.",
     PromotedUnchecked = "promoted-unchecked": "A learner votes before it has read back its log.",

@@ -2,14 +2,15 @@
 
 mod member;
 
+use kingbus_core::log::Recovered;
 use kingbus_core::node::Node;
-use kingbus_core::node::config::{PENDING_MAX, UNINDEXED_MAX};
+use kingbus_core::node::config::{PENDING_MAX, UNINDEXED_BYTES_MAX};
 use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, Sought,
 };
 use kingbus_core::node::status::Status;
-use kingbus_core::types::{Index, NodeId};
+use kingbus_core::types::{Index, NodeId, SegmentId, Term};
 use raft::eraftpb::{Message, MessageType};
 
 /// Node 2 of three, with an empty disk.
@@ -112,9 +113,47 @@ fn the_log_waits_for_an_index_that_is_far_behind() {
         let entry = message.entries.push_default();
         (entry.index, entry.term) = (1, 1);
     }
-    for (waiting, last) in [(UNINDEXED_MAX, 0), (0, 1)] {
+    for (waiting, last) in [(UNINDEXED_BYTES_MAX, 0), (0, 1)] {
         told(&mut node, Input::Disk(DiskInput::Unindexed(waiting)));
         told(&mut node, append.clone());
         assert_eq!(status(&mut node).last, last);
+    }
+}
+
+#[test]
+fn a_node_without_its_index_keeps_room_for_it_and_no_request_waits_for_it() {
+    let start = |unindexed| {
+        let mut recovered = Recovered {
+            terms: vec![(Index(1), Term(1))],
+            commit: Index(1_000_000),
+            unindexed,
+            ..Recovered::default()
+        };
+        (recovered.applied.index, recovered.hard.term) = (recovered.commit, 1);
+        (recovered.first_segment, recovered.end.segment) = (SegmentId(1), SegmentId(100));
+        recovered.end.sealed = true;
+        Node::new(member::config(member::three()), recovered)
+    };
+    for (unindexed, state) in [(None, "ok"), (Some(1), "nearly full"), (Some(90), "ok")] {
+        let mut node = start(unindexed.map(SegmentId));
+        told(&mut node, Input::Disk(DiskInput::Free(64 << 20)));
+        assert_eq!(status(&mut node).disk.state, state, "{unindexed:?}");
+    }
+
+    let mut node = start(Some(SegmentId(1)));
+    let (token, from, sought) = (2, Index(1), Sought::Time(1));
+    for request in [
+        AdminInput::Files { token, from },
+        AdminInput::Find { token, sought },
+    ] {
+        let is_refused = |effect: &Effect| {
+            matches!(effect, Effect::Admin(AdminEffect::Refused { text, .. })
+                if text.contains("segments left: 100"))
+        };
+        assert!(
+            told(&mut node, Input::Admin(request))
+                .iter()
+                .any(is_refused)
+        );
     }
 }

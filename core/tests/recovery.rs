@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kingbus_core::gtid::Uuid;
 use kingbus_core::log::{
-    BLOCK_BYTES, Damage, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery, SegmentStart,
-    Writer, record_len,
+    BLOCK_BYTES, Bookmarks, Damage, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery,
+    SegmentStart, Writer, record_len,
 };
 use kingbus_core::node::catalog::{Command, Sealed, SourceDefinition, Start};
-use kingbus_core::node::index::Row;
+use kingbus_core::node::index::{Checkpoint, IndexOp, Row};
 use kingbus_core::node::port::DiskEffect;
-use kingbus_core::types::{Index, SegmentId, Span};
+use kingbus_core::types::{Index, SegmentId, Span, Term};
 use kingbus_core::version::Version;
 use proptest::prelude::*;
 use raft::eraftpb::Entry;
@@ -83,19 +83,34 @@ impl Disk {
     }
 
     fn recover(&self) -> Result<Recovered, Damage> {
-        let mut recovery = Recovery::new(CLUSTER, 1 << 20, None, None, Version::LAST);
+        self.recover_with(None, &[], None)
+    }
+
+    fn read(&self, segment: SegmentId, offset: u64, len: usize) -> Result<Bytes, String> {
+        let file = self.files.get(&segment.0).ok_or("no such file")?;
+        let from = (offset as usize).min(file.len());
+        Ok(Bytes::copy_from_slice(
+            &file[from..(from + len).min(file.len())],
+        ))
+    }
+
+    /// With what an index ends with, and a bookmark.
+    fn recover_with(
+        &self,
+        checkpoint: Option<Checkpoint>,
+        bookmark: &[u8],
+        last_row: Option<&Row>,
+    ) -> Result<Recovered, Damage> {
+        let mut recovery = Recovery::new(CLUSTER, 1 << 20, None, checkpoint, Version::LAST);
+        recovery.skip_to(bookmark, &mut |id, offset, len| self.read(id, offset, len));
         let last = self.files.keys().max().copied();
-        for (id, file) in &self.files {
-            let mut read = |offset: u64, len: usize| {
-                let from = (offset as usize).min(file.len());
-                let to = (from + len).min(file.len());
-                Ok(Bytes::copy_from_slice(&file[from..to]))
-            };
+        for (id, file) in self.files.range(recovery.from_segment().0..) {
+            let mut read = |offset, len| self.read(SegmentId(*id), offset, len);
             let is_last = Some(*id) == last;
             let len = file.len() as u64;
             recovery.segment(SegmentId(*id), len, is_last, &mut read, &mut |_| {})?;
         }
-        recovery.finish(None)
+        recovery.finish(last_row)
     }
 }
 
@@ -446,25 +461,88 @@ fn a_log_that_ends_before_its_index_is_damaged() {
     ]);
     let last = log.disk.recover().expect("no damage").metas.pop_back();
     let row = last.expect("three entries").row;
-    let mut recover = |last_row: Option<&Row>| {
-        let mut recovery = Recovery::new(CLUSTER, 1 << 20, None, None, Version::LAST);
-        let file = log.disk.files.get_mut(&1).expect("the segment");
-        let len = file.len();
-        let mut read = |offset: u64, len: usize| {
-            let from = (offset as usize).min(file.len());
-            let to = (from + len).min(file.len());
-            Ok(Bytes::copy_from_slice(&file[from..to]))
-        };
-        recovery.segment(SegmentId(1), len as u64, true, &mut read, &mut |_| {})?;
-        let found = recovery.finish(last_row).map(|recovered| found(&recovered));
-        let from = row.span.offset as usize - RECORD_HEADER_LEN as usize;
-        file[from..].fill(0);
-        found
+    let recover = |log: &Log, checkpoint| log.disk.recover_with(checkpoint, &[], Some(&row));
+    assert_eq!(
+        found(&recover(&log, None).expect("no damage")),
+        [(1, 1), (2, 1), (3, 1)]
+    );
+    recover(&log, Some(behind(&row))).expect("no damage");
+    let from = (row.span.offset - RECORD_HEADER_LEN) as usize;
+    log.disk.files.get_mut(&1).expect("the segment")[from..].fill(0);
+    // After a planned stop there is a checkpoint behind it, and no entry has to be read.
+    for checkpoint in [None, Some(behind(&row))] {
+        let damage = recover(&log, checkpoint).expect_err("its last record is gone");
+        assert_eq!(damage.segment, SegmentId(1));
+        assert!(damage.what.contains("the index has entry 3"), "{damage}");
+    }
+}
+
+/// The checkpoint behind an entry, in a log of one term.
+fn behind(row: &Row) -> Checkpoint {
+    let mut applied = Recovered::default().applied;
+    applied.index = row.index;
+    Checkpoint {
+        applied,
+        segment: row.span.segment,
+        offset: row.span.offset,
+        terms: vec![(Index(1), row.term)],
+    }
+}
+
+#[test]
+fn a_bookmark_spares_a_start_the_log_only_if_it_is_sound_and_of_this_log() {
+    let mut log = Log::new();
+    for index in 1..=30 {
+        log.append(index, 1, 600);
+        log.sync();
+    }
+    let whole = log.disk.recover().expect("no damage");
+    let row = |index: usize| whole.metas[index - 1].row.clone();
+    let bookmark = |row: Row| {
+        let put = [IndexOp::Checkpoint(Box::new(behind(&row)))];
+        let mut bookmarks = Bookmarks::default();
+        let first = bookmarks.next(&put).expect("the first of its segment");
+        assert_eq!(bookmarks.next(&put), None);
+        first
     };
-    assert_eq!(recover(Some(&row)), Ok(vec![(1, 1), (2, 1), (3, 1)]));
-    let damage = recover(Some(&row)).expect_err("its last record is gone");
-    assert_eq!(damage.segment, SegmentId(1));
-    assert!(damage.what.contains("the index has entry 3"), "{damage}");
+    let start = |checkpoint: Option<usize>, bookmark: &[u8]| {
+        let checkpoint = checkpoint.map(|index| behind(&row(index)));
+        let found = log
+            .disk
+            .recover_with(checkpoint, bookmark, None)
+            .expect("no damage");
+        assert_eq!((found.end, found.hard), (whole.end, whole.hard));
+        assert_eq!(found.metas.back().map(|last| &last.row), Some(&row(30)));
+        (found.applied.index.0, found.unindexed)
+    };
+    let right = bookmark(row(28));
+    assert_eq!(start(None, &right), (28, Some(SegmentId(1))));
+    assert_eq!(start(Some(8), &right), (28, Some(row(8).span.segment)));
+    assert_eq!(
+        start(Some(24), &right),
+        (24, None),
+        "little is read at once"
+    );
+    assert_eq!(start(Some(29), &right), (29, None));
+
+    let (index, term, segment) = (Index(20), Term(2), SegmentId(99));
+    let span = Span {
+        segment,
+        ..row(28).span
+    };
+    let others = [
+        Row { index, ..row(28) },
+        Row { term, ..row(28) },
+        Row { span, ..row(28) },
+    ];
+    let spoiled = (0..right.len()).flat_map(|at| {
+        let mut flipped = right.clone();
+        flipped[at] ^= 1;
+        [flipped, right[..at].to_vec()]
+    });
+    for wrong in others.into_iter().map(bookmark).chain(spoiled) {
+        assert_eq!(start(None, &wrong), (0, None));
+    }
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use kingbus_core::node::index::Row;
 use kingbus_core::node::port::Input;
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::Index;
 use kingbus_sim::disk::Disk;
+use kingbus_sim::disk::open::Opened;
 use kingbus_sim::oracles::{Violation, a_crash_is_not_damage, cannot_read, damage_is_noticed};
 use kingbus_sim::plant::Plant;
 use kingbus_sim::schedule::{BadReads, CLUSTER, Moment};
@@ -59,8 +59,8 @@ impl World {
         let flaw =
             flaw.filter(|_| opened.recovered.passed.is_none() && !host.disk.segments.is_patched());
         damage_is_noticed(node, flaw.map(|flaw| format!("{flaw:?}")))?;
+        self.applied_at_the_start(node, &opened)?;
         let recovered = opened.recovered;
-        self.applied_at_the_start(node, recovered.applied.index)?;
         let disk = &self.hosts[node].disk;
         let body = |row: &Row| disk.row_body(row);
         self.oracles
@@ -84,13 +84,12 @@ impl World {
 
     /// A record says of what is committed as much as its entry came with: a node may recover as applied what
     /// no running node has applied.
-    fn applied_at_the_start(&mut self, node: usize, applied: Index) -> Result<(), Violation> {
-        let state = &self.oracles.state;
+    fn applied_at_the_start(&mut self, node: usize, opened: &Opened) -> Result<(), Violation> {
+        let (state, applied) = (&self.oracles.state, opened.recovered.applied.index);
         if state.last().is_some_and(|(last, _)| applied <= last) {
             return Ok(());
         }
-        let index = &self.hosts[node].disk.index;
-        for row in index.rows(state.next(node), applied.next(), usize::MAX) {
+        for row in opened.rows(&self.hosts[node].disk, state.next(node)) {
             let body = self.hosts[node].disk.row_body(&row);
             self.oracles.applied(node, &row, &body, &self.sources)?;
             self.members_applied(node, &row)?;

@@ -9,7 +9,7 @@ use crate::schedule::{Harm, Structure};
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 191] = [
+pub const EXPECTED: [&str; 195] = [
     "account_of_the_log_used",
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
@@ -18,6 +18,8 @@ pub const EXPECTED: [&str; 191] = [
     "all_voters_replaced",
     "append_rejected",
     "archive_asked",
+    "archive_away",
+    "archive_gave_a_copy",
     "binlog_file_begun",
     "bytes_of_the_source_lost",
     "came_to_rest",
@@ -180,7 +182,9 @@ pub const EXPECTED: [&str; 191] = [
     "source_switched_to_lower_file_numbers",
     "standby_promoted",
     "started_behind_a_seal",
+    "started_far_ahead_of_the_index",
     "started_from_a_checkpoint",
+    "started_from_the_bookmark",
     "started_inside_a_purge",
     "started_inside_a_transaction",
     "started_with_known_damage",

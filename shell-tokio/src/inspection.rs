@@ -39,7 +39,7 @@ pub(crate) fn inspect(
         .then(|| Index::open(&index).and_then(Comparison::new))
         .transpose();
     let (mut wrong, mut executed) = (Vec::new(), None);
-    let read = read_log(&files, &segments, cluster, None, &mut |ops| {
+    let read = read_log(&files, &segments, cluster, (None, &[]), &mut |ops| {
         for op in ops {
             if let Ok(Some(comparison)) = &mut compared
                 && let Err(error) = comparison.take(&op)

@@ -177,11 +177,11 @@ fn missing(own: &Found) -> String {
 async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
     let (answers, mut answered) = mpsc::unbounded_channel();
     let reader = Reader::new(
-        opened.files.clone(),
+        opened.shelf.files.clone(),
         Arc::new(Cache::new(0)),
         answers.clone(),
     );
-    let mut disk = Disk::start(opened.files, opened.index, &reader, answers);
+    let mut disk = Disk::start(opened.shelf, &reader, answers);
     let writing = async {
         for effect in effects {
             let mut waits = matches!(effect, DiskEffect::Write { .. });

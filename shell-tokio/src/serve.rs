@@ -134,7 +134,7 @@ pub async fn serve(
     manager.ready();
     tokio::spawn(manager.clone().keep_alive(base.ports.requests.clone()));
     let data = folder.path().to_owned();
-    let opened = os::blocking(move || opening::open(&data, uuid)).await;
+    let opened = os::blocking(move || opening::open_soon(&data, uuid)).await;
     match opened.ok_or("the log cannot be opened; see above")? {
         Ok(opened) => base.run_node(opened, answers, inputs, stop).await,
         Err(Trouble::Damaged(damage)) => {
@@ -155,7 +155,7 @@ impl Base<'_> {
     ) -> Result<(), String> {
         let config = self.config;
         let cache = Arc::new(Cache::new(disk::CACHE_BYTES_MAX));
-        let reader = Reader::new(opened.files.clone(), cache, answers.clone());
+        let reader = Reader::new(opened.shelf.files.clone(), cache, answers.clone());
         let requests = Arc::new(Requests::new(self.inbox.clone()));
         self.ports.node_begins(reader.clone(), requests.clone());
         let outlets = Outlets {
@@ -164,7 +164,7 @@ impl Base<'_> {
             replicas: self.ports.registry.clone(),
             serving: self.ports.serving.clone(),
             accounts: self.ports.accounts.clone(),
-            disk: Disk::start(opened.files, opened.index, &reader, answers),
+            disk: Disk::start(opened.shelf, &reader, answers),
             requests: requests.clone(),
         };
         let node_config = node_config(self.config, &self.identity);

@@ -5,15 +5,11 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Files smaller than this are no segments.
-const SEGMENT_BYTES_MIN: u64 = 1 << 20;
-
 /// The node's segment files, oldest first.
 pub fn segments(data: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    collect(data, &mut |path, is_index| {
-        let long = fs::metadata(path).is_ok_and(|meta| meta.len() >= SEGMENT_BYTES_MIN);
-        if long && !is_index {
+    collect(data, &mut |path, _| {
+        if path.extension().is_some_and(|ending| ending == "seg") {
             found.push(path.to_owned());
         }
     });

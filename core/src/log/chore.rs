@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::check::{self, Checked};
 use super::pages::Pages;
+use super::patch;
 use super::record::{RECORD_HEADER_LEN, record_len};
-use super::{patch, reindex};
+use super::reindex::{self, Reindexed};
 use crate::gtid::Uuid;
 use crate::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use crate::types::{DiskId, Index, SegmentId, Span, Term};
@@ -90,8 +91,8 @@ pub enum Chore {
     Lend(Index, Index, Vec<Row>),
     /// Makes the next part of a new index.
     Reindex {
-        /// The last segment that earlier parts have read; None: this is the first part.
-        read: Option<SegmentId>,
+        /// How far earlier parts are; None: this is the first part.
+        read: Option<Reindexed>,
         /// The end of what is durable.
         durable: Place,
         /// Bytes of log between two checkpoints.
@@ -108,8 +109,8 @@ pub enum Done {
     Checked(Box<Checked>),
     /// Of `Lend`: the sound entries, and the first body that is not.
     Lent(Vec<Spare>, Option<Span>),
-    /// Of `Reindex`: the last segment that was read; None: the index is whole.
-    Reindexed(Option<SegmentId>),
+    /// Of `Reindex`: how far it is; None: the index is whole.
+    Reindexed(Option<Reindexed>),
     /// Of `Reindex`: this segment cannot be read, and why.
     Stuck(SegmentId, String),
     /// Of `Note`.

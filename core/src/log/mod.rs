@@ -1,6 +1,7 @@
 //! The log on disk: records in segments, where they go, how they are read back after a crash, and repaired.
 
 mod beginning;
+mod bookmark;
 mod check;
 mod chore;
 mod pages;
@@ -13,6 +14,7 @@ mod stored;
 mod writer;
 
 pub use beginning::{Beginning, beginning};
+pub use bookmark::Bookmarks;
 pub use check::{Checked, Flaw};
 pub use chore::{CHORE_ROWS_MAX, Chore, Done, Place, Settled, Spare, Store, record_start};
 pub use record::{
@@ -20,6 +22,7 @@ pub use record::{
     SegmentHeader, record_len,
 };
 pub use recovery::{Recovered, Recovery};
+pub use reindex::Reindexed;
 pub use scan::Damage;
 pub use stored::check_body;
 pub use writer::{End, HardState, Layout, SegmentStart, Writer};

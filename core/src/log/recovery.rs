@@ -7,6 +7,8 @@ use raft::eraftpb::{Entry, EntryType};
 use serde::{Deserialize, Serialize};
 
 use super::beginning::Beginning;
+use super::bookmark;
+use super::chore::record_start;
 use super::record::{
     Kind, PATCHED, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader,
 };
@@ -20,6 +22,9 @@ use crate::node::state::count::{Place, count};
 use crate::planted::{Bug, planted};
 use crate::types::{DiskId, Index, SegmentId, Span, Term};
 use crate::version::{Unreadable, Version};
+
+/// Segments that a start reads for the index's sake alone. More are left to the running node.
+const BEHIND_MAX: u64 = 1;
 
 /// Reads segments, in ascending order, after the last checkpoint of the index (or all of them).
 #[derive(Debug)]
@@ -77,6 +82,9 @@ pub struct Recovered {
     pub discard: Vec<SegmentId>,
     /// Where damage was passed over.
     pub passed: Option<(SegmentId, u64)>,
+    /// The index lacks the entries from this segment on. It takes no puts and no questions until the node's
+    /// chores have made it whole.
+    pub unindexed: Option<SegmentId>,
     /// What the node noted of damage and of its scrub; the shell fills it in.
     pub notes: Bytes,
 }
@@ -127,6 +135,26 @@ impl Recovery {
             },
             discard: Vec::new(),
         }
+    }
+
+    /// Goes on from a bookmark instead, if the index is missing or far behind it. Returns whether it does:
+    /// then nothing that is read may be put into the index.
+    pub fn skip_to(
+        &mut self,
+        bookmark: &[u8],
+        read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, String>,
+    ) -> bool {
+        let (from, state) = (self.from.max(SegmentId(1)), &mut self.fold.state);
+        let Some(checkpoint) = bookmark::checkpoint(bookmark, read)
+            .filter(|checkpoint| checkpoint.segment.0 > from.0 + BEHIND_MAX)
+        else {
+            return false;
+        };
+        state.unindexed = Some(from);
+        (self.from, self.makes_index) = (checkpoint.segment, false);
+        self.resumes = checkpoint.offset - RECORD_HEADER_LEN;
+        begin(state, checkpoint);
+        true
     }
 
     /// The first segment to be read; 0 or 1: the first there is.
@@ -222,6 +250,12 @@ impl Recovery {
         Ok(())
     }
 
+    /// The last entry so far.
+    pub(super) fn last(&self) -> Index {
+        let state = &self.fold.state;
+        Index(state.applied.index.0 + state.metas.len() as u64)
+    }
+
     /// The log is committed up to this entry. Returns whether it was read that far.
     pub(super) fn commit(&mut self, last: Index, index: &mut dyn FnMut(Vec<IndexOp>)) -> bool {
         self.fold.apply(last, index);
@@ -231,6 +265,7 @@ impl Recovery {
     /// The state to begin with. `last_row` is the last row of the index: what was applied was durable
     /// before, so a log that ends earlier has lost its end.
     pub fn finish(mut self, last_row: Option<&Row>) -> Result<Recovered, Damage> {
+        let last = self.last();
         if let Some(damage) = self.passed {
             if !self.fold.has_vote || !self.fold.has_beginning {
                 return Err(damage);
@@ -238,12 +273,11 @@ impl Recovery {
             self.fold.state.passed = Some((damage.segment, damage.offset));
         }
         let state = &self.fold.state;
-        let last = Index(state.applied.index.0 + state.metas.len() as u64);
-        if let Some(row) = last_row.filter(|row| row.index > last) {
-            let what = format!(
-                "the index has entry {}, the log ends with entry {last}",
-                row.index
-            );
+        // A checkpoint counts its entry also where the record is gone.
+        let end = (state.end.segment, state.end.offset);
+        if let Some(row) = last_row.filter(|row| row.index > last || record_start(row.span) >= end)
+        {
+            let what = format!("the index has entry {}, the log ends before it", row.index);
             return Err(Damage {
                 segment: row.span.segment,
                 offset: row.span.offset,

@@ -3,9 +3,13 @@
 
 use std::cell::RefCell;
 
+use serde::{Deserialize, Serialize};
+
 use super::beginning::beginning;
 use super::chore::{CHORE_ROWS_MAX, Done, Place, Settled, Store};
 use super::recovery::Recovery;
+use crate::node::base::Base;
+use crate::node::index::IndexOp;
 use crate::planted::{Bug, planted};
 use crate::types::{Index, SegmentId};
 use crate::version::Version;
@@ -13,11 +17,21 @@ use crate::version::Version;
 /// Segments that one part reads for the first time. The node's puts wait meanwhile.
 const SEGMENTS_MAX: u64 = 4;
 
+/// How far a new index is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reindexed {
+    /// The last segment that was read.
+    pub last: SegmentId,
+    /// Those before this one have only purged entries. They give no checkpoint to go on from, and are not
+    /// deleted before there is an index.
+    pub needed: SegmentId,
+}
+
 /// Makes the next part. Error: the new index fails, too.
 pub(super) fn reindex(
     log: &Settled,
     store: &mut dyn Store,
-    before: Option<SegmentId>,
+    before: Option<Reindexed>,
     durable: Place,
     checkpoint_bytes: u64,
 ) -> Result<Done, String> {
@@ -36,6 +50,8 @@ pub(super) fn reindex(
         store.read((id, offset), len)
     });
     ids.retain(|id| (*id, 0) < log.end);
+    let base = begins.as_ref().and_then(|begins| begins.base.as_ref());
+    let first = base.map(Base::first);
     let store = RefCell::new(store);
     let read = |id, offset, len: usize| {
         let len = if id == log.end.0 {
@@ -45,6 +61,9 @@ pub(super) fn reindex(
         };
         store.borrow_mut().read((id, offset), len)
     };
+    let indexed = checkpoint
+        .as_ref()
+        .map_or(SegmentId(0), |checkpoint| checkpoint.segment);
     let mut recovery = Recovery::new(
         log.cluster,
         checkpoint_bytes,
@@ -52,8 +71,17 @@ pub(super) fn reindex(
         checkpoint,
         Version::LAST,
     );
-    let from = recovery.from_segment();
-    let to = SegmentId(from.max(before.unwrap_or(from)).0 + SEGMENTS_MAX);
+    let mut needed = before.map_or(SegmentId(0), |before| before.needed);
+    if recovery.makes_index() {
+        // A purge may have overtaken the index.
+        needed = needed.max(indexed).max(recovery.from_segment());
+    }
+    let from = if recovery.makes_index() {
+        needed
+    } else {
+        recovery.from_segment()
+    };
+    let to = SegmentId(before.map_or(from, |before| before.last.max(from)).0 + SEGMENTS_MAX);
     let (mut ops, mut taken) = (Vec::new(), Ok(()));
     let mut put = |more| {
         ops.extend(more);
@@ -67,6 +95,9 @@ pub(super) fn reindex(
         if let Err(damage) = recovery.segment(id, 0, id == log.end.0, &mut read, &mut put) {
             return Ok(Done::Stuck(id, damage.to_string()));
         }
+        if recovery.makes_index() && first.is_some_and(|first| recovery.last() < first) {
+            needed = SegmentId(id.0 + 1);
+        }
     }
     let is_last = to >= log.end.0;
     if is_last && !planted(Bug::NewIndexEndsEarly) && !recovery.commit(log.applied, &mut put) {
@@ -75,10 +106,18 @@ pub(super) fn reindex(
             format!("the segments end before entry {}", log.applied),
         ));
     }
+    // The index has missed the node's word of a purge or a snapshot, if one came meanwhile.
+    ops.extend(
+        first
+            .filter(|_| is_last && !planted(Bug::NewIndexKeepsPurged))
+            .map(IndexOp::Forget),
+    );
     let store = store.into_inner();
     taken.and_then(|()| store.put(ops))?;
     if is_last {
         store.resume_index();
     }
-    Ok(Done::Reindexed((!is_last).then_some(to)))
+    Ok(Done::Reindexed(
+        (!is_last).then_some(Reindexed { last: to, needed }),
+    ))
 }

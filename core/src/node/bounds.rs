@@ -7,7 +7,7 @@ use super::Node;
 use super::config::{
     CURSOR_ROWS_MAX, DUMPS_MAX, EFFECTS_MAX, FETCHES_MAX, INFLIGHT_MESSAGES_MAX, PENDING_MAX,
     PURGE_READS_MAX, REPLICA_CREDIT_BYTES, REQUESTS_MAX, TERMS_MAX, UNAPPLIED_ENTRIES_MAX,
-    UNINDEXED_MAX,
+    UNINDEXED_BYTES_MAX,
 };
 use super::failover::ORDERS_MAX;
 use super::members::MEMBERS_MAX;
@@ -128,9 +128,9 @@ impl Node {
             ),
             // What is in the log already is still applied.
             (
-                "changes that wait for the index",
+                "bytes that wait for the index",
                 self.upkeep.unindexed,
-                2 * UNINDEXED_MAX,
+                2 * UNINDEXED_BYTES_MAX,
             ),
             (
                 "places to be checked",
@@ -175,7 +175,7 @@ impl Node {
 
     /// Whether the log takes nothing new until the index has caught up.
     pub(super) fn waits_for_index(&self) -> bool {
-        self.upkeep.unindexed >= UNINDEXED_MAX
+        self.upkeep.unindexed >= UNINDEXED_BYTES_MAX
     }
 
     /// Whether a message of another node is left out.

@@ -221,8 +221,8 @@ pub const PENDING_MAX: usize = 1_024;
 /// Entries that are in the log and not applied. With more, a leader takes nothing new.
 pub const UNAPPLIED_ENTRIES_MAX: usize = 16_384;
 
-/// Changes that wait for the index. With more, the log takes nothing new.
-pub const UNINDEXED_MAX: usize = 1 << 17;
+/// Memory of the changes that wait for the index. With more, the log takes nothing new.
+pub const UNINDEXED_BYTES_MAX: usize = 64 << 20;
 
 /// Questions to the disk on behalf of Raft at once. What it wants beyond them it wants again later.
 pub const FETCHES_MAX: usize = 64;

@@ -273,7 +273,7 @@ impl Node {
             DiskInput::Body { token, body } => self.body_read(token, body),
             DiskInput::Unreadable { span, text } => self.unreadable(span, text),
             DiskInput::IndexFailed(why) => self.index_failed(why),
-            DiskInput::Unindexed(changes) => self.upkeep.unindexed = changes,
+            DiskInput::Unindexed(bytes) => self.upkeep.unindexed = bytes,
             DiskInput::Done(done) => self.chore_done(done),
         }
     }

@@ -397,7 +397,7 @@ pub enum DiskInput {
     },
     /// The index failed, for this reason. It drops puts and questions until a chore has made it anew.
     IndexFailed(String),
-    /// So many changes wait for the index; told while they are many, and once after that.
+    /// So many bytes wait for the index; told while they are many, and once after that.
     Unindexed(usize),
     /// Answer to `Chore`.
     Done(Done),

@@ -28,7 +28,10 @@ impl Disk {
         let other = read(rng.pick(if parts.len() > 1 { &parts } else { &known }));
         match structure {
             Structure::Index => self.index.rot(rng),
-            Structure::Notes => spoil(&mut self.notes, rng, harm, &other),
+            Structure::Notes => {
+                spoil(&mut self.bookmark, &mut rng.clone(), harm, &other);
+                spoil(&mut self.notes, rng, harm, &other)
+            }
             _ if parts.is_empty() => false,
             _ => {
                 let part = rng.pick(&parts);

@@ -6,6 +6,7 @@ use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_core::types::{Index as EntryIndex, SegmentId};
 use kingbus_core::version::Version;
 
+use super::open::Begin;
 use super::{Disk, FAILING_PPM, INPUT_OUTPUT_ERROR, Index};
 use crate::schedule::{BadReads, CLUSTER, Settings};
 
@@ -33,7 +34,7 @@ impl Disk {
         if !self.segments.is_flawed() {
             return None;
         }
-        let ops = match self.recover(CLUSTER, world.checkpoint_bytes, Version::LAST, None) {
+        let ops = match self.recover(CLUSTER, world.checkpoint_bytes, Version::LAST, Begin::Early) {
             Ok((_, ops)) => ops,
             Err(damage) => return Some(damage.to_string()),
         };

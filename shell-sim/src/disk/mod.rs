@@ -11,7 +11,7 @@ pub mod open;
 mod segments;
 
 use bytes::Bytes;
-use kingbus_core::log::{RECORD_HEADER_LEN, check_body};
+use kingbus_core::log::{Bookmarks, RECORD_HEADER_LEN, check_body};
 use kingbus_core::node::index::{Content, IndexOp, Row};
 use kingbus_core::types::{SegmentId, Span};
 
@@ -54,6 +54,9 @@ pub struct Disk {
     pub index_gone: bool,
     /// What the node noted of damage and of its scrub.
     notes: Vec<u8>,
+    /// The last bookmark, and what the running process knows of it.
+    bookmark: Vec<u8>,
+    bookmarks: Bookmarks,
     /// Whether the node has ever read back some of its log.
     pub has_checked: bool,
     /// Reads are fast.
@@ -76,6 +79,8 @@ impl Disk {
             bad_reads: None,
             index_gone: false,
             notes: Vec::new(),
+            bookmark: Vec::new(),
+            bookmarks: Bookmarks::default(),
             has_checked: false,
             healed: false,
             lies: false,
@@ -172,6 +177,9 @@ impl Disk {
 
     /// Puts a batch into the index.
     pub fn put(&mut self, ops: Vec<IndexOp>, world: &Settings) {
+        if let Some(bookmark) = self.bookmarks.next(&ops) {
+            self.bookmark = bookmark;
+        }
         if self.index_gone {
             return;
         }

@@ -2,9 +2,9 @@
 //! does not cover, and the index gets what it lacks.
 
 use kingbus_core::gtid::Uuid;
-use kingbus_core::log::{Damage, Recovered, Recovery, beginning};
-use kingbus_core::node::index::{Checkpoint, IndexOp};
-use kingbus_core::types::SegmentId;
+use kingbus_core::log::{Bookmarks, Damage, Recovered, Recovery, beginning};
+use kingbus_core::node::index::{IndexOp, Row};
+use kingbus_core::types::{Index as EntryIndex, SegmentId};
 use kingbus_core::version::Version;
 
 use super::{Disk, INPUT_OUTPUT_ERROR};
@@ -14,21 +14,47 @@ use crate::schedule::BadReads;
 pub struct Opened {
     /// For the node.
     pub recovered: Recovered,
-    /// Batches for the index, in order; they are in it already.
+    /// Batches for the index, in order; they are in it already, unless it is far behind.
     pub ops: Vec<Vec<IndexOp>>,
     /// Bytes other than 0 behind the last record: a torn tail that was cut.
     pub cut_bytes: u64,
 }
 
+impl Opened {
+    /// The rows from an entry to the last applied one, as far as the index or the recovery has them.
+    pub fn rows(&self, disk: &Disk, from: EntryIndex) -> Vec<Row> {
+        let to = self.recovered.applied.index.next();
+        let mut rows = disk.index.rows(from, to, usize::MAX);
+        let next = rows.last().map_or(from, |row| row.index.next());
+        rows.extend(self.ops.iter().flatten().filter_map(|op| match op {
+            IndexOp::Row(row) if row.index >= next => Some(row.clone()),
+            _ => None,
+        }));
+        rows
+    }
+}
+
+/// Where a recovery begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Begin {
+    /// As at a start: at the index's last checkpoint, or at the bookmark.
+    Late,
+    /// Where the log does.
+    Early,
+}
+
 impl Disk {
-    /// The first segment that an opening reads, when every byte is what was written.
+    /// The first segment that an opening reads, when the log's beginning is what was written.
     pub fn read_from(&self, cluster: Uuid, checkpoint_bytes: u64) -> SegmentId {
         let segments = &self.segments;
         let mut read = |id, offset, len| Ok(segments.read_as_written(id, offset, len));
         let beginning = beginning(cluster, &self.ids(), &mut read);
         let checkpoint = self.index.last_checkpoint();
         let knows = Version::LAST;
-        Recovery::new(cluster, checkpoint_bytes, beginning, checkpoint, knows).from_segment()
+        let mut recovery = Recovery::new(cluster, checkpoint_bytes, beginning, checkpoint, knows);
+        let mut read = |id, offset, len| Ok(segments.read(id, offset, len as u64));
+        recovery.skip_to(&self.bookmark, &mut read);
+        recovery.from_segment()
     }
 
     /// The first segment of the log, as what is durable says.
@@ -44,13 +70,13 @@ impl Disk {
         list.map(|(id, _)| id).collect()
     }
 
-    /// What a recovery from this checkpoint gives, and what it has for the index. Changes nothing.
+    /// What a recovery gives, and what it has for the index. Changes nothing.
     pub fn recover(
         &self,
         cluster: Uuid,
         checkpoint_bytes: u64,
         knows: Version,
-        checkpoint: Option<Checkpoint>,
+        begin: Begin,
     ) -> Result<(Recovered, Vec<Vec<IndexOp>>), Damage> {
         let failing = self.bad_reads == Some(BadReads::Failing);
         let segments = &self.segments;
@@ -59,7 +85,14 @@ impl Disk {
             false => Ok(segments.read(id, offset, len as u64)),
         };
         let beginning = beginning(cluster, &self.ids(), &mut read);
+        let checkpoint = self
+            .index
+            .last_checkpoint()
+            .filter(|_| begin == Begin::Late);
         let mut recovery = Recovery::new(cluster, checkpoint_bytes, beginning, checkpoint, knows);
+        if begin == Begin::Late {
+            recovery.skip_to(&self.bookmark, &mut read);
+        }
         let list = self.segments.list();
         let last = list.last().map(|(id, _)| *id);
         let mut ops = Vec::new();
@@ -82,14 +115,11 @@ impl Disk {
         checkpoint_bytes: u64,
         knows: Version,
     ) -> Result<Opened, Damage> {
-        let (mut recovered, ops) = self.recover(
-            cluster,
-            checkpoint_bytes,
-            knows,
-            self.index.last_checkpoint(),
-        )?;
+        let (mut recovered, ops) = self.recover(cluster, checkpoint_bytes, knows, Begin::Late)?;
         recovered.notes = self.notes.clone().into();
-        for batch in &ops {
+        self.bookmarks = Bookmarks::default();
+        self.index_gone = recovered.unindexed.is_some();
+        for batch in ops.iter().filter(|_| !self.index_gone) {
             self.index.put(batch.clone());
         }
         for segment in &recovered.discard {

@@ -109,6 +109,8 @@ settings! {
     hot_bytes = 32 << 20,
     /// Seconds in which the scrub finds damage, in a schedule in which stored bytes go bad or reads fail.
     scrub_s = 6,
+    /// 1: an archive has all binlog, for repairs.
+    archive = 0,
     /// Rows of the index that one read gives at most.
     read_rows_max = 256,
     /// At a crash: unsynced writes that survive.

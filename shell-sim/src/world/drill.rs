@@ -2,6 +2,7 @@
 
 use super::{CLUSTER, World};
 use crate::disk::Disk;
+use crate::disk::open::Begin;
 use crate::oracles::{Violation, damage_is_noticed};
 use crate::rng::Rng;
 use crate::schedule::Harm;
@@ -32,13 +33,12 @@ impl World {
             return Ok(());
         };
         let recover = |disk: &Disk| {
-            let checkpoint = disk.index.last_checkpoint();
             let (found, _) = disk
                 .recover(
                     CLUSTER,
                     self.schedule.settings.checkpoint_bytes,
                     Version::LAST,
-                    checkpoint,
+                    Begin::Late,
                 )
                 .ok()?;
             Some((

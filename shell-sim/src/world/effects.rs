@@ -5,7 +5,7 @@ use kingbus_core::chunk::Part;
 use kingbus_core::log::{Kind, RecordHeader};
 use kingbus_core::node::index::{Content, IndexOp, Row};
 use kingbus_core::node::port::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
+    AdminEffect, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
 };
 use kingbus_core::types::{SegmentId, Slice};
 
@@ -129,13 +129,8 @@ impl World {
                 token: token @ DBA_TOKENS..,
             } => self.dba_answered(token, effect),
             AdminEffect::Found { token, found } => self.consumer_found(token, Some(*found)),
-            AdminEffect::Want { first, .. } => {
-                self.probes.hit("archive_asked");
-                let input = Box::new(Input::Admin(AdminInput::Spares {
-                    first,
-                    spares: Some(Vec::new()),
-                }));
-                self.after(0, Event::Input { node, life, input });
+            AdminEffect::Want { first, rows, .. } => {
+                self.archive_asked(node, life, first, &rows);
                 Ok(())
             }
             AdminEffect::Schemas { .. } => unreachable!("no operator here asks for this"),

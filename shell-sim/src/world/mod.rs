@@ -1,6 +1,7 @@
 //! The world: a heap of events, nodes and models between which they go, oracles that watch.
 
 mod admin;
+mod archive;
 mod calm;
 mod consumer;
 mod damage;

@@ -8,6 +8,7 @@ use kingbus_core::types::{Index, SegmentId};
 use super::host::Process;
 use super::{Event, TICK_US, World};
 use crate::disk::Disk;
+use crate::disk::open::Opened;
 use crate::oracles::{Shell, Violation};
 use crate::plant::Plant;
 use crate::schedule::Moment;
@@ -53,7 +54,7 @@ impl World {
         if self.dies_starting(node)? {
             return Ok(None);
         }
-        self.applied_at_the_start(node, opened.recovered.applied.index)?;
+        self.applied_at_the_start(node, &opened)?;
         let interrupted = self.oracles.logs.interrupted;
         let disk = &self.hosts[node].disk;
         let body = |row: &Row| disk.row_body(row);
@@ -116,8 +117,8 @@ impl World {
 
     /// A record says of what is committed as much as its entry came with: a node may recover as applied what
     /// no running node has applied.
-    fn applied_at_the_start(&mut self, node: usize, applied: Index) -> Result<(), Violation> {
-        for row in self.unseen_rows(node, applied) {
+    fn applied_at_the_start(&mut self, node: usize, opened: &Opened) -> Result<(), Violation> {
+        for row in self.unseen_rows(node, opened) {
             self.entry_applied(node, &row)?;
             self.members_applied(node, &row)?;
             self.probes.hit("applied_first_at_a_start");
@@ -126,19 +127,21 @@ impl World {
     }
 
     /// What the node has not applied while it ran, if some of it no node has.
-    fn unseen_rows(&self, node: usize, applied: Index) -> Vec<Row> {
-        let state = &self.oracles.state;
+    fn unseen_rows(&self, node: usize, opened: &Opened) -> Vec<Row> {
+        let (state, applied) = (&self.oracles.state, opened.recovered.applied.index);
         if state.last().is_some_and(|(last, _)| applied <= last) {
             return Vec::new();
         }
-        let index = &self.hosts[node].disk.index;
-        index.rows(state.next(node), applied.next(), usize::MAX)
+        opened.rows(&self.hosts[node].disk, state.next(node))
     }
 
     fn probe_recovery(&mut self, checkpoint: bool, recovered: &Recovered, ops: &[Vec<IndexOp>]) {
         let probes = &mut self.probes;
         probes.hit_if(checkpoint, "started_from_a_checkpoint");
         probes.hit_if(!checkpoint, "started_without_a_checkpoint");
+        let skips = recovered.unindexed.is_some();
+        probes.hit_if(skips && checkpoint, "started_far_ahead_of_the_index");
+        probes.hit_if(skips && !checkpoint, "started_from_the_bookmark");
         probes.hit_if(!ops.is_empty(), "index_was_behind_the_log");
         let inside = recovered.applied.first() > recovered.begins.max(Index(1));
         probes.hit_if(inside, "started_inside_a_purge");

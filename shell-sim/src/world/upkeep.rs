@@ -187,9 +187,10 @@ impl World {
             .flat_map(|damage| damage.first..=damage.last.min(status.applied));
         !self.hosts[node].disk.segments.is_flawed()
             || entries.all(|entry| {
-                (0..self.hosts.len())
-                    .filter(helps)
-                    .any(|other| self.hosts[other].disk.has_sound(Index(entry)))
+                self.is_archived(node, entry)
+                    || (0..self.hosts.len())
+                        .filter(helps)
+                        .any(|other| self.hosts[other].disk.has_sound(Index(entry)))
             })
     }
 
@@ -247,7 +248,13 @@ impl World {
                 .filter(|_| !damage.lost),
         };
         self.hosts[node].upkeep.witness = Some((entries, witness));
-        only_what_nobody_has_is_lost(node, damage, witness)
+        let is_archived =
+            || (damage.first..=damage.last).all(|entry| self.is_archived(node, entry));
+        let owner = match witness.filter(|_| damage.lost) {
+            Some(witness) => Some(format!("node {}", witness + 1)),
+            None => (damage.lost && is_archived()).then(|| "the archive".to_owned()),
+        };
+        only_what_nobody_has_is_lost(node, damage, owner)
     }
 
     fn watch_leader(&mut self, node: usize, status: &Status) -> Result<(), Violation> {

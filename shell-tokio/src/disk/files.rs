@@ -1,4 +1,5 @@
 //! The segment files: `log/%016x.seg`, made at their full length, some of them held open.
+//! `log/next` is the file that the next one gets.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -11,6 +12,9 @@ use kingbus_core::types::SegmentId;
 
 use super::shortage::patiently;
 use crate::os::{self, File, OpenOptions};
+
+/// The name of the file that is made before its segment begins.
+const NEXT: &str = "next";
 
 /// Files held open at once.
 const OPEN_MAX: usize = 32;
@@ -28,6 +32,8 @@ pub struct Files {
     open: Mutex<BTreeMap<SegmentId, Arc<File>>>,
     /// Segments before this one are purged.
     first: AtomicU64,
+    /// The length of the file `next`, while that is ready.
+    next: Mutex<Option<u64>>,
 }
 
 impl Files {
@@ -41,6 +47,7 @@ impl Files {
             folder: folder.to_owned(),
             open: Mutex::default(),
             first: AtomicU64::new(0),
+            next: Mutex::default(),
         })
     }
 
@@ -62,7 +69,11 @@ impl Files {
             let name = entry.file_name();
             let id = name.to_str().and_then(|name| name.strip_suffix(".seg"));
             if let Some(id) = id.and_then(|id| u64::from_str_radix(id, 16).ok()) {
-                found.insert(SegmentId(id), entry.metadata()?.len());
+                match entry.metadata() {
+                    // It was purged just now.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    file => drop(found.insert(SegmentId(id), file?.len())),
+                }
             }
         }
         Ok(found)
@@ -73,29 +84,55 @@ impl Files {
     pub fn settle(&self, segment: SegmentId) -> io::Result<()> {
         let file = self.get(segment)?;
         os::settle(&file)?;
-        patiently(|| os::sync_folder(&self.folder))
+        self.sync_names()
     }
 
-    /// Makes a segment file whose blocks are all allocated, durably.
+    /// Makes a segment file whose blocks are all allocated, durably: of the file `next`, if that is ready.
     pub fn create(&self, segment: SegmentId, len: u64) -> io::Result<()> {
-        let path = self.path(segment);
-        let file = patiently(|| {
-            OpenOptions::new()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .open(&path)
-        })?;
-        if let Err(error) = os::allocate(&file, len) {
-            // What was allocated goes back to those who can use it.
-            file.set_len(0)?;
-            return Err(error);
+        let (path, early) = (self.path(segment), self.folder.join(NEXT));
+        let mut next = self.next();
+        let is_made = match next.take() {
+            Some(ready) if ready == len => os::rename(&early, &path).is_ok(),
+            Some(_) => {
+                // Its room may be needed.
+                let _ = os::remove_file(&early);
+                false
+            }
+            None => false,
+        };
+        drop(next);
+        if !is_made {
+            self.hold(segment, Arc::new(allocated(&path, len)?));
         }
-        file.sync_all()?;
-        patiently(|| os::sync_folder(&self.folder))?;
-        self.hold(segment, Arc::new(file));
+        self.sync_names()
+    }
+
+    /// Makes the file `next`, unless it is ready. One thread alone may call this.
+    pub(super) fn prepare_next(&self, len: u64) -> io::Result<()> {
+        if *self.next() != Some(len) {
+            self.discard_next();
+            allocated(&self.folder.join(NEXT), len)?;
+            self.sync_names()?;
+            *self.next() = Some(len);
+        }
         Ok(())
+    }
+
+    /// Deletes the file `next`. No record is ever written to it.
+    pub(crate) fn discard_next(&self) {
+        *self.next() = None;
+        // One that stays is made anew before it is used.
+        let _ = os::remove_file(self.folder.join(NEXT));
+    }
+
+    /// The length of the file `next`, if that is ready.
+    pub(super) fn next(&self) -> std::sync::MutexGuard<'_, Option<u64>> {
+        self.next.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes durable which files there are.
+    fn sync_names(&self) -> io::Result<()> {
+        patiently(|| os::sync_folder(&self.folder))
     }
 
     /// Deletes segment files, durably: one that came back after a crash could be taken for damage.
@@ -108,7 +145,7 @@ impl Files {
         if segments.is_empty() {
             return Ok(());
         }
-        patiently(|| os::sync_folder(&self.folder))
+        self.sync_names()
     }
 
     /// What is before this segment is about to be deleted.
@@ -160,6 +197,25 @@ impl Files {
     fn held(&self) -> std::sync::MutexGuard<'_, BTreeMap<SegmentId, Arc<File>>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A file of zeros whose blocks are all allocated, durably, in the place of any that was there.
+fn allocated(path: &Path, len: u64) -> io::Result<File> {
+    let file = patiently(|| {
+        OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(path)
+    })?;
+    if let Err(error) = os::allocate(&file, len) {
+        // What was allocated goes back to those who can use it.
+        file.set_len(0)?;
+        return Err(error);
+    }
+    file.sync_all()?;
+    Ok(file)
 }
 
 /// Up to `len` bytes at `offset`, fewer only at the end of the file.

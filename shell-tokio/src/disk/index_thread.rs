@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kingbus_core::log::Done;
+use kingbus_core::log::{Bookmarks, Done};
 use kingbus_core::node::index::IndexOp;
 use kingbus_core::node::port::{DiskEffect, DiskInput};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::Answers;
 use super::index::IndexError;
 use super::reader::Reader;
-use super::shelf::Shelf;
+use super::shelf::{BOOKMARK, Shelf};
 use super::space::Space;
+use super::{Answers, bytes_of};
 
 /// Pause before a full disk is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
@@ -23,11 +23,12 @@ const FULL_PAUSE: Duration = Duration::from_millis(500);
 /// The state of the thread.
 pub(super) struct IndexThread {
     pub(super) shelf: Shelf,
+    pub(super) bookmarks: Bookmarks,
     pub(super) reader: Reader,
     pub(super) answers: Answers,
     pub(super) space: Arc<Space>,
     pub(super) stop: Arc<AtomicBool>,
-    /// Changes in its queue.
+    /// Bytes in its queue.
     pub(super) unindexed: Arc<AtomicUsize>,
 }
 
@@ -38,7 +39,10 @@ impl IndexThread {
             let answer = match job {
                 DiskEffect::Index(ops) => {
                     let put = self.put(&ops).await;
-                    self.unindexed.fetch_sub(ops.len(), Ordering::Relaxed);
+                    self.unindexed.fetch_sub(bytes_of(&ops), Ordering::Relaxed);
+                    if let Some(bookmark) = self.bookmarks.next(&ops) {
+                        self.shelf.keep(BOOKMARK, &bookmark);
+                    }
                     put.map(|()| None)
                 }
                 question => self.answer(question),

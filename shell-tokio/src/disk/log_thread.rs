@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kingbus_core::node::port::DiskInput;
 use kingbus_core::types::SegmentId;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::mpsc::{Sender, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep};
 
 use super::Answers;
@@ -60,6 +60,10 @@ pub(super) struct LogThread {
     answers: Answers,
     /// To the thread that deletes the segments before the one it is told.
     purge: UnboundedSender<SegmentId>,
+    /// To the thread that makes the next segment's file, of the length that it is told.
+    next: Sender<u64>,
+    /// The segment that is written to, and its length until that thread is told.
+    open: (SegmentId, Option<u64>),
     space: Arc<Space>,
     stop: Arc<AtomicBool>,
     /// Written to since they were last made durable.
@@ -74,7 +78,7 @@ impl LogThread {
         files: Arc<Files>,
         cache: Arc<Cache>,
         answers: Answers,
-        purge: UnboundedSender<SegmentId>,
+        (purge, next): (UnboundedSender<SegmentId>, Sender<u64>),
         (space, stop): (Arc<Space>, Arc<AtomicBool>),
     ) -> LogThread {
         LogThread {
@@ -82,6 +86,8 @@ impl LogThread {
             cache,
             answers,
             purge,
+            next,
+            open: (SegmentId(0), None),
             space,
             stop,
             dirty: BTreeMap::new(),
@@ -196,9 +202,21 @@ impl LogThread {
         self.full = None;
         let len = parts.iter().map(|part| part.len() as u64).sum();
         self.ahead.written(segment, offset + len, len);
+        self.ask_for_next(segment, &file, offset + len);
         self.dirty.insert(segment, file);
         self.cache.written(parts);
         Ok(())
+    }
+
+    /// Has the next segment's file made when this one is half full: a small log takes no room for two.
+    fn ask_for_next(&mut self, segment: SegmentId, file: &File, end: u64) {
+        if self.open.0 != segment {
+            self.open = (segment, file.metadata().ok().map(|file| file.len()));
+        }
+        if let Some(len) = self.open.1.take_if(|len| end > *len / 2) {
+            // A thread that is behind has been told already.
+            let _ = self.next.try_send(len);
+        }
     }
 
     async fn wait_for_space(
@@ -241,9 +259,14 @@ impl LogThread {
 
 #[cfg(test)]
 mod tests {
-    use tokio::sync::mpsc::unbounded_channel;
+    use tokio::sync::mpsc::{channel, unbounded_channel};
 
     use super::*;
+
+    /// To threads that do not run.
+    fn nobody() -> (UnboundedSender<SegmentId>, Sender<u64>) {
+        (unbounded_channel().0, channel(1).0)
+    }
 
     /// Does these jobs, all queued at once, and returns the answers.
     async fn run(folder: &std::path::Path, jobs: Vec<LogJob>) -> UnboundedReceiver<DiskInput> {
@@ -253,8 +276,7 @@ mod tests {
             Space::new(answers.clone()),
             Arc::new(AtomicBool::new(false)),
         );
-        let (purge, _) = unbounded_channel();
-        let thread = LogThread::new(files, Arc::new(Cache::new(0)), answers, purge, shared);
+        let thread = LogThread::new(files, Arc::new(Cache::new(0)), answers, nobody(), shared);
         let (to, queue) = unbounded_channel();
         for job in jobs {
             to.send(job).expect("queued");
@@ -313,9 +335,8 @@ mod tests {
             Space::new(answers.clone()),
             Arc::new(AtomicBool::new(false)),
         );
-        let (purge, _) = unbounded_channel();
         let cache = Arc::new(Cache::new(0));
-        let thread = LogThread::new(files.clone(), cache, answers, purge, shared);
+        let thread = LogThread::new(files.clone(), cache, answers, nobody(), shared);
         let (to, queue) = unbounded_channel();
         let running = tokio::spawn(thread.run(queue));
         let file = files.get(segment).expect("there");
@@ -355,8 +376,7 @@ mod tests {
         let space = Space::new(answers.clone());
         let of_index = space.none();
         let shared = (space, Arc::new(AtomicBool::new(false)));
-        let (purge, _) = unbounded_channel();
-        let thread = LogThread::new(files, Arc::new(Cache::new(0)), answers, purge, shared);
+        let thread = LogThread::new(files, Arc::new(Cache::new(0)), answers, nobody(), shared);
         let (to, queue) = unbounded_channel();
         to.send(write(1, 0, true)).expect("queued");
         let running = tokio::spawn(thread.run(queue));

@@ -1,5 +1,5 @@
-//! The disk of a node: segment files written by one thread and deleted by another, the index kept by a
-//! third, and a reader for everybody who needs stored bytes.
+//! The disk of a node: segment files that are made, written and deleted by a thread each, the index kept by a
+//! fourth, and a reader for everybody who needs stored bytes.
 //!
 //! Payload is written once, to the segments. A write is readable by its
 //! [`Span`](kingbus_core::types::Span) from the moment it is given to [`Disk::carry_out`]: until it is in
@@ -12,6 +12,7 @@ pub(crate) mod files;
 pub mod index;
 mod index_thread;
 mod log_thread;
+mod next_thread;
 mod purge_thread;
 mod reader;
 pub(crate) mod shelf;
@@ -25,6 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use kingbus_core::checksum::crc32c;
+use kingbus_core::log::Bookmarks;
 use kingbus_core::node::index::IndexOp;
 use kingbus_core::node::port::{DiskEffect, DiskInput};
 use kingbus_core::types::Slice;
@@ -32,11 +34,10 @@ use tokio::sync::mpsc::{self, UnboundedSender};
 
 pub use self::cache::{CACHE_BYTES_MAX, Cache};
 pub use self::files::Files;
-use self::index::Index;
 use self::index_thread::IndexThread;
 use self::log_thread::{LogJob, LogThread};
 pub use self::reader::{Reader, Unreadable};
-use self::shelf::Shelf;
+pub use self::shelf::Shelf;
 use self::space::Space;
 use crate::os;
 
@@ -76,6 +77,9 @@ impl Stored {
 /// Changes of the index put together at most.
 const PUTS_MAX: usize = 4096;
 
+/// The node hears of the bytes that wait for the index in steps of so many.
+const UNINDEXED_STEP: usize = 1 << 20;
+
 /// Ticks from one time that the index is told of its changes to the next.
 const PUTS_TICKS: u32 = 10;
 
@@ -88,7 +92,7 @@ pub struct Disk {
     cache: Arc<Cache>,
     log: UnboundedSender<LogJob>,
     index: UnboundedSender<DiskEffect>,
-    /// Changes in that queue, and how many the node knows of.
+    /// Bytes in that queue, and how many the node knows of.
     unindexed: Arc<AtomicUsize>,
     unindexed_told: usize,
     answers: Answers,
@@ -98,34 +102,33 @@ pub struct Disk {
     /// Since the index was told last.
     ticks: u32,
     stop: Arc<AtomicBool>,
-    threads: [os::Thread; 3],
+    threads: [os::Thread; 4],
 }
 
 impl Disk {
     /// Starts the threads on an opened log and index. `reader` serves what this disk writes.
-    pub fn start(files: Arc<Files>, index: Index, reader: &Reader, answers: Answers) -> Disk {
+    pub fn start(shelf: Shelf, reader: &Reader, answers: Answers) -> Disk {
+        let files = shelf.files.clone();
         let stop = Arc::new(AtomicBool::new(false));
         let cache = reader.cache().clone();
         // What is queued is bounded by what the node has in flight.
         let (log, log_jobs) = mpsc::unbounded_channel();
         let (index_to, index_jobs) = mpsc::unbounded_channel();
         let (purge, purged) = mpsc::unbounded_channel();
+        let (next, lengths) = mpsc::channel(1);
         let space = Space::new(answers.clone());
         let unindexed = Arc::<AtomicUsize>::default();
         let thread = LogThread::new(
             files.clone(),
             cache.clone(),
             answers.clone(),
-            purge,
+            (purge, next),
             (space.clone(), stop.clone()),
         );
         let looks = space::watch(files.folder().to_owned(), answers.clone());
         let of_index = IndexThread {
-            shelf: Shelf {
-                files: files.clone(),
-                index,
-                is_gone: false,
-            },
+            shelf,
+            bookmarks: Bookmarks::default(),
             reader: reader.clone(),
             answers: answers.clone(),
             space,
@@ -143,6 +146,7 @@ impl Disk {
                 of_index.run(index_jobs).await;
             }),
             os::spawn("purge", purge_thread::run(files.clone(), purged)),
+            os::spawn("next", next_thread::run(files.clone(), lengths)),
         ];
         Disk {
             files,
@@ -208,8 +212,10 @@ impl Disk {
     /// Tells the index what is to be put into it. False: its thread is gone.
     fn put(&mut self) -> bool {
         self.ticks = 0;
-        let waiting =
-            self.unindexed.fetch_add(self.puts.len(), Ordering::Relaxed) / PUTS_MAX * PUTS_MAX;
+        let waiting = self
+            .unindexed
+            .fetch_add(bytes_of(&self.puts), Ordering::Relaxed);
+        let waiting = waiting / UNINDEXED_STEP * UNINDEXED_STEP;
         if std::mem::replace(&mut self.unindexed_told, waiting) != waiting {
             // Without a node there is nobody left to tell.
             let _ = self.answers.send(DiskInput::Unindexed(waiting));
@@ -232,55 +238,10 @@ impl Disk {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use kingbus_core::types::Index as LogIndex;
-
-    use super::*;
-
-    #[test]
-    fn index_is_told_of_changes_now_and_then_and_before_a_question() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (log, _log_jobs) = mpsc::unbounded_channel();
-        let (index, mut jobs) = mpsc::unbounded_channel();
-        let ended = || os::spawn("nothing", async {});
-        let (answers, mut answered) = mpsc::unbounded_channel();
-        let mut disk = Disk {
-            files: Arc::new(Files::open(folder.path()).expect("opened")),
-            cache: Arc::new(Cache::new(0)),
-            log,
-            index,
-            puts: Vec::new(),
-            ticks: 0,
-            unindexed: Arc::default(),
-            unindexed_told: 0,
-            answers,
-            stop: Arc::default(),
-            threads: [ended(), ended(), ended()],
-        };
-        let change = || DiskEffect::Index(vec![IndexOp::Forget(LogIndex(1))]);
-        let is_put = |job| matches!(job, Ok(DiskEffect::Index(ops)) if ops.len() == 2);
-        assert!(disk.carry_out(change()) && disk.carry_out(change()));
-        for _ in 1..PUTS_TICKS {
-            assert!(disk.tick() && jobs.try_recv().is_err());
-        }
-        assert!(disk.tick() && is_put(jobs.try_recv()));
-
-        assert!(disk.carry_out(change()) && disk.carry_out(change()));
-        let (token, at) = (1, LogIndex(1));
-        assert!(disk.carry_out(DiskEffect::ReadFile { token, at }));
-        assert!(is_put(jobs.try_recv()));
-        assert!(matches!(jobs.try_recv(), Ok(DiskEffect::ReadFile { .. })));
-
-        // Nobody takes them from the queue: the node hears how many wait, and when that is over.
-        let many = vec![IndexOp::Forget(kingbus_core::types::Index(1)); PUTS_MAX];
-        assert!(disk.carry_out(DiskEffect::Index(many)) && disk.put());
-        assert!(matches!(
-            answered.try_recv(),
-            Ok(DiskInput::Unindexed(PUTS_MAX))
-        ));
-        disk.unindexed.store(0, Ordering::Relaxed);
-        assert!(disk.put());
-        assert!(matches!(answered.try_recv(), Ok(DiskInput::Unindexed(0))));
-    }
+/// What these changes count in the index's queue.
+fn bytes_of(ops: &[IndexOp]) -> usize {
+    ops.iter().map(IndexOp::bytes).sum()
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,7 +1,6 @@
 //! Segments and index, as the core's chores use them.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,26 +15,36 @@ use super::shortage::patiently;
 use crate::folder::Note;
 use crate::os::{self, File};
 
-/// Longer notes are cut, and fail their checksum.
-const NOTES_BYTES_MAX: usize = 16 << 20;
+/// Files beside the log whose loss does no harm: what a node noted of damage and of its scrub, and a recent
+/// checkpoint.
+pub(crate) const NOTES: &str = "scrub";
+pub(crate) const BOOKMARK: &str = "bookmark";
+
+/// A longer one is cut, and fails its checksum.
+const NOTE_BYTES_MAX: usize = 16 << 20;
 
 /// What the thread of the index works on.
-pub(super) struct Shelf {
-    pub(super) files: Arc<Files>,
-    pub(super) index: Index,
+pub struct Shelf {
+    /// The segments.
+    pub files: Arc<Files>,
+    pub(crate) index: Index,
     /// The index has failed, or is being made anew.
-    pub(super) is_gone: bool,
+    pub(crate) is_gone: bool,
 }
 
-fn notes_path(files: &Files) -> PathBuf {
-    files.folder().with_file_name("scrub")
-}
-
-/// What a node noted of damage and of its scrub; nothing if that cannot be read.
-pub(crate) fn notes(files: &Files) -> Bytes {
-    let read =
-        File::open(notes_path(files)).and_then(|file| files::read_at(&file, 0, NOTES_BYTES_MAX));
+/// One of those files; nothing if it cannot be read.
+pub(crate) fn note(files: &Files, name: &str) -> Bytes {
+    let file = File::open(files.folder().with_file_name(name));
+    let read = file.and_then(|file| files::read_at(&file, 0, NOTE_BYTES_MAX));
     read.unwrap_or_default()
+}
+
+impl Shelf {
+    pub(super) fn keep(&self, name: &str, bytes: &[u8]) {
+        if let Err(text) = Note(self.files.folder().with_file_name(name)).keep(bytes) {
+            warn!("{text}");
+        }
+    }
 }
 
 fn text(error: impl ToString) -> String {
@@ -100,8 +109,6 @@ impl Store for Shelf {
     }
 
     fn keep_notes(&mut self, notes: &[u8]) {
-        if let Err(text) = Note(notes_path(&self.files)).keep(notes) {
-            warn!("{text}");
-        }
+        self.keep(NOTES, notes);
     }
 }

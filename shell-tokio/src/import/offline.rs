@@ -74,9 +74,13 @@ impl OfflineNode {
             ));
         }
         let (to, answers) = mpsc::unbounded_channel();
-        let reader = Reader::new(opened.files.clone(), Arc::new(Cache::new(0)), to.clone());
+        let reader = Reader::new(
+            opened.shelf.files.clone(),
+            Arc::new(Cache::new(0)),
+            to.clone(),
+        );
         Ok(OfflineNode {
-            disk: Disk::start(opened.files, opened.index, &reader, to),
+            disk: Disk::start(opened.shelf, &reader, to),
             node: Node::new(given, opened.recovered),
             answers,
             status: None,

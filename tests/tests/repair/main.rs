@@ -1,6 +1,7 @@
 //! Damage on a node's disk is found and repaired, while the node votes and serves the rest.
 
 mod failing_disk;
+mod lost_index;
 mod rejoin;
 mod rounds;
 

@@ -150,18 +150,15 @@ fn place(data: &Path, structure: Structure, round: usize) -> Option<(PathBuf, u6
         BuildHasherDefault::<DefaultHasher>::default().hash_one((round, count)) as usize
             % count.max(1)
     };
-    let list = |folder| {
-        fs::read_dir(data.join(folder))
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path())
-            .collect::<Vec<_>>()
-    };
     let mut files = match structure {
-        Structure::Index => list("index"),
-        Structure::Notes => vec![data.join("scrub")],
-        Structure::SegmentHeader | Structure::Header(_) | Structure::Body(_) => list("log"),
+        Structure::Index => {
+            let volumes = fs::read_dir(data.join("index")).into_iter().flatten();
+            volumes.flatten().map(|entry| entry.path()).collect()
+        }
+        Structure::Notes => vec![data.join("scrub"), data.join("bookmark")],
+        Structure::SegmentHeader | Structure::Header(_) | Structure::Body(_) => {
+            disk::segments(data)
+        }
     };
     let first = below(files.len());
     files.rotate_left(first);

@@ -111,6 +111,14 @@ impl Node {
         lately.filter_map(|(at, report)| Some((*at, report.as_ref()?)))
     }
 
+    /// Whether another member has said lately that it serves.
+    pub(super) fn is_serving(&self, member: NodeId) -> bool {
+        self.health.heard.get(&member).is_some_and(|(at, report)| {
+            self.ms_since(*at) <= SILENT_MS_MAX
+                && report.as_ref().is_some_and(|report| report.serving)
+        })
+    }
+
     /// All members, this node among them.
     pub(super) fn node_reports(&self) -> Vec<NodeReport> {
         let reports = self.members().iter().map(|member| {

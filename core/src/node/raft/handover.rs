@@ -95,21 +95,27 @@ impl Node {
 
     /// Asks the follower that has most to lead, unless one was asked just now.
     pub(in crate::node) fn hand_over(&mut self) {
+        self.hand_over_to(|_, _| true);
+    }
+
+    /// The same, of the followers that are fit. Returns whether one was asked now.
+    pub(in crate::node) fn hand_over_to(&mut self, is_fit: fn(&Node, NodeId) -> bool) -> bool {
         if self.raft.raft.lead_transferee.is_some() {
-            return;
+            return false;
         }
-        if let Some(follower) = self.best_follower() {
-            self.raft.transfer_leader(follower.0);
-        }
+        let follower = self.best_follower(is_fit);
+        follower
+            .inspect(|follower| self.raft.transfer_leader(follower.0))
+            .is_some()
     }
 
     /// Of the followers that were heard of lately and stay voters, the one with space and the longest log.
-    fn best_follower(&self) -> Option<NodeId> {
+    fn best_follower(&self, is_fit: fn(&Node, NodeId) -> bool) -> Option<NodeId> {
         let own = self.config.id.0;
         let progress = self.raft.raft.prs().iter();
         let active = progress.filter(|(id, progress)| {
             let voter = self.members().is_voter(NodeId(**id));
-            **id != own && voter && progress.recent_active
+            **id != own && voter && progress.recent_active && is_fit(self, NodeId(**id))
         });
         let best = active.max_by_key(|(id, progress)| {
             (!self.does_without(NodeId(**id)), progress.matched, **id)

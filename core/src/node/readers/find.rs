@@ -116,6 +116,9 @@ impl Search {
 
 impl Node {
     pub(in crate::node) fn find(&mut self, token: u64, sought: Sought) {
+        if let Some(text) = self.lacks_index() {
+            return self.refuse_request(token, &text);
+        }
         if self.searches.count() >= REQUESTS_MAX {
             return self.refuse_request(token, "too many searches are running; try again later");
         }

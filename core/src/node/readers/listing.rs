@@ -41,6 +41,9 @@ impl Listings {
 
 impl Node {
     pub(in crate::node) fn list_files(&mut self, token: u64, from: Index) {
+        if let Some(text) = self.lacks_index() {
+            return self.refuse_request(token, &text);
+        }
         if self.listings.count() >= REQUESTS_MAX {
             return self.refuse_request(token, "too many lists are being made; try again later");
         }

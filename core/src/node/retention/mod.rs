@@ -204,6 +204,9 @@ impl Node {
         if !self.leads_with_all_applied() {
             return self.refuse_request(request, &self.who_leads());
         }
+        if let Some(text) = self.lacks_index() {
+            return self.refuse_request(request, &text);
+        }
         self.end_purge();
         match self.retention.stage {
             Stage::Idle => self.ask_files(self.applied.first().next(), wish),

@@ -18,7 +18,8 @@ impl Node {
     /// The disk has so many bytes left.
     pub(in crate::node) fn free_bytes(&mut self, bytes: u64) {
         self.disk.free_bytes = Some(bytes);
-        let is_short = bytes < self.config.segment_bytes.saturating_mul(SEGMENTS_FREE_MIN);
+        let left = bytes.saturating_sub(self.index_needs_bytes());
+        let is_short = left < self.config.segment_bytes.saturating_mul(SEGMENTS_FREE_MIN);
         self.note_space(self.config.id, is_short);
     }
 

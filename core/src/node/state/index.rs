@@ -152,6 +152,36 @@ pub enum IndexOp {
     Forget(Index),
 }
 
+impl IndexOp {
+    /// About how much memory it takes. What has no small bound in it is its sets of GTIDs.
+    pub fn bytes(&self) -> usize {
+        let of = |set: &GtidSet| set.intervals() * INTERVAL_BYTES;
+        let held = match self {
+            IndexOp::Row(row) => row.chunk().map_or(0, |chunk| of(&chunk.gtids)),
+            IndexOp::File(file) => file.name.len(),
+            IndexOp::Checkpoint(checkpoint) => {
+                let of = |state: &Applied| {
+                    size_of::<Checkpoint>()
+                        + of(&state.executed)
+                        + of(&state.purged)
+                        + of(&state.skipped)
+                };
+                let base = checkpoint
+                    .applied
+                    .base
+                    .as_ref()
+                    .map_or(0, |base| of(&base.applied));
+                of(&checkpoint.applied) + base + size_of_val(&checkpoint.terms[..])
+            }
+            IndexOp::Forget(_) => 0,
+        };
+        size_of::<IndexOp>() + held
+    }
+}
+
+/// Memory of an interval in a set of GTIDs, where each has a server's UUID of its own.
+const INTERVAL_BYTES: usize = 256;
+
 /// What stands before a row or a file, and before a checkpoint of version 1.
 const FIRST: u8 = 2;
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::Purpose;
-use crate::log::{Chore, Settled};
+use crate::log::{Chore, Reindexed, Settled};
 use crate::node::Node;
 use crate::node::port::{DiskEffect, Effect};
 use crate::node::state::count::Place;
@@ -13,6 +13,13 @@ use crate::types::{SegmentId, TICK_MS, Tick};
 /// Pause after the new index has failed, too.
 const RETRY_MS: u64 = 2_000;
 
+/// A leader without its index hands over so often: the lead may have come back because no other node reaches
+/// the source.
+const HAND_OVER_MS: u64 = 60_000;
+
+/// What an entry takes in the index, generously.
+const ROW_BYTES: u64 = 128;
+
 /// A log that grows slowly gets a checkpoint so often: a start passes over damage only before the last one.
 const CHECKPOINT_TICKS: u64 = 10_000 / TICK_MS;
 
@@ -20,24 +27,51 @@ const CHECKPOINT_TICKS: u64 = 10_000 / TICK_MS;
 #[derive(Debug, Serialize)]
 pub(super) struct Reindexing {
     why: String,
-    /// The last segment that was read.
-    read: Option<SegmentId>,
+    /// How far it is; None: the old one is still to be cleared.
+    read: Option<Reindexed>,
     due: Tick,
+    hand_over_due: Tick,
+}
+
+impl Reindexing {
+    /// Of a node that starts with an index which ends in this segment, or is empty.
+    pub(super) fn behind(segment: SegmentId) -> Reindexing {
+        Reindexing {
+            why: "it was missing or far behind at the start".to_owned(),
+            read: Some(Reindexed {
+                last: segment,
+                needed: SegmentId(0),
+            }),
+            due: Tick(0),
+            hand_over_due: Tick(0),
+        }
+    }
 }
 
 impl Node {
     pub(in crate::node) fn index_failed(&mut self, why: String) {
-        let is_again = self.upkeep.reindexing.is_some();
-        let due = self.now.after_ms(if is_again { RETRY_MS } else { 0 });
+        let before = self.upkeep.reindexing.take();
+        let due = self
+            .now
+            .after_ms(if before.is_some() { RETRY_MS } else { 0 });
         self.upkeep.reindexing = Some(Reindexing {
             why,
             read: None,
             due,
+            hand_over_due: before.map_or(self.now, |before| before.hand_over_due),
         });
         self.upkeep.repair = None;
-        // It could send no old entries, and purge nothing.
-        if self.is_leader() && !is_again {
-            self.hand_over();
+    }
+
+    /// A leader without its index can send no old entries, and purge nothing. A node that serves has one.
+    pub(super) fn hand_over_without_index(&mut self) {
+        let is_due = |reindexing: &Reindexing| reindexing.hand_over_due <= self.now;
+        if self.upkeep.reindexing.as_ref().is_some_and(is_due)
+            && self.is_leader()
+            && self.hand_over_to(Node::is_serving)
+            && let Some(reindexing) = &mut self.upkeep.reindexing
+        {
+            reindexing.hand_over_due = self.now.after_ms(HAND_OVER_MS);
         }
     }
 
@@ -59,7 +93,7 @@ impl Node {
         }
     }
 
-    pub(super) fn reindexed(&mut self, read: Option<SegmentId>) {
+    pub(super) fn reindexed(&mut self, read: Option<Reindexed>) {
         if let (Some(reindexing), Some(_)) = (&mut self.upkeep.reindexing, read) {
             reindexing.read = read;
             return;
@@ -73,11 +107,29 @@ impl Node {
 
     /// Why there is no index, and how far the new one is.
     pub(in crate::node) fn lacks_index(&self) -> Option<String> {
-        let Reindexing { why, read, .. } = self.upkeep.reindexing.as_ref()?;
-        let left = self.writer.segment().0 + 1 - read.unwrap_or(self.writer.first_segment()).0;
+        let (why, left) = (
+            &self.upkeep.reindexing.as_ref()?.why,
+            self.segments_unindexed(),
+        );
         Some(format!(
             "the index failed ({why}) and is being made anew; segments left: {left}"
         ))
+    }
+
+    fn segments_unindexed(&self) -> u64 {
+        self.upkeep.reindexing.as_ref().map_or(0, |reindexing| {
+            let first = self.writer.first_segment();
+            self.writer.segment().0 + 1
+                - reindexing.read.map_or(first, |read| read.last.max(first)).0
+        })
+    }
+
+    /// About how much of the disk the new index still needs. Binlog must not take that: without an index
+    /// nothing is purged.
+    pub(in crate::node) fn index_needs_bytes(&self) -> u64 {
+        let entries = self.applied.index.next().0 - self.applied.first().0;
+        let segments = self.writer.segment().0 + 1 - self.writer.first_segment().0;
+        entries * ROW_BYTES / segments * self.segments_unindexed()
     }
 
     pub(super) fn checkpoint_tick(&mut self) {

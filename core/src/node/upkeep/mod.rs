@@ -59,7 +59,7 @@ pub(super) struct Upkeep {
     pub(super) wants: BTreeMap<NodeId, (Index, Index)>,
     scrub: Scrub,
     reindexing: Option<Reindexing>,
-    /// Changes that wait for the index, as the shell said last.
+    /// Bytes that wait for the index, as the shell said last.
     pub(super) unindexed: usize,
     /// The last entry that got a checkpoint by the clock.
     checkpointed: Index,
@@ -82,6 +82,10 @@ impl Upkeep {
     pub(super) fn new(recovered: &Recovered) -> Upkeep {
         let mut upkeep = Upkeep {
             suspects: recovered.passed.into_iter().collect(),
+            reindexing: recovered
+                .unindexed
+                .filter(|_| !planted(Bug::IndexNotMadeAfterStart))
+                .map(Reindexing::behind),
             ..Upkeep::default()
         };
         let notes = recovered.notes.split_last_chunk();
@@ -119,6 +123,7 @@ impl Node {
     /// Gives the disk the most urgent chore.
     pub(super) fn upkeep_tick(&mut self) {
         self.checkpoint_tick();
+        self.hand_over_without_index();
         if self.upkeep.busy.is_some() || self.disk.damaged.is_some() || self.is_restoring() {
             return;
         }

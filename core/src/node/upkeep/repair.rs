@@ -142,13 +142,13 @@ impl Node {
                 repair.asked = Some((Some(member), self.now.after_ms(repair.known.patience_ms())));
                 self.say(&Word::Want { first, last }, [member]);
             }
-            (None, Some(file)) => {
+            (None, Some(file)) if !planted(Bug::ArchiveNotAsked) => {
                 repair.asked = Some((None, self.now.after_ms(ARCHIVE_MS)));
                 let (file, rows) = (Box::new(file.clone()), checked.lacking.clone());
                 self.out
                     .push_back(Effect::Admin(AdminEffect::Want { first, file, rows }));
             }
-            (None, None) => {}
+            (None, _) => {}
         }
     }
 

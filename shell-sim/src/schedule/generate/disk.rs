@@ -26,11 +26,12 @@ const GHOSTS_MS: u64 = 9_000;
 const STUCK_PPM: u64 = 30_000;
 const STUCK_MS: u64 = 11_000;
 
-/// How much of what was written is read from memory, and what is padded.
+/// How much of what was written is read from memory, what is padded, and whether there is an archive.
 pub(super) fn settings(seed: u64, settings: &mut Settings) {
     let rng = &mut Rng::new(seed, "hot", 0);
     settings.hot_bytes = *rng.pick(&[0, 0, 4 << 10, 64 << 10, 32 << 20]);
     settings.keep_later_ppm = *rng.pick(&[0, 0, 0, 200_000, 800_000]);
+    settings.archive = Rng::new(seed, "archived", 0).below(2);
     let rng = &mut Rng::new(seed, "blocks", 0);
     if rng.chance(PADDED_PPM) {
         settings.long_body_bytes = rng.range(200, 20_000);

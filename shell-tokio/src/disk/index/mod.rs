@@ -17,6 +17,7 @@ use kingbus_core::types::Index as LogIndex;
 use kingbus_core::version::Unreadable;
 
 use self::volume::{Items, KINDS, Volume};
+use super::shortage::patiently;
 
 const ROWS: usize = 0;
 const FILES: usize = 1;
@@ -82,7 +83,7 @@ impl Index {
             for number in volume::list(folder)?.into_iter().rev() {
                 fs::remove_file(volume::path(folder, number))?;
             }
-            fs::remove_dir_all(folder)?;
+            patiently(|| fs::remove_dir_all(folder))?;
         }
         Index::open(folder)
     }

@@ -140,16 +140,16 @@ impl Volume {
     /// from all later ones. None: it is no volume.
     pub(super) fn open(folder: &Path, number: u64) -> io::Result<Option<Volume>> {
         let path = path(folder, number);
-        let file = File::open(&path)?;
+        let file = patiently(|| File::open(&path))?;
         let len = file.metadata()?.len();
         let tables = match full(&file, len)? {
             Some(tables) => Tables::Full(tables),
             None => {
-                let mut bytes = fs::read(&path)?;
+                let mut bytes = patiently(|| fs::read(&path))?;
                 let mut head = bytes.iter().zip(MAGIC);
                 if !bytes.starts_with(&MAGIC) && head.all(|(is, was)| [0, was].contains(is)) {
                     // A crash of the machine took all of it.
-                    fs::write(&path, MAGIC)?;
+                    patiently(|| fs::write(&path, MAGIC))?;
                     bytes = MAGIC.to_vec();
                 }
                 let Some(items) = bytes.strip_prefix(&MAGIC) else {
@@ -157,7 +157,7 @@ impl Volume {
                 };
                 let (all, end) = scan(items);
                 // Otherwise something of it could be taken for what follows the next put.
-                let file = File::options().write(true).open(&path)?;
+                let file = patiently(|| File::options().write(true).open(&path))?;
                 file.set_len(u64::from(end))?;
                 Tables::Open { all, end }
             }
@@ -378,7 +378,7 @@ impl Reading<'_> {
 /// The numbers of the volumes in a folder, ascending.
 pub(super) fn list(folder: &Path) -> io::Result<Vec<u64>> {
     let mut all = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in patiently(|| fs::read_dir(folder))? {
         let name = entry?.file_name();
         let number = name.to_str().and_then(|name| name.strip_suffix(".volume"));
         all.extend(number.and_then(|number| number.parse::<u64>().ok()));

@@ -1,0 +1,155 @@
+//! A new index is made in parts of a few segments, also where a purge has gone far ahead of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use kingbus_core::gtid::Uuid;
+use kingbus_core::log::{
+    Chore, Done, HardState, Layout, Place, Recovered, SegmentStart, Settled, Store, Writer,
+};
+use kingbus_core::node::base::Base;
+use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_core::node::port::DiskEffect;
+use kingbus_core::types::{Index, SegmentId, Term};
+use raft::eraftpb::Entry;
+
+const LAYOUT: Layout = Layout {
+    cluster: Uuid([7; 16]),
+    segment_bytes: 4_096,
+    long_body_bytes: 1_000,
+};
+
+/// Each has a segment of its own.
+const ENTRIES: u64 = 60;
+const PURGED: u64 = 57;
+
+#[derive(Default)]
+struct Log {
+    files: BTreeMap<SegmentId, Vec<u8>>,
+    /// Segments that the present part has read.
+    read: BTreeSet<SegmentId>,
+    rows: Vec<u64>,
+}
+
+/// The last segment tells of a purge whose files are still there.
+fn purged_log() -> (Log, Settled) {
+    let (mut log, mut out) = (Log::default(), Vec::new());
+    let mut writer = Writer::new(LAYOUT, 6, &Recovered::default());
+    let mut base = Base {
+        applied: Default::default(),
+        term: Term(1),
+    };
+    base.applied.index = Index(PURGED);
+    for index in 1..=ENTRIES {
+        while !writer.end_segment(&mut out) {
+            writer.written(writer.last_seq());
+        }
+        let (hard, commit) = (HardState { term: 1, vote: 1 }, Index(index - 1));
+        let start = SegmentStart {
+            hard,
+            commit,
+            first_index: Index(index),
+            entries_len: 100,
+        };
+        writer.begin_segment(
+            start,
+            SegmentId(1),
+            (index == ENTRIES).then(|| base.clone()),
+            &mut out,
+        );
+        let entry = Entry {
+            term: 1,
+            index,
+            ..Entry::default()
+        };
+        writer.append(None, &[entry], commit, true, &mut out);
+    }
+    writer.written(writer.last_seq());
+    for effect in out {
+        if let DiskEffect::Write { segment, parts, .. } = effect {
+            log.files.entry(segment).or_default().extend(parts.concat());
+        }
+    }
+    let settled = Settled {
+        cluster: LAYOUT.cluster,
+        disk: writer.disk().expect("it has written"),
+        first: base.first(),
+        first_segment: None,
+        applied: Index(ENTRIES),
+        end: writer.durable(),
+        open: writer.segment(),
+    };
+    (log, settled)
+}
+
+impl Store for Log {
+    fn segments(&mut self) -> Result<Vec<SegmentId>, String> {
+        Ok(self.files.keys().copied().collect())
+    }
+
+    fn read(&mut self, (segment, offset): Place, len: usize) -> Result<Bytes, String> {
+        self.read.insert(segment);
+        let rest = self.files[&segment].iter().skip(offset as usize);
+        Ok(rest.take(len).copied().collect())
+    }
+
+    fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String> {
+        for op in ops {
+            if let IndexOp::Row(row) = op {
+                self.rows.push(row.index.0);
+            }
+        }
+        Ok(())
+    }
+
+    fn checkpoint(&mut self, _: Index) -> Result<Option<Checkpoint>, String> {
+        Ok(None)
+    }
+
+    fn clear_index(&mut self) -> Result<(), String> {
+        self.rows.clear();
+        Ok(())
+    }
+
+    fn resume_index(&mut self) {}
+
+    fn write(&mut self, _: Place, _: &[Bytes]) -> Result<(), String> {
+        unreachable!("a new index changes no segment")
+    }
+
+    fn rows(&mut self, _: Index, _: Index) -> Result<Vec<Row>, String> {
+        unreachable!("it goes on from checkpoints")
+    }
+
+    fn file(&mut self, _: Index) -> Result<Option<BinlogFile>, String> {
+        unreachable!("it goes on from checkpoints")
+    }
+
+    fn keep_notes(&mut self, _: &[u8]) {
+        unreachable!("that is another chore")
+    }
+}
+
+#[test]
+fn purged_segments_are_read_once() {
+    let (mut log, settled) = purged_log();
+    let mut read = None;
+    for _ in 0..ENTRIES {
+        let chore = Chore::Reindex {
+            read,
+            durable: settled.end,
+            checkpoint_bytes: 1 << 20,
+        };
+        match chore.carry_out(&settled, &mut log) {
+            Done::Reindexed(more) => read = more,
+            other => panic!("{other:?}"),
+        }
+        // Its own five at most, and the newest for the log's beginning.
+        let segments = std::mem::take(&mut log.read);
+        assert!(segments.len() <= 6, "{segments:?}");
+        if read.is_none() {
+            break;
+        }
+    }
+    assert_eq!((read, log.rows), (None, (PURGED + 1..=ENTRIES).collect()));
+}

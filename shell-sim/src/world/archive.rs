@@ -1,0 +1,68 @@
+//! The archive, as a repair sees it: it has all binlog, and is slow, away or wrong now and then.
+
+use kingbus_core::checksum::crc32c;
+use kingbus_core::log::Spare;
+use kingbus_core::node::index::Row;
+use kingbus_core::node::port::{AdminInput, Input};
+use kingbus_core::types::Index;
+
+use super::{Event, World};
+use crate::rng::Rng;
+
+/// While there are faults: questions that it cannot answer, answers that begin with a body of another length,
+/// and the longest time to one.
+const AWAY_PPM: u64 = 300_000;
+const WRONG_PPM: u64 = 300_000;
+const ANSWER_US_MAX: u64 = 2_000_000;
+
+impl World {
+    /// A node lacks the bodies of these entries.
+    pub(super) fn archive_asked(&mut self, node: usize, life: u64, first: Index, rows: &[Row]) {
+        self.probes.hit("archive_asked");
+        let (mut spares, mut us) = (Some(Vec::new()), 0);
+        if self.schedule.settings.archive > 0 {
+            let disk = &self.hosts[node].disk;
+            let has =
+                |row: &&Row| row.chunk().is_some() && !disk.segments.is_deleted(row.span.segment);
+            let spare = |row: &Row| {
+                let body = disk.row_body(row);
+                Spare {
+                    index: row.index,
+                    term: row.term,
+                    crc: crc32c(&body),
+                    body,
+                }
+            };
+            let mut found: Vec<Spare> = rows.iter().filter(has).map(spare).collect();
+            let rng = &mut Rng::new(self.schedule.seed, "archive", self.now_us);
+            let is_unwell = self.healed_us.is_none();
+            if let Some(right) = found.first().filter(|_| is_unwell && rng.chance(WRONG_PPM)) {
+                let body = right.body.slice(1..);
+                let crc = crc32c(&body);
+                found.insert(
+                    0,
+                    Spare {
+                        crc,
+                        body,
+                        ..*right
+                    },
+                );
+            }
+            us = rng.below(if is_unwell { ANSWER_US_MAX } else { 1_000 });
+            spares = Some(found).filter(|_| !is_unwell || !rng.chance(AWAY_PPM));
+            self.probes.hit_if(spares.is_none(), "archive_away");
+            let gives = spares.as_ref().is_some_and(|spares| !spares.is_empty());
+            self.probes.hit_if(gives, "archive_gave_a_copy");
+        }
+        let input = Box::new(Input::Admin(AdminInput::Spares { first, spares }));
+        self.after(us, Event::Input { node, life, input });
+    }
+
+    /// Whether the archive has an entry of a node's log.
+    pub(super) fn is_archived(&self, node: usize, entry: u64) -> bool {
+        let (index, entry) = (&self.hosts[node].disk.index, Index(entry));
+        let is_binlog = |row: &Row| row.chunk().is_some();
+        self.schedule.settings.archive > 0
+            && index.rows(entry, entry.next(), 1).iter().any(is_binlog)
+    }
+}

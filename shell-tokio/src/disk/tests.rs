@@ -1,0 +1,182 @@
+//! The threads of a disk together.
+
+use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
+
+use kingbus_core::types::{Index as LogIndex, SegmentId};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::{sleep, timeout};
+
+use super::*;
+
+#[test]
+fn index_is_told_of_changes_now_and_then_and_before_a_question() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (log, _log_jobs) = mpsc::unbounded_channel();
+    let (index, mut jobs) = mpsc::unbounded_channel();
+    let ended = || os::spawn("nothing", async {});
+    let (answers, mut answered) = mpsc::unbounded_channel();
+    let mut disk = Disk {
+        files: Arc::new(Files::open(folder.path()).expect("opened")),
+        cache: Arc::new(Cache::new(0)),
+        log,
+        index,
+        puts: Vec::new(),
+        ticks: 0,
+        unindexed: Arc::default(),
+        unindexed_told: 0,
+        answers,
+        stop: Arc::default(),
+        threads: [ended(), ended(), ended(), ended()],
+    };
+    let change = || DiskEffect::Index(vec![IndexOp::Forget(LogIndex(1))]);
+    let is_put = |job| matches!(job, Ok(DiskEffect::Index(ops)) if ops.len() == 2);
+    assert!(disk.carry_out(change()) && disk.carry_out(change()));
+    for _ in 1..PUTS_TICKS {
+        assert!(disk.tick() && jobs.try_recv().is_err());
+    }
+    assert!(disk.tick() && is_put(jobs.try_recv()));
+
+    assert!(disk.carry_out(change()) && disk.carry_out(change()));
+    let (token, at) = (1, LogIndex(1));
+    assert!(disk.carry_out(DiskEffect::ReadFile { token, at }));
+    assert!(is_put(jobs.try_recv()));
+    assert!(matches!(jobs.try_recv(), Ok(DiskEffect::ReadFile { .. })));
+
+    // Nobody takes them from the queue: the node hears how much waits, and when that is over.
+    let one = IndexOp::Forget(LogIndex(1));
+    let many = vec![one.clone(); UNINDEXED_STEP.div_ceil(one.bytes())];
+    assert!(disk.carry_out(DiskEffect::Index(many)) && disk.put());
+    assert!(matches!(
+        answered.try_recv(),
+        Ok(DiskInput::Unindexed(UNINDEXED_STEP))
+    ));
+    disk.unindexed.store(0, Ordering::Relaxed);
+    assert!(disk.put());
+    assert!(matches!(answered.try_recv(), Ok(DiskInput::Unindexed(0))));
+}
+
+const SEGMENT_BYTES: u64 = 4096;
+
+/// A running disk, and the number of its last write.
+struct Running {
+    disk: Disk,
+    answered: UnboundedReceiver<DiskInput>,
+    seq: u64,
+}
+
+impl Running {
+    fn start(data: &Path) -> Running {
+        let files = Arc::new(Files::open(&log_folder(data)).expect("opened"));
+        let (answers, answered) = mpsc::unbounded_channel();
+        let reader = Reader::new(files.clone(), Arc::new(Cache::new(0)), answers.clone());
+        let index = index::Index::open(&index_folder(data)).expect("opened");
+        let shelf = Shelf {
+            files,
+            index,
+            is_gone: false,
+        };
+        Running {
+            disk: Disk::start(shelf, &reader, answers),
+            answered,
+            seq: 0,
+        }
+    }
+
+    /// Begins a segment, and waits until so many bytes of it are durable.
+    async fn begin(&mut self, segment: u64, len: u64, filled: usize) -> std::fs::Metadata {
+        let (segment, parts) = (SegmentId(segment), vec![Bytes::from(vec![7; filled])]);
+        self.seq += 1;
+        let (seq, offset, sync) = (self.seq, 0, true);
+        assert!(self.disk.carry_out(DiskEffect::Create { segment, len }));
+        assert!(self.disk.carry_out(DiskEffect::Write {
+            seq,
+            segment,
+            offset,
+            parts,
+            sync
+        }));
+        loop {
+            match self.answered.recv().await.expect("the disk runs") {
+                DiskInput::Written { seq: durable } if durable == seq => break,
+                DiskInput::Free(_) => {}
+                other => panic!("{other:?}"),
+            }
+        }
+        let path = self.disk.files.path(segment);
+        let mut expected = vec![7; filled];
+        expected.resize(len as usize, 0);
+        assert!(std::fs::read(&path).expect("read") == expected);
+        std::fs::metadata(path).expect("it is there")
+    }
+}
+
+async fn until(is_so: impl Fn() -> bool) {
+    let waiting = async {
+        while !is_so() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), waiting)
+        .await
+        .expect("it comes to that");
+}
+
+#[tokio::test]
+async fn the_next_segment_is_made_while_this_one_fills() {
+    let data = tempfile::tempdir().expect("a folder");
+    let next = log_folder(data.path()).join("next");
+    let mut running = Running::start(data.path());
+    let files = running.disk.files.clone();
+    let is_ready = || files.next().is_some();
+    running.begin(1, SEGMENT_BYTES, 100).await;
+    assert!(!next.exists(), "a small log takes the room of one segment");
+
+    // What a crash may leave under that name does not get into a segment.
+    std::fs::write(&next, [9; SEGMENT_BYTES as usize]).expect("written");
+    running.begin(2, SEGMENT_BYTES, 3_000).await;
+    until(is_ready).await;
+    let early = std::fs::metadata(&next).expect("it is there");
+    assert_eq!(
+        running.begin(3, SEGMENT_BYTES, 3_000).await.ino(),
+        early.ino()
+    );
+
+    // One that has to be longer is made when it is needed.
+    until(is_ready).await;
+    running.begin(4, 2 * SEGMENT_BYTES, 100).await;
+    assert!(!next.exists());
+
+    running.begin(5, SEGMENT_BYTES, 3_000).await;
+    until(is_ready).await;
+    running.disk.stop().await;
+    assert!(!next.exists());
+}
+
+#[tokio::test]
+async fn a_purge_of_ten_thousand_files_holds_back_no_write_and_no_stop() {
+    const PURGED: u64 = 10_000;
+    let data = tempfile::tempdir().expect("a folder");
+    let mut running = Running::start(data.path());
+    let files = running.disk.files.clone();
+    for id in 1..=PURGED {
+        std::fs::write(files.path(SegmentId(id)), []).expect("made");
+    }
+    let is_there = |id| files.path(SegmentId(id)).exists();
+    let before = SegmentId(PURGED + 1);
+    assert!(running.disk.carry_out(DiskEffect::Forget { before }));
+    until(|| !is_there(1)).await;
+    for id in 1..=20 {
+        running.begin(PURGED + id, SEGMENT_BYTES, 3_000).await;
+    }
+    assert!(is_there(PURGED), "the writes have waited for the purge");
+    // Nor does a stop. The next start deletes the rest.
+    running.disk.stop().await;
+    let left: Vec<u64> = files
+        .list()
+        .expect("listed")
+        .keys()
+        .map(|id| id.0)
+        .collect();
+    assert!(left[0] <= PURGED && left.iter().copied().eq(left[0]..=PURGED + 20));
+}

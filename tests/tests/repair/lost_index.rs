@@ -1,0 +1,72 @@
+//! A node that starts without its index, or with one that is far behind, joins before it has read its log.
+
+use std::fs;
+
+use kingbus_tests::check::assert_same_events;
+use kingbus_tests::disk;
+use kingbus_tests::scratch::Scratch;
+use kingbus_tests::wait::{self, seconds};
+
+use super::{insert, number, stage};
+
+#[test]
+fn a_node_without_its_index_makes_a_majority_while_it_reads_its_log() {
+    let scratch = Scratch::new("lost-index");
+    let (mut cluster, source) = stage(&scratch, 3, |_| {});
+    let data = cluster.nodes[0].data();
+    let (index, early) = (disk::index(&data), scratch.folder("early"));
+    for volume in fs::read_dir(&index).expect("an index").flatten() {
+        fs::copy(volume.path(), early.join(volume.file_name())).expect("copied");
+    }
+    source.run(&["INSERT INTO load_.big SELECT id + 1, v FROM load_.big"]);
+    source.run(&["INSERT INTO load_.big SELECT id + 2, v FROM load_.big"]);
+    insert(&cluster, &source, 11);
+    cluster.nodes[2].stop();
+
+    for (mark, left) in [(12, None), (13, Some(early))] {
+        cluster.nodes[0].stop();
+        fs::remove_dir_all(&index).expect("an index");
+        if let Some(left) = left {
+            fs::rename(left, &index).expect("moved");
+        }
+        // Nobody gets past this segment until it is back: to open a pipe waits for its other end.
+        let (segment, aside) = (disk::segments(&data).remove(2), data.join("aside"));
+        fs::rename(&segment, &aside).expect("moved");
+        let pipe = rustix::fs::mkfifoat(rustix::fs::CWD, &segment, rustix::fs::Mode::RWXU);
+        pipe.expect("a pipe");
+        cluster.nodes[0].start();
+
+        insert(&cluster, &source, mark);
+        let node = &cluster.nodes[0];
+        assert!(!node.serves());
+        let (text, _) = node.command(&["status"], None);
+        assert!(text.contains("is being made anew; segments left"), "{text}");
+        let (text, done) = node.command(&["binlogs"], None);
+        assert!(!done && text.contains("is being made anew"), "{text}");
+
+        // It is handed the lead, as the only other voter, and gives it back.
+        let term = number(node, "/term");
+        wait::until("the lead has been here", seconds(60), || {
+            let other = &cluster.nodes[1];
+            let has_led = number(other, "/term") >= term + 2;
+            if number(other, "/term") == term {
+                other.command(&["hand-over"], None);
+            }
+            (has_led && other.text("/role")? == "leader").then_some(())
+        });
+
+        let pipe = data.join("pipe");
+        fs::hard_link(&segment, &pipe).expect("another name");
+        fs::rename(&aside, &segment).expect("moved");
+        let other_end = fs::File::options().read(true).write(true).open(&pipe);
+        wait::until("it serves", seconds(60), || node.serves().then_some(()));
+        drop(other_end.expect("opened"));
+        fs::remove_file(pipe).expect("deleted");
+        let (text, done) = node.command(&["verify"], None);
+        assert!(done, "{text}");
+    }
+    cluster.start_all();
+    cluster.wait_serving();
+    cluster.wait_executed(&source.executed(), seconds(60));
+    assert_same_events(&scratch, &source, &cluster);
+}
