@@ -208,6 +208,8 @@ bugs! {
     NewIndexKeepsPurged = "new-index-keeps-purged":
         "An index that is made whole keeps rows of deleted segments.",
     BookmarkUnchecked = "bookmark-unchecked": "A start believes a bookmark that has gone bad.",
+    ForeignBookmarkBelieved = "foreign-bookmark-believed": "A start believes the bookmark of another log.",
+    LostEndUnnoticed = "lost-end-unnoticed": "A log that ends before its index is taken for whole.",
     IndexNotMadeAfterStart = "index-not-made-after-start":
         "A node that starts at its bookmark leaves the index as it is.",
     QuestionsNotRepeated = "questions-not-repeated":
@@ -217,6 +219,10 @@ bugs! {
     RejoinLosesVote = "rejoin-loses-vote": "A voter with a new disk comes back as a learner for good.",
     SilentBetweenSegments = "silent-between-segments":
         "A node sends nothing while a seal is being synced.",
+    OwnDiskAwaited = "own-disk-awaited": "A leader acknowledges only what its own disk has.",
+    UncommittedAcknowledgedAhead = "uncommitted-acknowledged-ahead":
+        "A leader that is ahead of its disk acknowledges what is not committed.",
+    StatesPileUp = "states-pile-up": "A leader with a slow disk makes a write of each commit.",
 
     // Cursors.
     SearchOneTooFar = "search-one-too-far": "The search ends one entry too far.",

@@ -3,13 +3,14 @@
 #[path = "source/binlog.rs"]
 #[allow(dead_code)]
 mod binlog;
+mod upstream;
 
 use bytes::Bytes;
 use kingbus_core::buffers::Buffer;
 use kingbus_core::chunk::{ChunkBuilder, Part, Transaction};
 use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::log::Recovered;
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, SourceFacts, Start};
+use kingbus_core::node::catalog::{SourceFacts, Start};
 use kingbus_core::node::config::{
     RETRY_DOUBLED_MS, RETRY_INSIDE_MS_MAX, RETRY_MS_MAX, RETRY_MS_MIN, RETRY_REFUSED_MS_MAX,
     RETRY_REFUSED_MS_MIN, STEADY_MS,
@@ -26,6 +27,7 @@ use kingbus_core::source::{Failure, Finding, Retry};
 use kingbus_core::types::{Epoch, Index, NodeId, TICK_MS};
 
 use crate::binlog::{Binlog, UUID};
+use crate::upstream::definition;
 
 /// It is asked at one tick whether it leads, and connects at the next.
 const LEAD_CONFIRMED_MS: u64 = 2 * TICK_MS;
@@ -311,32 +313,12 @@ fn status_says_what_is_waited_for() {
     );
 }
 
-fn definition(host: &str, start: Start) -> SourceDefinition {
-    SourceDefinition {
-        host: host.to_owned(),
-        port: 3306,
-        user: "repl".to_owned(),
-        password: Sealed(vec![1]),
-        start,
-        semi_sync: true,
-        compression: Default::default(),
-        encryption: Default::default(),
-    }
-}
-
 fn facts(purged: GtidSet, read_only: bool) -> SourceFacts {
     SourceFacts {
-        version: "9.7.4".to_owned(),
-        encrypted: false,
-        server_id: 1,
-        server_uuid: UUID,
-        binlog_checksum: "CRC32".to_owned(),
-        owned: GtidSet::new(),
         executed: pieces(100),
         purged,
-        semi_sync: true,
-        variables: Default::default(),
         read_only,
+        ..upstream::empty(UUID)
     }
 }
 

@@ -1,6 +1,8 @@
 //! What a leader says to whom, and when: first to the follower at which replicas wait.
 
 mod member;
+#[allow(dead_code)]
+mod upstream;
 
 use kingbus_core::compression::Wanted;
 use kingbus_core::node::Node;
@@ -174,7 +176,7 @@ fn who_has_replicas_hears_first_and_who_has_none_at_the_next_tick() {
 fn long_entry(bytes: usize) -> Input {
     set_source(SourceDefinition {
         password: Sealed(vec![1; bytes]),
-        ..source()
+        ..upstream::definition("db1", Start::Earliest)
     })
 }
 
@@ -183,19 +185,6 @@ fn set_source(definition: SourceDefinition) -> Input {
         token: 1,
         definition: Some(definition),
     })
-}
-
-fn source() -> SourceDefinition {
-    SourceDefinition {
-        host: "db1".to_owned(),
-        port: 3306,
-        user: "repl".to_owned(),
-        password: Sealed(vec![1]),
-        start: Start::Earliest,
-        semi_sync: true,
-        compression: Default::default(),
-        encryption: Default::default(),
-    }
 }
 
 #[test]
@@ -234,7 +223,7 @@ fn compression_towards_the_source_waits_until_all_members_can_read_it() {
     let compressed = |algorithms| {
         set_source(SourceDefinition {
             compression: Wanted::of_settings(Some(algorithms), None).expect("settings"),
-            ..source()
+            ..upstream::definition("db1", Start::Earliest)
         })
     };
     for (knows, algorithms, refused) in [

@@ -34,6 +34,9 @@ pub fn lacks<'a>(
     nodes: impl Iterator<Item = Said<'a>>,
     replicas: impl Iterator<Item = &'a mut Replica>,
 ) -> Option<String> {
+    if !oracles.has_applied_the_acknowledged() {
+        return Some("no node has a transaction that was acknowledged".to_owned());
+    }
     let source = sources.primary();
     let history = &oracles.history;
     let missing = source.executed().minus(history.executed());

@@ -9,8 +9,9 @@ use crate::schedule::{Harm, Structure};
 
 /// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
 /// that the simulator has become weaker.
-pub const EXPECTED: [&str; 195] = [
+pub const EXPECTED: [&str; 197] = [
     "account_of_the_log_used",
+    "acknowledged_before_it_was_applied",
     "acknowledged_by_passing_over",
     "acknowledged_by_the_request",
     "acknowledgement_lost_with_the_connection",
@@ -93,6 +94,7 @@ pub const EXPECTED: [&str; 195] = [
     "learner_serves",
     "led_by_who_reaches_the_source",
     "left_unsynced",
+    "log_lost_its_end",
     "log_tail_replaced",
     "log_tail_replaced_before_it_was_durable",
     "lone_voter_got_company",

@@ -50,5 +50,5 @@ pub(super) fn checkpoint(
     let is_there = (header.kind, header.segment, header.offset) == (Kind::Entry, segment, offset)
         && (last..=last.next()).contains(&header.index)
         && header.term == *term;
-    is_there.then_some(checkpoint)
+    (is_there || planted(Bug::ForeignBookmarkBelieved)).then_some(checkpoint)
 }

@@ -275,8 +275,8 @@ impl Recovery {
         let state = &self.fold.state;
         // A checkpoint counts its entry also where the record is gone.
         let end = (state.end.segment, state.end.offset);
-        if let Some(row) = last_row.filter(|row| row.index > last || record_start(row.span) >= end)
-        {
+        let is_gone = |row: &&Row| record_start(row.span) >= end && !planted(Bug::LostEndUnnoticed);
+        if let Some(row) = last_row.filter(|row| row.index > last || is_gone(row)) {
             let what = format!("the index has entry {}, the log ends before it", row.index);
             return Err(Damage {
                 segment: row.span.segment,

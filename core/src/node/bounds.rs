@@ -5,9 +5,9 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::Node;
 use super::config::{
-    CURSOR_ROWS_MAX, DUMPS_MAX, EFFECTS_MAX, FETCHES_MAX, INFLIGHT_MESSAGES_MAX, PENDING_MAX,
-    PURGE_READS_MAX, REPLICA_CREDIT_BYTES, REQUESTS_MAX, TERMS_MAX, UNAPPLIED_ENTRIES_MAX,
-    UNINDEXED_BYTES_MAX,
+    AHEAD_BYTES_MAX, CURSOR_ROWS_MAX, DUMPS_MAX, EFFECTS_MAX, FETCHES_MAX, INFLIGHT_MESSAGES_MAX,
+    PENDING_MAX, PURGE_READS_MAX, REPLICA_CREDIT_BYTES, REQUESTS_MAX, TERMS_MAX,
+    UNAPPLIED_ENTRIES_MAX, UNINDEXED_BYTES_MAX,
 };
 use super::failover::ORDERS_MAX;
 use super::members::MEMBERS_MAX;
@@ -46,14 +46,14 @@ impl Bound {
 
 impl Node {
     /// All queues and buffers. To be asked right after an input, before its effects are taken.
-    pub fn bounds(&self) -> [Bound; 29] {
+    pub fn bounds(&self) -> [Bound; 30] {
         let raft = &self.raft.raft;
         let log = self.log();
         let (applied, last) = (self.applied.index.0, log.last().0);
         let unstable = raft.raft_log.unstable_entries();
         let dumps = self.replicas.dumps();
         let held = self.replicas.held();
-        let list: [(&'static str, usize, usize); 29] = [
+        let list: [(&'static str, usize, usize); 30] = [
             (
                 "effects of one input",
                 self.out.len(),
@@ -86,7 +86,7 @@ impl Node {
             ),
             (
                 "entries not applied",
-                (last - applied.min(last)) as usize,
+                (last - applied.min(last)) as usize + unstable.len(),
                 UNAPPLIED_ENTRIES_MAX + INFLIGHT_MESSAGES_MAX * MESSAGE_ENTRIES_MAX,
             ),
             ("terms", log.terms().len(), TERMS_MAX),
@@ -105,6 +105,11 @@ impl Node {
                 "chunks proposed",
                 self.ingest.proposed(),
                 INGEST_BYTES_MAX / HEAD_LEN,
+            ),
+            (
+                "bytes acknowledged ahead of the disk",
+                self.ahead_bytes() as usize,
+                AHEAD_BYTES_MAX as usize + BODY_BYTES_MAX,
             ),
             ("requests", self.requests.waiting(), REQUESTS_MAX),
             ("requests of others", self.errands.waiting(), REQUESTS_MAX),
@@ -169,8 +174,9 @@ impl Node {
 
     /// Whether the log takes nothing new until more of it is applied.
     pub(super) fn log_is_full(&self) -> bool {
-        self.log().last().0 - self.applied.index.0 >= UNAPPLIED_ENTRIES_MAX as u64
-            || self.waits_for_index()
+        let written = (self.log().last().0 - self.applied.index.0) as usize;
+        let unwritten = self.raft.raft.raft_log.unstable_entries().len();
+        written + unwritten >= UNAPPLIED_ENTRIES_MAX || self.waits_for_index()
     }
 
     /// Whether the log takes nothing new until the index has caught up.

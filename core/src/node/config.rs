@@ -218,6 +218,13 @@ pub const DUMPS_MAX: usize = 16_384;
 /// Raft, until the disk answers.
 pub const PENDING_MAX: usize = 1_024;
 
+/// With so many of them a leader collects new entries for one write, and goes on sending.
+pub const LEADER_PENDING_MAX: usize = PENDING_MAX / 4;
+
+/// Entries that a leader has acknowledged before its own disk has them, in bytes. With more, the source waits
+/// for that disk.
+pub const AHEAD_BYTES_MAX: u64 = 8 << 20;
+
 /// Entries that are in the log and not applied. With more, a leader takes nothing new.
 pub const UNAPPLIED_ENTRIES_MAX: usize = 16_384;
 

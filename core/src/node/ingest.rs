@@ -14,6 +14,7 @@ use super::config::{
 };
 use super::port::{Effect, SourceEffect, SourceInput, StoredFile};
 use super::reach::PROBE;
+use super::state::applied::Applied;
 use super::state::catalog::{Command, Identity, Refusal, SourceFacts, SourceVariables};
 use super::state::index::Content;
 use super::state::meta::{Change, Meta};
@@ -28,11 +29,13 @@ use crate::version::Version;
 pub(super) struct Ingest {
     pub(super) state: State,
     /// The connection, of the last one there was.
-    epoch: Epoch,
+    pub(super) epoch: Epoch,
     /// Chunks not yet proposed, in order; bounded by the session's credit.
     queue: VecDeque<(u64, Bytes)>,
-    /// Chunks proposed and not yet committed: index, term, number in the session.
-    proposed: VecDeque<(Index, Term, u64)>,
+    /// Chunks proposed and not yet acknowledged: index, term, number in the session.
+    pub(super) proposed: VecDeque<(Index, Term, u64)>,
+    /// The state behind committed entries that this node's disk does not have yet.
+    pub(super) ahead: Option<Applied>,
     /// Pause before the next try.
     pub(super) retry_ms: u64,
     /// Why the last connection ended; kept until one brings a transaction, or streams for a while.
@@ -114,7 +117,7 @@ impl Ingest {
         self.queue.iter().map(|(_, body)| body.len()).sum()
     }
 
-    /// Chunks that are proposed and not committed.
+    /// Chunks that are proposed and not acknowledged.
     pub(super) fn proposed(&self) -> usize {
         self.proposed.len()
     }
@@ -167,6 +170,10 @@ impl Node {
         };
         connected
             && (epoch == self.ingest.epoch || epoch != PROBE && planted(Bug::OldConnectionHeard))
+    }
+
+    fn is_streaming(&self, epoch: Epoch) -> bool {
+        matches!(self.ingest.state, State::Streaming(_)) && epoch == self.ingest.epoch
     }
 
     /// Brings the connection in line with the role of this node, and proposes what came in.
@@ -225,6 +232,8 @@ impl Node {
             return self.connect();
         }
         self.ingest.state = State::Confirming(self.now);
+        // Answers to earlier questions do not count, and would pile up while no `Ready` is taken.
+        self.raft.raft.read_states.clear();
         self.raft.read_index(self.now.0.to_le_bytes().to_vec());
     }
 
@@ -286,6 +295,7 @@ impl Node {
         self.ingest.state = next;
         self.ingest.queue.clear();
         self.ingest.proposed.clear();
+        self.ingest.ahead = None;
         self.ingest.semi_sync &= planted(Bug::SemiSyncStays);
         self.ingest.waits = None;
         if self.behind_source().is_some() {
@@ -487,10 +497,13 @@ impl Node {
             Change::Command(command) => self.command_applied(command),
             Change::None | Change::Members(_) | Change::File { .. } => {}
         }
-        if let Content::Chunk(chunk) = &meta.row.content
-            && chunk.commits.1 > 0
-        {
-            self.ingest.last_commit = Some((chunk.commits.1, self.now));
+        if let Content::Chunk(chunk) = &meta.row.content {
+            if chunk.commits.1 > 0 {
+                self.ingest.last_commit = Some((chunk.commits.1, self.now));
+            }
+            if !chunk.void && !chunk.gtids.is_empty() && self.is_streaming(chunk.epoch) {
+                self.steady();
+            }
         }
         let Some(&(index, term, seq)) = self.ingest.proposed.front() else {
             return;
@@ -504,9 +517,6 @@ impl Node {
                 let epoch = self.ingest.epoch;
                 self.out
                     .push_back(Effect::Source(SourceEffect::Committed { epoch, seq }));
-                if !chunk.gtids.is_empty() {
-                    self.steady();
-                }
             }
             Content::Chunk(_) | Content::Command | Content::Members | Content::Empty => {
                 self.source_failed("what it sent did not fit the log; asking again".into());

@@ -122,7 +122,8 @@ impl Node {
         if since.after_ms(LOOK_DOUBT_MS) > self.now {
             return false;
         }
-        let lacks = !self.applied.executed.contains_set(gtids);
+        let mut states = self.ingest.ahead.iter().chain([&self.applied]);
+        let lacks = !states.any(|state| state.executed.contains_set(gtids));
         self.ingest.purged = None;
         lacks
     }

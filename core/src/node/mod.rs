@@ -6,6 +6,7 @@
 
 mod accounts;
 mod admin;
+mod ahead;
 pub mod bounds;
 mod commands;
 pub mod config;
@@ -288,6 +289,7 @@ impl Node {
         self.raise_version();
         self.answer_hand_over();
         self.replicate();
+        self.acknowledge_ahead();
         self.carry_out_purge();
         self.judge_serving();
         self.advance_replicas();

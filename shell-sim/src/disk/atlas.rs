@@ -1,7 +1,8 @@
 //! Each harm in each stored structure, so that no pair is left to chance.
 
-use kingbus_core::log::{Kind, RECORD_HEADER_LEN};
-use kingbus_core::types::SegmentId;
+use kingbus_core::log::{Bookmarks, Kind, RECORD_HEADER_LEN, record_start};
+use kingbus_core::node::index::IndexOp;
+use kingbus_core::types::{Index, SegmentId};
 
 use super::Disk;
 use super::flaws::Known;
@@ -29,7 +30,13 @@ impl Disk {
         match structure {
             Structure::Index => self.index.rot(rng),
             Structure::Notes => {
-                spoil(&mut self.bookmark, &mut rng.clone(), harm, &other);
+                match self
+                    .foreign_bookmark(rng)
+                    .filter(|_| harm == Harm::Misdirected)
+                {
+                    Some(foreign) => self.bookmark = foreign,
+                    None => drop(spoil(&mut self.bookmark, &mut rng.clone(), harm, &other)),
+                }
                 spoil(&mut self.notes, rng, harm, &other)
             }
             _ if parts.is_empty() => false,
@@ -41,6 +48,31 @@ impl Disk {
                 is_changed
             }
         }
+    }
+
+    /// A sound bookmark of a log that has another entry in that place.
+    fn foreign_bookmark(&self, rng: &Rng) -> Option<Vec<u8>> {
+        let mut checkpoint = self.index.last_checkpoint()?;
+        match rng.clone().chance(500_000) {
+            true => checkpoint.applied.index.0 += 2,
+            false => checkpoint
+                .terms
+                .iter_mut()
+                .for_each(|(_, term)| term.0 += 1),
+        }
+        Bookmarks::default().next(&[IndexOp::Checkpoint(Box::new(checkpoint))])
+    }
+
+    /// Zeros are read from the index's last entry on, which is returned. None: it is not in the last segment.
+    pub fn lose_end(&mut self) -> Option<Index> {
+        let row = self.index.last_row()?;
+        let (segment, from) = record_start(row.span);
+        if self.ids().last() != Some(&segment) {
+            return None;
+        }
+        let len = self.segments.range(segment, from, u64::MAX / 2).len();
+        self.segments.flaw(segment, from, vec![0; len]);
+        Some(row.index)
     }
 }
 

@@ -1,5 +1,5 @@
-//! A leader whose disk does not answer hands over (docs/internals/raft.md, "Handing over"): it counts
-//! nothing, and the cluster would wait for it.
+//! A leader whose disk does not answer hands over (docs/internals/raft.md, "Handing over"): it applies
+//! nothing, and the cluster would soon wait for it.
 
 use kingbus_core::node::config::DISK_STUCK_MS;
 

@@ -1,7 +1,7 @@
 //! All oracles together: each is told what it must know of what happens.
 
 use bytes::Bytes;
-use kingbus_core::gtid::{Gtid, GtidSet};
+use kingbus_core::gtid::GtidSet;
 use kingbus_core::log::{RecordHeader, Recovered};
 use kingbus_core::node::base::Base;
 use kingbus_core::node::catalog::Command;
@@ -122,7 +122,7 @@ impl Oracles {
         let is_member = self.members.have_begun() && self.members.last().get(id(node)).is_some();
         let has =
             |(index, term): (Index, u64)| self.logs.of(node).durable.term_at(index.0) == Some(term);
-        is_member && self.state.last().is_some_and(has)
+        is_member && self.state.last().is_some_and(has) && self.acknowledged.is_applied()
     }
 
     /// What is in the log of this node counts, without a majority.
@@ -237,6 +237,8 @@ impl Oracles {
             let entry = (row.index, row.term.0);
             let known = (&self.logs, &self.members);
             self.committed.first_applied(node, entry, known)?;
+            self.acknowledged
+                .applied(entry, &self.history, &self.members)?;
         }
         match row.content {
             Content::Command => self.command_applied(node, row.index, body),
@@ -287,16 +289,9 @@ impl Oracles {
         honestly_ahead(node, executed, self.history.executed(), text)
     }
 
-    /// The source is told that a transaction is safe.
-    fn acknowledge(&mut self, transaction: &Gtid) -> Result<(), Violation> {
-        let place = self.history.place_of(transaction);
-        let with_term = |index: Index| {
-            let term = self.state.term(index);
-            (index, term.expect("it was applied"))
-        };
-        let place = place.map(|place| place.map(with_term));
-        self.acknowledged
-            .acknowledge(transaction, place, &self.logs, &self.members)
+    /// Whether some node has applied all that a source was told to be safe.
+    pub fn has_applied_the_acknowledged(&self) -> bool {
+        self.acknowledged.is_applied()
     }
 
     /// A source takes these to be safe. `by_itself`: because it passes over what a request names; MySQL
@@ -313,7 +308,8 @@ impl Oracles {
             if by_itself && !self.history.executed().contains(&gtid) {
                 to_itself = true;
             } else {
-                self.acknowledge(&gtid)?;
+                let known = (&self.history, &self.logs, &self.members);
+                self.acknowledged.acknowledge(&gtid, known)?;
             }
         }
         Ok(to_itself)

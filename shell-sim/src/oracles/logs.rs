@@ -1,12 +1,15 @@
 //! The nodes' logs, as the records they write say: what Raft's oracles go by. Each log is known twice,
 //! as it is written and as it is durable.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kingbus_core::log::Recovered;
 use kingbus_core::types::{Index, NodeId};
 
 use super::record::{Entry, Record, terms_of};
+
+/// By index and term of an entry, the nodes on whose disk it is.
+pub(super) type Copies = BTreeMap<(u64, u64), Vec<NodeId>>;
 
 /// The logs.
 #[derive(Debug)]
@@ -178,6 +181,17 @@ impl Logs {
         let others = self.nodes.iter().enumerate().filter(|(n, _)| *n != node);
         let mut terms = others.map(|(_, log)| log.written.term_at(entry.index));
         terms.any(|term| term == Some(entry.term))
+    }
+
+    /// The entries on any disk that no node has applied, with the nodes that have each.
+    pub(super) fn durable_and_unapplied(&self) -> Copies {
+        let first = self.committed.len() as u64 + 1;
+        let entries = self.nodes.iter().flat_map(|log| {
+            let durable = (first..).map_while(|index| Some((index, log.durable.term_at(index)?)));
+            durable.chain(log.emptied.range((first, 0)..).copied())
+        });
+        let copies = |(index, term)| ((index, term), self.durable_copies(Index(index), term));
+        entries.map(copies).collect()
     }
 
     /// The nodes on whose disk an entry is.

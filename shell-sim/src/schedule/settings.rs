@@ -64,7 +64,7 @@ settings! {
     heal_ms_max = 60_000,
     /// 1: the run goes on after that, to see whether the nodes come to rest.
     rests = 0,
-    /// 1: nothing goes wrong and everything is quick, so nothing may change or wait.
+    /// 1: nothing goes wrong and everything but one disk is quick, so nothing may change or wait.
     steady = 0,
     /// 1: connections of source and replicas carry whole conversations, byte by byte; 0: only events.
     wire = 0,

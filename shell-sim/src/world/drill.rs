@@ -25,6 +25,8 @@ impl World {
         if disk.segments.is_flawed() || disk.bad_reads.is_some() || !rng.chance(DRILL_PPM) {
             return Ok(());
         }
+        self.drill_lost_end(node)?;
+        let disk = &mut self.hosts[node].disk;
         let from = disk.read_from(CLUSTER, self.schedule.settings.checkpoint_bytes);
         let (harm, count) = (*rng.pick(&Harm::ALL), rng.range(1, COUNT_MAX));
         disk.segments.corrupt_from(&mut rng, from, harm, count);
@@ -63,6 +65,22 @@ impl World {
             let (segment, from) = (flaw.segment, flaw.from);
             format!("a bad record in segment {segment} at {from}: {harm} {count}")
         });
+        damage_is_noticed(node, missed)
+    }
+
+    /// The log has lost its last records, and only the index tells that from a torn tail.
+    fn drill_lost_end(&mut self, node: usize) -> Result<(), Violation> {
+        let disk = &mut self.hosts[node].disk;
+        let Some(first) = disk.lose_end() else {
+            return Ok(());
+        };
+        let checkpoint_bytes = self.schedule.settings.checkpoint_bytes;
+        let found = disk.recover(CLUSTER, checkpoint_bytes, Version::LAST, Begin::Late);
+        disk.segments.mend();
+        self.probes.hit("log_lost_its_end");
+        let missed = found
+            .ok()
+            .map(|_| format!("the loss of entry {first} and all behind it"));
         damage_is_noticed(node, missed)
     }
 }

@@ -67,6 +67,7 @@ impl World {
             What::SlowDisk { target, by_ms } => {
                 let node = self.resolve(target);
                 self.hosts[node].disk.slow_us = by_ms * 1_000;
+                self.steady.slow = Some(node);
                 self.over(lasts_us, number, node, 0);
             }
             What::Program { target, version } => {

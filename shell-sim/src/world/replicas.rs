@@ -261,8 +261,9 @@ impl World {
             oracle,
             text: format!("replica {} at node {}: {text}", replica + 1, conn.node + 1),
         })?;
-        let inside = conn.stream.inside();
+        let (inside, node) = (conn.stream.inside(), conn.node);
         for transaction in got {
+            self.steady.served(self.now_us, node, transaction as u64);
             self.oracles.replica_got(replica, transaction)?;
             let (replica, transaction) = (replica as u64 + 1, transaction as u64);
             self.note(Note::ReplicaGot {

@@ -210,6 +210,9 @@ impl World {
         }
         let told = &source.transactions()[known..before];
         let to_itself = self.oracles.source_acknowledges(told, by_itself)?;
+        let is_ahead = !self.oracles.has_applied_the_acknowledged();
+        self.probes
+            .hit_if(is_ahead, "acknowledged_before_it_was_applied");
         self.probes
             .hit_if(to_itself, "source_acknowledged_to_itself");
         let files = source.files().len();

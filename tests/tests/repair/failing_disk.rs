@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    FileAttr, FileType, Filesystem, ReplyAttr, ReplyData, ReplyEmpty, ReplyWrite, Request,
+    BackgroundSession, FileAttr, FileType, Filesystem, ReplyAttr, ReplyData, ReplyEmpty,
+    ReplyWrite, Request,
 };
 use kingbus_core::log::BLOCK_BYTES;
 use kingbus_tests::disk;
+use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use rustix::io::Errno;
@@ -111,47 +114,49 @@ impl Filesystem for Failing {
     }
 }
 
-#[test]
-fn a_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
-    let scratch = Scratch::new("failing-disk");
-    let (mut cluster, source) = stage(&scratch, 3, |node| node.configure(EAGER));
-    (11..30).for_each(|mark| insert(&cluster, &source, mark));
-    // Of equal followers, the last one is handed the lead.
-    cluster.nodes[2].stop();
-    let segment = disk::segments(&cluster.nodes[2].data())
-        .pop()
-        .expect("a segment");
-    // In a long body, and where one binlog file ends and the next begins.
-    let blocks = [40, offset_of(&segment, 10) / BLOCK_BYTES];
-    let (file, bad) = (
-        File::options()
-            .read(true)
-            .write(true)
-            .open(&segment)
-            .expect("a segment"),
-        Arc::default(),
-    );
-    let mounted = match fuser::spawn_mount2(
-        Failing {
-            file,
-            bad: Arc::clone(&bad),
-        },
-        &segment,
-        &[],
-    ) {
-        Ok(mounted) => mounted,
-        Err(error) => return eprintln!("not tried: this machine lets nobody mount FUSE ({error})"),
-    };
-    // Dropped before the file system.
-    let mut cluster = cluster;
+/// Starts node 3 with such a file as its open segment, and makes it the leader. None: this machine cannot.
+fn lead_on(
+    cluster: &mut Cluster,
+    segment: &Path,
+    bad: &Arc<Mutex<BTreeSet<u64>>>,
+) -> Option<BackgroundSession> {
+    let file = File::options().read(true).write(true).open(segment);
+    let (file, bad) = (file.expect("a segment"), Arc::clone(bad));
+    let mounted = fuser::spawn_mount2(Failing { file, bad }, segment, &[])
+        .inspect_err(|error| eprintln!("not tried: this machine lets nobody mount FUSE ({error})"))
+        .ok()?;
     cluster.start_all();
     cluster.wait_serving();
+    // Of equal followers, the last one is handed the lead.
     wait::until("the node leads", seconds(60), || {
         let leader = cluster.leader();
         (leader == 2)
             .then_some(())
             .or_else(|| cluster.admin("POST", "/handover", "").and(None))
     });
+    Some(mounted)
+}
+
+/// Stops node 3. Its open segment.
+fn stop_third(cluster: &mut Cluster) -> PathBuf {
+    cluster.nodes[2].stop();
+    let mut segments = disk::segments(&cluster.nodes[2].data());
+    segments.pop().expect("a segment")
+}
+
+#[test]
+fn a_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
+    let scratch = Scratch::new("failing-disk");
+    let (mut cluster, source) = stage(&scratch, 3, |node| node.configure(EAGER));
+    (11..30).for_each(|mark| insert(&cluster, &source, mark));
+    let (segment, bad) = (stop_third(&mut cluster), Arc::default());
+    // In a long body, and where one binlog file ends and the next begins.
+    let blocks = [40, offset_of(&segment, 10) / BLOCK_BYTES];
+    let Some(mounted) = lead_on(&mut cluster, &segment, &bad) else {
+        return;
+    };
+    // Dropped before the file system.
+    let mut cluster = cluster;
     insert(&cluster, &source, 30);
     let node = &cluster.nodes[2];
     let term = number(node, "/term");
@@ -165,4 +170,44 @@ fn a_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
     cluster.nodes[2].kill();
     drop(mounted);
     assert_sound(&scratch, &source, &mut cluster);
+}
+
+#[test]
+fn commits_of_the_source_do_not_wait_for_the_leaders_slow_disk() {
+    let scratch = Scratch::new("slow-leader");
+    let (mut cluster, source) = stage(&scratch, 3, |_| {});
+    source.run(&["INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'"]);
+    // Whoever leads next connects anew, and finds the plugin.
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    let (segment, bad) = (stop_third(&mut cluster), Arc::default());
+    let Some(mounted) = lead_on(&mut cluster, &segment, &bad) else {
+        return;
+    };
+    // Dropped before the file system.
+    let mut cluster = cluster;
+    source.semi_sync_on();
+    insert(&cluster, &source, 11);
+    // No read or write comes to this block.
+    bad.lock().expect("nobody panics").insert(1 << 40);
+    let mut mark = 11;
+    wait::until(
+        "a commit returns before the leader has it",
+        seconds(60),
+        || {
+            mark += 1;
+            source.run(&[&format!("INSERT INTO load_.rows_ VALUES (0, {mark}, '')")]);
+            let status = cluster.nodes[2].status()?;
+            let lacks = status["executed"] != source.executed();
+            (lacks && status["role"] == "leader").then_some(())
+        },
+    );
+    let unacknowledged = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_source_no_tx'";
+    let (_, count): (String, u64) = source.row(unacknowledged).expect("a row");
+    assert_eq!(count, 0);
+    // What was acknowledged outlives the leader, and the source.
+    let executed = source.executed();
+    drop(source);
+    cluster.nodes[2].kill();
+    drop(mounted);
+    cluster.wait_executed(&executed, seconds(60));
 }

@@ -1,5 +1,5 @@
-//! A leader hands over when an operator asks for that, and when its disk does not answer: it counts,
-//! acknowledges and serves nothing that is not on its own disk, so the whole cluster would wait for one full
+//! A leader hands over when an operator asks for that, and when its disk does not answer: it applies only
+//! what that disk has and acknowledges only a little more, so the whole cluster would soon wait for one full
 //! or stuck disk.
 
 use serde::Serialize;

@@ -243,9 +243,10 @@ impl Node {
             if !self.raft.has_ready() {
                 break;
             }
-            if !self.make_room() {
+            if self.collects_entries() || !self.make_room() {
                 return self.speak_while_stalled();
             }
+            self.stall = None;
             self.ready();
         }
     }
@@ -464,6 +465,9 @@ impl Node {
     pub(in crate::node) fn written(&mut self, seq: u64) {
         self.writer.written(seq);
         self.stall.take_if(|_| self.writer.all_durable());
+        if let Some(stall) = &mut self.stall {
+            stall.since = self.now;
+        }
         self.settle(seq);
         self.purge_durable(seq);
     }

@@ -1,21 +1,30 @@
-//! Between two segments nothing can be written, so no `Ready` is taken until the seal is durable. Messages do
-//! not wait for that: a leader's heartbeats and entries go out, and a follower says that it is alive.
+//! No `Ready` is taken between two segments, until the seal is durable, and by a leader whose disk is far
+//! behind. Messages do not wait for that: a leader's heartbeats and entries go out, and a follower says that
+//! it is alive.
 
 use serde::Serialize;
 
 use crate::node::Node;
+use crate::node::config::LEADER_PENDING_MAX;
 use crate::planted::{Bug, planted};
 use crate::types::Tick;
 
-/// That Raft waits for a seal.
+/// That Raft waits for the disk.
 #[derive(Debug, Serialize)]
 pub(in crate::node) struct Stall {
+    /// When it began, or the disk answered last.
     pub(super) since: Tick,
     /// How many of a follower's waiting messages were looked at.
     seen: usize,
 }
 
 impl Node {
+    /// Commits go on without a leader's disk. A state for each of them would soon fill the queue, and a node
+    /// with a full queue falls silent.
+    pub(super) fn collects_entries(&self) -> bool {
+        self.pending.len() >= LEADER_PENDING_MAX && self.is_leader() && !planted(Bug::StatesPileUp)
+    }
+
     pub(super) fn speak_while_stalled(&mut self) {
         let is_sure = self.hard == self.hard_state() && !self.is_unsure_of_term();
         let leads = self.is_leader();

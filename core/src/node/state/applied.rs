@@ -180,9 +180,27 @@ impl Applied {
         due
     }
 
+    /// A copy of all that [`accepts`](Self::accepts) looks at. It counts chunks, and no commands.
+    pub(in crate::node) fn for_chunks(&self) -> Applied {
+        Applied {
+            index: self.index,
+            executed: self.executed.clone(),
+            epoch: self.epoch,
+            refused: self.refused,
+            open: self.open.clone(),
+            file: self.file.clone(),
+            log_bytes: self.log_bytes,
+            catalog: Catalog {
+                begun: self.catalog.begun,
+                ..Catalog::default()
+            },
+            ..Applied::default()
+        }
+    }
+
     /// A chunk counts unless it comes from a connection that was given up or had a chunk that did not
     /// count, repeats a GTID, belongs to another file than the stream is in, or continues nothing.
-    fn accepts(&self, chunk: &ChunkRow) -> bool {
+    pub(in crate::node) fn accepts(&self, chunk: &ChunkRow) -> bool {
         let ordinal = self.file.as_ref().map_or(0, |file| file.ordinal);
         let in_file = chunk.file_ordinal == ordinal + u64::from(chunk.begins_file);
         let continues = match (chunk.part, &self.open) {

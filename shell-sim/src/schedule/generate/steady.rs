@@ -1,10 +1,16 @@
 //! Nothing goes wrong, under steady load; now and then for longer than any time-out.
 
 use crate::rng::Rng;
-use crate::schedule::{Schedule, Settings};
+use crate::schedule::{Fault, Schedule, Settings, Target, What};
 
 /// Schedules that are replaced by such a one.
 const SCHEDULES_PPM: u64 = 20_000;
+
+/// Those of them in which one disk is slow, where a majority can do without it.
+const SLOW_PPM: u64 = 500_000;
+
+/// When it becomes slow.
+const SLOW_AT_MS: u64 = 8_500;
 
 impl Schedule {
     /// Takes all faults out of a generated schedule, and all that is slow.
@@ -29,5 +35,21 @@ impl Schedule {
             rotate_ppm: drawn.rotate_ppm,
             ..Settings::default()
         };
+        if self.nodes - self.settings.learners >= 3 && rng.chance(SLOW_PPM) {
+            self.slow_disk(rng);
+        }
+    }
+
+    fn slow_disk(&mut self, rng: &mut Rng) {
+        self.settings.faults_ms = 12_000;
+        self.settings.commit_us = *rng.pick(&[8_000, 60_000]);
+        self.faults.push(Fault {
+            at_ms: SLOW_AT_MS,
+            for_ms: self.settings.faults_ms - SLOW_AT_MS,
+            what: What::SlowDisk {
+                target: *rng.pick(&[Target::Leader, Target::Leader, Target::Follower]),
+                by_ms: *rng.pick(&[20, 100, 400, 1_000]),
+            },
+        });
     }
 }

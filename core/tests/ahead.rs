@@ -1,0 +1,192 @@
+//! What a leader acknowledges to the source while its own disk does not answer.
+
+#[path = "source/binlog.rs"]
+#[allow(dead_code)]
+mod binlog;
+#[allow(dead_code)]
+mod member;
+#[allow(dead_code)]
+mod nodes;
+mod upstream;
+
+use kingbus_core::chunk::{ChunkBuilder, Part, Transaction};
+use kingbus_core::gtid::{Gtid, Tsid};
+use kingbus_core::node::catalog::Start;
+use kingbus_core::node::config::{AHEAD_BYTES_MAX, PENDING_MAX, UNAPPLIED_ENTRIES_MAX};
+use kingbus_core::node::port::{AdminInput, DiskInput, Input, SourceEffect, SourceInput};
+use kingbus_core::types::Epoch;
+
+use crate::binlog::{Binlog, UUID};
+use crate::nodes::{Cluster, Machine};
+
+const EPOCH: Epoch = Epoch(1);
+
+/// Three nodes that follow a source.
+struct Following {
+    cluster: Cluster,
+    leader: u64,
+    position: u64,
+    chunks: u64,
+}
+
+impl Following {
+    /// They have the head of the first file, and from then on the leader's disk does not answer.
+    fn without_the_leaders_disk() -> Following {
+        let mut cluster = Cluster::founded();
+        let (leader, _) = cluster.roles();
+        let (token, definition) = (1, Some(upstream::definition("db1", Start::Earliest)));
+        cluster.ask(leader, AdminInput::SetSource { token, definition });
+        cluster.wait(100);
+        let (epoch, facts) = (EPOCH, upstream::empty(UUID));
+        cluster.tell(
+            leader,
+            Input::Source(SourceInput::Established { epoch, facts }),
+        );
+        let file = Binlog::new(true);
+        let mut head = ChunkBuilder::new(epoch, &file.file, 1, 4, true);
+        head.begins_file(0);
+        head.push(&file.bytes);
+        let body = head.finish(Part::Whole, file.position).into();
+        cluster.tell(
+            leader,
+            Input::Source(SourceInput::Chunk {
+                epoch,
+                seq: 0,
+                body,
+            }),
+        );
+        let mut following = Following {
+            cluster,
+            leader,
+            position: file.position,
+            chunks: 0,
+        };
+        following.machine().unanswered = Some(0);
+        following.machine().for_source.clear();
+        following
+    }
+
+    fn machine(&mut self) -> &mut Machine {
+        self.cluster
+            .machines
+            .get_mut(&self.leader)
+            .expect("it runs")
+    }
+
+    fn commit(&mut self, gno: u64, len: u32) {
+        let mut chunk = ChunkBuilder::new(EPOCH, "binlog.000001", 1, self.position, true);
+        chunk.push(&vec![7; len as usize]);
+        let tsid = Tsid::untagged(UUID);
+        chunk.transaction(Transaction {
+            gtid: Gtid { tsid, gno },
+            offset: 0,
+            len,
+            commit_timestamp: 1,
+        });
+        self.position += u64::from(len);
+        self.chunks += 1;
+        let (epoch, seq) = (EPOCH, self.chunks);
+        let body = chunk.finish(Part::Whole, self.position).into();
+        self.tell(Input::Source(SourceInput::Chunk { epoch, seq, body }));
+    }
+
+    fn tell(&mut self, input: Input) {
+        self.cluster.tell(self.leader, input);
+        let bounds = self.machine().node.bounds();
+        assert_eq!(bounds.iter().find(|bound| bound.is_passed()), None);
+    }
+
+    fn disk_answers(&mut self) {
+        let seq = self.machine().unanswered.take().expect("it did not");
+        self.tell(Input::Disk(DiskInput::Written { seq }));
+    }
+
+    /// How many chunks were acknowledged: each once, and in order.
+    fn acknowledged(&mut self) -> u64 {
+        let all = self.machine().for_source.iter();
+        let all = all.filter_map(|effect| match effect {
+            SourceEffect::Committed { seq, .. } => Some(*seq),
+            _ => None,
+        });
+        let all: Vec<u64> = all.collect();
+        assert!(all.iter().copied().eq(1..=all.len() as u64), "{all:?}");
+        all.len() as u64
+    }
+
+    fn is_disconnected(&mut self) -> bool {
+        let mut all = self.machine().for_source.iter();
+        all.any(|effect| matches!(effect, SourceEffect::Disconnect { .. }))
+    }
+}
+
+#[test]
+fn many_commits_go_on_and_the_leader_stays() {
+    let mut three = Following::without_the_leaders_disk();
+    let count = 2 * PENDING_MAX as u64;
+    (1..=count).for_each(|gno| three.commit(gno, 100));
+    assert_eq!(three.acknowledged(), count);
+    three.cluster.wait(2_000);
+    assert_eq!(three.cluster.roles().0, three.leader);
+    three.disk_answers();
+    assert_eq!(three.acknowledged(), count);
+    assert_eq!(three.cluster.status(three.leader).executed.count(), count);
+}
+
+#[test]
+fn the_source_waits_when_the_disk_is_too_many_bytes_behind() {
+    const LEN: u32 = 256 << 10;
+    let mut three = Following::without_the_leaders_disk();
+    let most = AHEAD_BYTES_MAX / u64::from(LEN);
+    // The segment is full after the first few.
+    (1..=most + 8).for_each(|gno| three.commit(gno, LEN));
+    assert_eq!(three.acknowledged(), most);
+    three.disk_answers();
+    assert_eq!(three.acknowledged(), most + 8);
+}
+
+#[test]
+fn the_source_waits_when_the_disk_is_too_many_entries_behind() {
+    let mut three = Following::without_the_leaders_disk();
+    let most = UNAPPLIED_ENTRIES_MAX as u64;
+    (1..=most + 8).for_each(|gno| three.commit(gno, 100));
+    assert_eq!(three.acknowledged(), most);
+    three.disk_answers();
+    assert_eq!(three.acknowledged(), most + 8);
+}
+
+#[test]
+fn one_follower_is_no_majority() {
+    let mut three = Following::without_the_leaders_disk();
+    three.cluster.machines.remove(&(three.leader % 3 + 1));
+    three.commit(1, 100);
+    assert_eq!(three.acknowledged(), 0);
+    three.disk_answers();
+    assert_eq!(three.acknowledged(), 1);
+}
+
+#[test]
+fn a_chunk_that_will_not_count_is_never_acknowledged() {
+    let mut three = Following::without_the_leaders_disk();
+    for gno in [1, 2, 1, 3] {
+        three.commit(gno, 100);
+    }
+    assert_eq!(three.acknowledged(), 2);
+    three.disk_answers();
+    assert!(three.is_disconnected());
+    assert_eq!(three.acknowledged(), 2);
+}
+
+#[test]
+fn commits_pass_a_command_unless_it_ends_the_connection() {
+    let mut three = Following::without_the_leaders_disk();
+    let (token, limits) = (2, None);
+    three.tell(Input::Admin(AdminInput::SetLimits { token, limits }));
+    three.commit(1, 100);
+    assert_eq!(three.acknowledged(), 1);
+    let (token, follow) = (3, false);
+    three.tell(Input::Admin(AdminInput::Follow { token, follow }));
+    three.commit(2, 100);
+    three.disk_answers();
+    assert!(three.is_disconnected());
+    assert_eq!(three.acknowledged(), 1);
+}

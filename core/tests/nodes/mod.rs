@@ -1,0 +1,226 @@
+//! Nodes in memory, between which no message is lost.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::BytesMut;
+use kingbus_core::log::{Checked, Chore, Done, Recovered};
+use kingbus_core::node::members::{MemberChange, Members};
+use kingbus_core::node::peer::{Body, Envelope};
+use kingbus_core::node::port::{
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, SourceEffect,
+};
+use kingbus_core::node::status::Status;
+use kingbus_core::node::{Config, Node};
+use kingbus_core::types::{NodeId, SegmentId, TICK_MS};
+use kingbus_core::version::Version;
+
+use crate::member;
+
+/// A node, its segments, and what its operator was told.
+pub struct Machine {
+    pub node: Node,
+    segments: BTreeMap<SegmentId, Vec<u8>>,
+    pub told: Vec<AdminEffect>,
+    /// What it wanted of the source's connection.
+    pub for_source: Vec<SourceEffect>,
+    /// Some: its disk does not answer, and this is the last write that waits.
+    pub unanswered: Option<u64>,
+}
+
+#[derive(Default)]
+pub struct Cluster {
+    pub machines: BTreeMap<u64, Machine>,
+    pub starts: u32,
+    /// The node whose program knows only the first version.
+    pub old_program: Option<u64>,
+    pub seed: u64,
+    pub ticks: u64,
+    /// Ticks that a message takes, and those on their way: when they arrive, and where.
+    pub distance: u64,
+    pub on_the_way: VecDeque<(u64, u64, Input)>,
+}
+
+impl Cluster {
+    /// Three voters that have a leader.
+    pub fn founded() -> Cluster {
+        Cluster::default().found()
+    }
+
+    pub fn found(mut self) -> Cluster {
+        (1..=3).for_each(|id| self.start(id, member::three(), false));
+        self.wait(5_000);
+        self
+    }
+
+    /// A node starts with an empty disk.
+    pub fn start(&mut self, id: u64, members: Members, rejoins: bool) {
+        self.starts += 1;
+        let mut config = Config {
+            id: NodeId(id),
+            seed: self.seed,
+            opening: self.starts,
+            recent_rows_max: 4_096,
+            ..member::config(members)
+        };
+        config.conduct.rejoins = rejoins;
+        if self.old_program == Some(id) {
+            config.knows = Version::FIRST;
+        }
+        let machine = Machine {
+            node: Node::new(config, Recovered::default()),
+            segments: BTreeMap::new(),
+            told: Vec::new(),
+            for_source: Vec::new(),
+            unanswered: None,
+        };
+        self.machines.insert(id, machine);
+    }
+
+    pub fn wait(&mut self, ms: u64) {
+        for _ in 0..ms / TICK_MS {
+            self.ticks += 1;
+            while let Some((_, to, input)) =
+                self.on_the_way.pop_front_if(|(at, ..)| *at <= self.ticks)
+            {
+                self.tell(to, input);
+            }
+            for id in self.machines.keys().copied().collect::<Vec<_>>() {
+                self.tell(id, Input::Tick);
+            }
+        }
+    }
+
+    /// Gives a node an input, and all nodes what follows from it.
+    pub fn tell(&mut self, id: u64, input: Input) {
+        let mut inputs = VecDeque::from([(id, input)]);
+        while let Some((id, input)) = inputs.pop_front() {
+            let Some(machine) = self.machines.get_mut(&id) else {
+                continue;
+            };
+            machine.node.step(input);
+            while let Some(effect) = machine.node.poll() {
+                match machine.carry_out(id, effect) {
+                    Some((to, input)) if to != id && self.distance > 0 => {
+                        self.on_the_way
+                            .push_back((self.ticks + self.distance, to, input));
+                    }
+                    next => inputs.extend(next),
+                }
+            }
+        }
+    }
+
+    pub fn ask(&mut self, id: u64, request: AdminInput) -> AdminEffect {
+        self.tell(id, Input::Admin(request));
+        let told = &mut self.machines.get_mut(&id).expect("it runs").told;
+        told.pop().expect("it answers at once")
+    }
+
+    pub fn status(&mut self, id: u64) -> Status {
+        match self.ask(id, AdminInput::Status { token: 1 }) {
+            AdminEffect::Status { status, .. } => *status,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Has a node change the members, which takes it a second at most.
+    pub fn change(&mut self, id: u64, change: MemberChange) -> Result<(), String> {
+        let changes = vec![change];
+        self.tell(
+            id,
+            Input::Admin(AdminInput::ChangeMembers { token: 2, changes }),
+        );
+        self.wait(1_000);
+        match self.machines.get_mut(&id).expect("it runs").told.pop() {
+            Some(AdminEffect::Done { .. }) => Ok(()),
+            Some(AdminEffect::Refused { text, .. }) => Err(text),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The leader, and a follower.
+    pub fn roles(&mut self) -> (u64, u64) {
+        let leader = self.status(1).leader.expect("one leads");
+        (leader, leader % 3 + 1)
+    }
+
+    pub fn members(&mut self, id: u64) -> String {
+        let members = self.status(id).members.into_iter();
+        let each = members.map(|one| format!("{} {} {}", one.node, one.role, one.address));
+        each.collect::<Vec<_>>().join(", ")
+    }
+
+    /// The number that a node's shell was told to start with.
+    pub fn renumbered(&self, id: u64) -> Option<u64> {
+        self.machines[&id].told.iter().find_map(|told| match told {
+            AdminEffect::Renumber { node } => Some(node.0),
+            _ => None,
+        })
+    }
+}
+
+impl Machine {
+    /// The input that comes of an effect, and the node that gets it.
+    fn carry_out(&mut self, id: u64, effect: Effect) -> Option<(u64, Input)> {
+        match effect {
+            Effect::Disk(DiskEffect::Write {
+                seq,
+                segment,
+                offset,
+                parts,
+                sync,
+            }) => {
+                let file = self.segments.entry(segment).or_default();
+                file.resize(offset as usize, 0);
+                file.extend(parts.concat());
+                if let Some(last) = self.unanswered.as_mut().filter(|_| sync) {
+                    *last = seq;
+                    return None;
+                }
+                sync.then_some((id, Input::Disk(DiskInput::Written { seq })))
+            }
+            Effect::Disk(DiskEffect::Chore(chore)) => {
+                Some((id, Input::Disk(DiskInput::Done(on_a_sound_disk(chore.0)))))
+            }
+            Effect::Peer(envelope) => {
+                let (to, frame) = (envelope.to.0, envelope.into_frame());
+                let mut bytes = BytesMut::from(frame.head);
+                for body in &frame.bodies {
+                    bytes.extend_from_slice(match body {
+                        Body::Bytes(body, _) => body,
+                        Body::Span(span) => {
+                            &self.segments[&span.segment][span.offset as usize..]
+                                [..span.len as usize]
+                        }
+                    });
+                }
+                let envelope = Envelope::from_frame(bytes.freeze(), &[]).expect("a frame");
+                Some((to, Input::Peer(PeerInput::Message(envelope))))
+            }
+            Effect::Admin(told) => {
+                self.told.push(told);
+                None
+            }
+            Effect::Source(effect) => {
+                self.for_source.push(effect);
+                None
+            }
+            _ => None,
+        }
+    }
+}
+
+fn on_a_sound_disk(chore: Chore) -> Done {
+    match chore {
+        Chore::Check(first, last) => Done::Checked(Box::new(Checked {
+            first,
+            last,
+            bytes: 0,
+            flaws: Vec::new(),
+            lacking: Vec::new(),
+            file: None,
+        })),
+        Chore::Note(_) => Done::Noted,
+        other => panic!("{other:?}"),
+    }
+}

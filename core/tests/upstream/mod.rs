@@ -1,0 +1,34 @@
+//! A source, as an operator names it and as it describes itself.
+
+use kingbus_core::gtid::{GtidSet, Uuid};
+use kingbus_core::node::catalog::{Sealed, SourceDefinition, SourceFacts, Start};
+
+pub fn definition(host: &str, start: Start) -> SourceDefinition {
+    SourceDefinition {
+        host: host.to_owned(),
+        port: 3306,
+        user: "repl".to_owned(),
+        password: Sealed(vec![1]),
+        start,
+        semi_sync: true,
+        compression: Default::default(),
+        encryption: Default::default(),
+    }
+}
+
+/// One that takes writes, and has had none.
+pub fn empty(server_uuid: Uuid) -> SourceFacts {
+    SourceFacts {
+        version: "9.7.4".to_owned(),
+        encrypted: false,
+        server_id: 1,
+        server_uuid,
+        binlog_checksum: "CRC32".to_owned(),
+        owned: GtidSet::new(),
+        executed: GtidSet::new(),
+        purged: GtidSet::new(),
+        semi_sync: true,
+        variables: Default::default(),
+        read_only: false,
+    }
+}
