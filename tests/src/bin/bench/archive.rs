@@ -138,7 +138,7 @@ pub fn cost(arguments: &Arguments, figures: &mut Figures) {
         )]);
     }
     let (mut round, mut order) = (0, ["archiving: ", "alone: "]);
-    for _ in 0..if arguments.quick { 1 } else { arguments.rounds } {
+    for _ in 0..arguments.rounds() {
         for way in order {
             let scratch = Scratch::new("archive-turn");
             let (folder, mut cluster) = (

@@ -120,7 +120,7 @@ fn ask(port: u16, query: &str) -> BufReader<TcpStream> {
 }
 
 /// The time and the node's processor time for these readers of all that there is.
-fn read(node: &mut Node, queries: &[String]) -> [Duration; 2] {
+pub fn read(node: &mut Node, queries: &[String]) -> [Duration; 2] {
     let (cpu, began, port) = (node.process().cpu(), Instant::now(), node.admin());
     thread::scope(|scope| {
         for query in queries {

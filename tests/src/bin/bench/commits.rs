@@ -72,7 +72,7 @@ pub fn commits(arguments: &Arguments, figures: &mut Figures) {
 }
 
 /// The milliseconds of so many commits.
-fn commit(source: &Server, round: usize, count: u64) -> Vec<f64> {
+pub fn commit(source: &Server, round: usize, count: u64) -> Vec<f64> {
     let mut conn = source.connect();
     let begin = Instant::now();
     let one = |number: u64| {

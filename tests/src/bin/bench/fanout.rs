@@ -16,7 +16,7 @@ use super::figures::{Figures, cpu_s_per_gb, rate};
 use super::limits::own_cpu;
 
 /// How many readers at once.
-const READERS: [u64; 5] = [1, 4, 16, 64, 256];
+pub const READERS: [u64; 5] = [1, 4, 16, 64, 256];
 /// What all readers of one run get together, in backlogs, though none gets more than one. Where each gets
 /// little, most of it lies in the kernel's queues in the end, and nobody had to keep up with the others.
 const SHARES: u64 = 16;
@@ -53,7 +53,7 @@ pub const TLS: Way = Way {
 };
 
 /// By file and position.
-const POSITION: Way = Way {
+pub const POSITION: Way = Way {
     name: "_position",
     start: Dump::start_by_position,
 };
@@ -147,9 +147,14 @@ pub struct Reading {
 }
 
 impl Reading {
+    /// What all readers got together, in MB/s.
+    pub fn mbs(&self) -> f64 {
+        rate(self.bytes, self.took)
+    }
+
     /// As figures whose names begin so.
     pub fn add(&self, figures: &mut Figures, name: &str) {
-        figures.add(&format!("{name}_mbs"), "MB/s", rate(self.bytes, self.took));
+        figures.add(&format!("{name}_mbs"), "MB/s", self.mbs());
         for (of, bytes, cpu) in [
             ("", self.sent, self.cpu),
             ("_readers", self.bytes, self.readers_cpu),

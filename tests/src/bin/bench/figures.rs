@@ -96,11 +96,16 @@ impl Figures {
             let Some(name) = figure.name.strip_prefix(ours) else {
                 continue;
             };
-            if let Some(other) = self.find(&format!("{theirs}{name}")) {
-                let (percent, error) = difference(&figure.values, &other.values);
+            if let Some((percent, error)) = self.difference(ours, theirs, name) {
                 println!("{name:56} {percent:+6.1} % ± {error:.1}");
             }
         }
+    }
+
+    /// The same of one figure, in percent: the difference, and its standard error.
+    pub fn difference(&self, ours: &str, theirs: &str, name: &str) -> Option<(f64, f64)> {
+        let [ours, theirs] = [ours, theirs].map(|of| self.find(&format!("{of}{name}")));
+        Some(difference(&ours?.values, &theirs?.values))
     }
 
     /// One line of JSON a figure.

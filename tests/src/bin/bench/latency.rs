@@ -93,7 +93,7 @@ fn far(arguments: &Arguments, figures: &mut Figures) {
             round,
             rate,
             writers,
-            seconds: load_seconds(arguments),
+            ms: 1_000 * load_seconds(arguments),
             case: Case::Far,
             way: PLAIN,
         };
@@ -185,7 +185,7 @@ pub struct Load {
     /// Transactions a second.
     rate: u64,
     writers: u64,
-    seconds: u64,
+    ms: u64,
     case: Case,
     /// How the reader of a node connects.
     way: Way,
@@ -229,9 +229,16 @@ impl Load {
         format!("{}{case}", self.rate)
     }
 
+    /// The same in a new round, for so long.
+    pub fn again(self, round: &mut u64, ms: u64) -> Load {
+        *round += 1;
+        let round = *round;
+        Load { round, ms, ..self }
+    }
+
     /// Of each writer.
     fn each(&self) -> u64 {
-        self.rate * self.seconds / self.writers
+        self.rate * self.ms / 1_000 / self.writers
     }
 
     pub fn transactions(&self) -> u64 {
@@ -257,7 +264,7 @@ pub fn loads(seconds: u64, round: &mut u64) -> Vec<Load> {
                 round: *round,
                 rate,
                 writers,
-                seconds,
+                ms: 1_000 * seconds,
                 case,
                 way: PLAIN,
             });
@@ -274,21 +281,9 @@ pub fn first_load(seconds: u64, round: &mut u64, way: Way) -> Load {
         round: *round,
         rate,
         writers,
-        seconds,
+        ms: 1_000 * seconds,
         case: Case::Alone,
         way,
-    }
-}
-
-impl Load {
-    /// The same at the higher rate.
-    pub fn busy(self) -> Load {
-        let (rate, writers) = LOADS[1];
-        Load {
-            rate,
-            writers,
-            ..self
-        }
     }
 }
 

@@ -55,7 +55,8 @@ struct Arguments {
     /// fanout-tls (or
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
-    /// archive-restore), scrub, failover, succession, simulator or hour, which runs only when it is named;
+    /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession, simulator
+    /// or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
     #[arg(long, value_name = "PART")]
@@ -63,12 +64,12 @@ struct Arguments {
     /// How long `hour` takes; with --quick one minute.
     #[arg(long, value_name = "N")]
     minutes: Option<u64>,
-    /// How often each program has its turn with --against; with --quick once.
+    /// How often each program has its turn with --against, and the scrub at most; with --quick once.
     #[arg(long, value_name = "N", default_value_t = 12)]
     rounds: usize,
-    /// With --against only this line, whose error is too large: of turn-fanout, such as 64 or spread_16, or
-    /// of turn-latency, such as 2000 or 200_backlog.
-    #[arg(long, requires = "against")]
+    /// Of pairs only this line, whose error is too large: of readers, such as 64 or spread_16, or of latency,
+    /// such as 2000 or 200_backlog.
+    #[arg(long)]
     line: Option<String>,
     /// The size of backlogs; with --quick 32.
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
@@ -85,7 +86,7 @@ struct Arguments {
 }
 
 /// The parts, in their order.
-const PARTS: [&str; 32] = [
+const PARTS: [&str; 34] = [
     "limits",
     "small",
     "large",
@@ -106,7 +107,9 @@ const PARTS: [&str; 32] = [
     "archive-transfer",
     "archive-cost",
     "archive-restore",
-    "scrub",
+    "scrub-writes",
+    "scrub-small",
+    "scrub-large",
     "failover",
     "succession",
     "simulator",
@@ -162,6 +165,10 @@ impl Arguments {
         if self.quick { 1 } else { 3 }
     }
 
+    fn rounds(&self) -> usize {
+        if self.quick { 1 } else { self.rounds }
+    }
+
     fn minutes(&self) -> u64 {
         self.minutes.unwrap_or(if self.quick { 1 } else { 60 })
     }
@@ -206,7 +213,9 @@ fn main() {
             "archive-transfer" => archive::transfer(&arguments, &mut figures),
             "archive-cost" => archive::cost(&arguments, &mut figures),
             "archive-restore" => archive::restore(&arguments, &mut figures),
-            "scrub" => scrub::cost(&arguments, &mut figures),
+            "scrub-writes" => scrub::writes(&arguments, &mut figures),
+            "scrub-small" => scrub::reads(&arguments, &mut figures, Size::Small),
+            "scrub-large" => scrub::reads(&arguments, &mut figures, Size::Large),
             "failover" => failover::failover(&arguments, &mut figures),
             "succession" => failover::succession(&arguments, &mut figures),
             "simulator" => simulator::simulator(&arguments, &mut figures),

@@ -1,76 +1,212 @@
 //! What the scrub costs commits, drains and readers: the same nodes with it and without, in turn.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
+use kingbus_core::compression::{Method, ZSTD_LEVEL_DEFAULT};
 use kingbus_core::node::config::SCRUB_S_DEFAULT;
+use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::dump::Dump;
+use kingbus_tests::failover::median;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
-use super::fanout::PLAIN;
+use super::fanout::{self, PLAIN, POSITION, TLS};
 use super::figures::{Figures, rate};
-use super::{Arguments, latency};
+use super::{Arguments, changes, commits, latency};
 
 /// Each node scrubs as fast as it does by default with so much binlog.
 const LOG_BYTES: u64 = 1 << 40;
 
-pub fn cost(arguments: &Arguments, figures: &mut Figures) {
-    println!("with the scrub and without, in turn");
-    let (scratch, bytes) = (Scratch::new("scrub-cost"), arguments.backlog_bytes());
-    let (source, transactions) = latency::source(&scratch, bytes);
-    let mut cluster = Cluster::start(&scratch, 3);
-    cluster.follow(source.port(), "earliest");
-    cluster.wait_executed(&source.executed(), seconds(600));
-    // A node begins its scrub late, unless it is in a hurry.
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| scrub_within(node, 1));
-    for node in &cluster.nodes {
-        wait::until("a pass has ended", seconds(600), || {
-            (passes(node) > 0).then_some(())
-        });
-    }
-    let mut ways = [("scrubbing: ", Some(LOG_BYTES)), ("resting: ", None)];
-    let (mut round, mut pass_bytes) = (0, BTreeMap::new());
-    for _ in 0..if arguments.quick { 1 } else { arguments.rounds } {
-        for (way, log_bytes) in ways {
-            for node in &mut cluster.nodes {
-                // The drains let the log grow, and a pass keeps the rate for the log that it began with.
-                let pass = pass_bytes.entry((node.id, passes(node)));
-                let bytes = *pass.or_insert_with(|| source.binlog_bytes());
-                scrub_within(node, SCRUB_S_DEFAULT * bytes / log_bytes.unwrap_or(bytes));
-            }
-            let mut load = || latency::first_load(1, &mut round, PLAIN);
-            for (rate, load) in [(200, load()), (2000, load().busy())] {
-                let [_, ms] = latency::through_nodes(&cluster, &source, load, 0).medians();
-                figures.add_one_of_many(&format!("{way}latency_{rate}_ms"), "ms", ms);
-            }
-            let began = Instant::now();
-            for node in &cluster.nodes {
-                Dump::start(node.port(), 1, "").read_transactions(transactions);
-            }
-            figures.add_one_of_many(
-                &format!("{way}reader_mbs"),
-                "MB/s",
-                rate(3 * bytes, began.elapsed()),
-            );
-            figures.add_one_of_many(&format!("{way}drain_mbs"), "MB/s", drain(&cluster, &source));
-        }
-        ways.reverse();
-    }
-    figures.print_pairs("scrubbing: ", "resting: ");
+/// What the figures of either way begin with.
+const SCRUBBING: &str = "scrubbing: ";
+const RESTING: &str = "resting: ";
+
+/// A line ends before its last round when its error is below so many percent, after so many pairs at least.
+const ERROR_MAX: f64 = 1.0;
+const PAIRS_MIN: usize = 30;
+
+/// How long a load of commits takes.
+const LOAD_MS: u64 = 250;
+
+/// A node has read its configuration again after this time.
+const RELOAD: Duration = Duration::from_millis(5);
+
+/// Nodes that have all of a source, and scrub or rest as they are told.
+struct Turns<'a> {
+    cluster: Cluster,
+    source: &'a Server,
+    arguments: &'a Arguments,
+    figures: &'a mut Figures,
+    /// By node and pass, the log that the pass began with: it keeps its rate while the log grows.
+    pass_bytes: BTreeMap<(usize, u64), u64>,
+    _scratch: Scratch,
 }
 
-/// How fast the nodes take in what the source wrote during a pause.
-fn drain(cluster: &Cluster, source: &Server) -> f64 {
+impl<'a> Turns<'a> {
+    fn new(
+        nodes: usize,
+        source: &'a Server,
+        arguments: &'a Arguments,
+        figures: &'a mut Figures,
+    ) -> Turns<'a> {
+        let scratch = Scratch::new("scrub-nodes");
+        let mut cluster = Cluster::start(&scratch, nodes);
+        cluster.follow(source.port(), "earliest");
+        cluster.wait_executed(&source.executed(), seconds(600));
+        for node in &mut cluster.nodes {
+            // A node begins its scrub late, unless it is in a hurry.
+            scrub_within(node, 1);
+            wait::until("a pass has ended", seconds(600), || {
+                (passes(node) > 0).then_some(())
+            });
+            scrub_within(node, SCRUB_S_DEFAULT);
+        }
+        Turns {
+            cluster,
+            source,
+            arguments,
+            figures,
+            pass_bytes: BTreeMap::new(),
+            _scratch: scratch,
+        }
+    }
+
+    /// Measures one line in pairs, in both orders.
+    fn line(
+        &mut self,
+        name: &str,
+        unit: &'static str,
+        mut measure: impl FnMut(&mut Cluster) -> f64,
+    ) {
+        if self
+            .arguments
+            .line
+            .as_ref()
+            .is_some_and(|line| !name.contains(&format!("_{line}_m")))
+        {
+            return;
+        }
+        // The first time would measure the disk.
+        measure(&mut self.cluster);
+        let mut ways = [SCRUBBING, RESTING];
+        for pairs in 1..=self.arguments.rounds() {
+            for way in ways {
+                self.scrub(way == SCRUBBING);
+                let value = measure(&mut self.cluster);
+                self.figures
+                    .add_one_of_many(&format!("{way}{name}"), unit, value);
+            }
+            ways.reverse();
+            let difference = self.figures.difference(SCRUBBING, RESTING, name);
+            let (percent, error) = difference.expect("both were measured");
+            if pairs == self.arguments.rounds() || pairs >= PAIRS_MIN && error < ERROR_MAX {
+                return println!("  {name}: {percent:+.1} % ± {error:.1} in {pairs} pairs");
+            }
+        }
+    }
+
+    fn scrub(&mut self, scrubs: bool) {
+        for node in &mut self.cluster.nodes {
+            let pass = self.pass_bytes.entry((node.id, passes(node)));
+            let bytes = *pass.or_insert_with(|| self.source.binlog_bytes());
+            let log_bytes = if scrubs { LOG_BYTES } else { bytes };
+            scrub_within(node, SCRUB_S_DEFAULT * bytes / log_bytes);
+        }
+        thread::sleep(RELOAD);
+    }
+}
+
+/// Three nodes that take in binlog.
+pub fn writes(arguments: &Arguments, figures: &mut Figures) {
+    println!("commits and drains, with the scrub and without");
+    let scratch = Scratch::new("scrub-source");
+    let (source, backlog) = latency::source(&scratch, arguments.backlog_bytes());
+    source.run(&[
+        "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'",
+        "CREATE PROCEDURE load_.small(worker INT) BEGIN DECLARE n INT DEFAULT 0; WHILE n < 4000 DO \
+         INSERT INTO load_.rows_ VALUES (worker, n, REPEAT('x', 200)); SET n = n + 1; END WHILE; END",
+    ]);
+    let mut turns = Turns::new(3, &source, arguments, figures);
+    let mut round = 0;
+    for load in latency::loads(1, &mut round) {
+        turns.line(&format!("latency_{}_ms", load.name()), "ms", |cluster| {
+            let load = load.again(&mut round, LOAD_MS);
+            latency::through_nodes(cluster, &source, load, backlog).medians()[1]
+        });
+    }
+    source.semi_sync_on();
+    // Numbers that no writer of the loads above has.
+    let mut worker = 1 << 30;
+    turns.line("semi_sync_p50_ms", "ms", |_| {
+        worker += 1;
+        median(commits::commit(&source, worker, LOAD_MS / 5))
+    });
+    source.run(&[
+        "SET GLOBAL rpl_semi_sync_source_enabled = OFF",
+        "SET GLOBAL sync_binlog = 0, innodb_flush_log_at_trx_commit = 0",
+    ]);
+    turns.line("drain_small_mbs", "MB/s", |cluster| {
+        worker += 1;
+        drain(cluster, &source, &format!("CALL load_.small({worker})"))
+    });
+    turns.line("drain_large_mbs", "MB/s", |cluster| {
+        let update = "UPDATE load_.backlog SET n = -1 - n WHERE n BETWEEN -16 AND 15";
+        drain(cluster, &source, update)
+    });
+}
+
+/// One node that serves a backlog.
+pub fn reads(arguments: &Arguments, figures: &mut Figures, size: Size) {
+    let name = size.name();
+    println!("readers of {name} transactions, with the scrub and without");
+    let backlog = backlog::source(size, arguments.backlog_bytes());
+    let (executed, bytes) = (backlog.source.executed(), backlog.source.binlog_bytes());
+    let mut turns = Turns::new(1, &backlog.source, arguments, figures);
+    let port = turns.cluster.nodes[0].port();
+    let mut line = |what: &str, read: &dyn Fn(&mut Node) -> f64| {
+        let name = format!("fanout_{name}_{what}_mbs");
+        turns.line(&name, "MB/s", |cluster| read(&mut cluster.nodes[0]));
+    };
+    let plain = fanout::READERS.map(|readers| (readers, PLAIN));
+    for (readers, way) in plain.into_iter().chain([(16, TLS), (16, POSITION)]) {
+        line(&format!("{readers}{}", way.name), &|node| {
+            fanout::read_node(&backlog, port, node.process(), readers, way).mbs()
+        });
+    }
+    line("spread_16", &|node| {
+        fanout::spread(&backlog, port, node.process(), &executed, PLAIN).mbs()
+    });
+    line("beside_stalled_16", &|node| {
+        fanout::beside_stalled(&backlog, port, node.process(), PLAIN).mbs()
+    });
+    let level = ZSTD_LEVEL_DEFAULT;
+    for (algorithm, method) in [("zlib", Method::Zlib), ("zstd", Method::Zstd { level })] {
+        line(algorithm, &|node| {
+            let dumps = vec![Dump::start_compressed(port, 1, "", method)];
+            fanout::take(
+                dumps,
+                &backlog,
+                backlog.transactions(),
+                port,
+                node.process(),
+            )
+            .mbs()
+        });
+    }
+    line("json", &|node| {
+        rate(bytes, changes::read(node, &[String::new()])[0])
+    });
+}
+
+/// How fast the nodes connect again and take in what a statement wrote during a pause.
+fn drain(cluster: &Cluster, source: &Server, statement: &str) -> f64 {
     let (leader, before) = (&cluster.nodes[cluster.leader()], source.binlog_bytes());
     assert!(leader.command(&["source", "pause"], None).1);
-    source.run(&["UPDATE load_.backlog SET n = -1 - n WHERE n BETWEEN -16 AND 15"]);
+    source.run(&[statement]);
     let (executed, began) = (source.executed(), Instant::now());
     assert!(leader.command(&["source", "resume"], None).1);
     cluster.wait_executed(&executed, seconds(60));

@@ -64,10 +64,6 @@ pub fn clusters(arguments: &Arguments, count: usize) -> Vec<Of> {
     programs.enumerate().map(start).collect()
 }
 
-fn rounds(arguments: &Arguments) -> usize {
-    if arguments.quick { 1 } else { arguments.rounds }
-}
-
 /// What three nodes of each program add to the median of a commit, and the plainest program in their place.
 pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
     println!("programs in turn: from a commit's sending until a reader has it");
@@ -75,7 +71,7 @@ pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
     let (source, backlog) = latency::source(&scratch, BACKLOG_BYTES);
     let mut all = clusters(arguments, 3);
     let mut round = 0;
-    for _ in 0..rounds(arguments) {
+    for _ in 0..arguments.rounds() {
         for Of {
             program, cluster, ..
         } in &all
@@ -129,7 +125,7 @@ pub fn drains(arguments: &Arguments, figures: &mut Figures, size: Size) {
     let (executed, bytes) = (source.executed(), source.binlog_bytes());
     for (line, nodes) in [("1_node", 1), ("3_nodes", 3)] {
         let is_wanted = arguments.line.as_ref().is_none_or(|wanted| wanted == line);
-        for round in (0..rounds(arguments)).filter(|_| is_wanted) {
+        for round in (0..arguments.rounds()).filter(|_| is_wanted) {
             let mut all = clusters(arguments, nodes);
             let first = round % all.len();
             all.rotate_left(first);
@@ -151,7 +147,7 @@ pub fn fanouts(arguments: &Arguments, figures: &mut Figures, size: Size, way: Wa
     println!("programs in turn: readers, fanout_{what}");
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let executed = backlog.source.executed();
-    for round in 0..rounds(arguments) {
+    for round in 0..arguments.rounds() {
         let mut all = clusters(arguments, 1);
         let first = round % all.len();
         all.rotate_left(first);
