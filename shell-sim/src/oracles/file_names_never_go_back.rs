@@ -16,6 +16,8 @@ use crate::source::Source;
 pub struct ServedFiles {
     /// Whether the source was refused since the last file began. If it is named again, it is like a new one.
     pub(super) was_refused: bool,
+    /// Whether that has happened.
+    pub(super) is_named_again: bool,
     all: Vec<ServedFile>,
     /// Files that a source wrote anew under their old names.
     pub replaced: u64,
@@ -75,9 +77,9 @@ impl ServedFiles {
         file.is_some_and(|file| file.source == source.number) && self.ends_in_one_of(source)
     }
 
-    /// Whether the last one came from this source.
+    /// Whether the last one came from this source, and that is not like a new one.
     fn ends_in_one_of(&self, source: &Source) -> bool {
-        let last = self.all.last();
+        let last = self.all.last().filter(|_| !self.is_named_again);
         last.is_some_and(|file| file.source == source.number)
     }
 
@@ -176,6 +178,7 @@ impl ServedFiles {
         };
         let behind = last.map_or(0, |file| number(&file.name).expect("a number"));
         let is_new = std::mem::take(&mut self.was_refused);
+        self.is_named_again = false;
         let (now, kept) = (
             number(&own).expect("a number"),
             of_source.filter(|_| !is_new).map_or(0, |file| file.raise),

@@ -172,6 +172,7 @@ impl OneHistory {
             } => self.left = switch.filter(|switch| switch.left).map(|_| entry),
             Command::SetSource { definition, .. } => {
                 self.left = None;
+                self.files.is_named_again = self.files.was_refused;
                 let number = definition.and_then(|source| source.host.parse().ok());
                 self.vouched
                     .extend(number.and_then(|number| sources.of_number(number)));

@@ -255,7 +255,8 @@ impl World {
                 let failed = DiskInput::IndexFailed("it cannot be read".to_owned());
                 return self.input(node, life, Input::Disk(failed));
             }
-            if host.disk.index_gone {
+            // Nor does an answer of the new index. The node asks again when it has that news.
+            if host.disk.index_gone || host.process.is_reindexed {
                 return Ok(());
             }
         }

@@ -123,6 +123,8 @@ pub struct Process {
     pub last_commit: Option<(u64, u64)>,
     /// The commit index in its log.
     pub commit_written: Index,
+    /// Whether its new index is whole, and it has not heard so.
+    pub is_reindexed: bool,
     /// Whether its log ends with a seal.
     pub is_sealed: bool,
     /// The tick of its last patch, and the log's first entry then.

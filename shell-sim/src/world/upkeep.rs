@@ -74,6 +74,7 @@ impl World {
             "patched_without_a_copy",
         );
         let done = host.disk.chore(chore, &log);
+        host.process.is_reindexed = matches!(done, Done::Reindexed(None));
         match &done {
             Done::Checked(checked) if !checked.flaws.is_empty() && !is_unsound => {
                 return a_crash_is_not_damage(node, &format!("{:?}", checked.flaws));
@@ -105,6 +106,7 @@ impl World {
         let host = &mut self.hosts[node];
         if host.is(life) {
             host.upkeep.busy = None;
+            host.process.is_reindexed = false;
             host.disk.segments.patches_are_durable();
         }
         self.input(node, life, Input::Disk(DiskInput::Done(done)))
