@@ -18,8 +18,11 @@ fn a_node_without_its_index_makes_a_majority_while_it_reads_its_log() {
     for volume in fs::read_dir(&index).expect("an index").flatten() {
         fs::copy(volume.path(), early.join(volume.file_name())).expect("copied");
     }
-    source.run(&["INSERT INTO load_.big SELECT id + 1, v FROM load_.big"]);
-    source.run(&["INSERT INTO load_.big SELECT id + 2, v FROM load_.big"]);
+    // A segment takes all entries that waited for it, so bytes do not say how many there will be.
+    while disk::segments(&data).len() < 6 {
+        source.run(&["UPDATE load_.big SET id = id + 1"]);
+        cluster.wait_executed(&source.executed(), seconds(60));
+    }
     insert(&cluster, &source, 11);
     cluster.nodes[2].stop();
 
