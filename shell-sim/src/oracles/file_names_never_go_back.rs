@@ -93,7 +93,8 @@ impl ServedFiles {
         match first {
             // Its files are new to the store.
             _ if !self.ends_in_one_of(source) => false,
-            Some((at, file)) if Some(at) > last => {
+            // A file that the store does not have tells by PREVIOUS_GTIDS alone, whatever its name.
+            Some((at, file)) if Some(at) > last || !self.goes_on_in(source) => {
                 let own = executed.of_uuid(source.uuid());
                 !own.minus(&file.previous).is_empty()
             }
