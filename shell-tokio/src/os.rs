@@ -28,3 +28,9 @@ impl Thread {
         let _ = self.0.await;
     }
 }
+
+/// Memory to read into. It has no zeros: jemalloc makes many of those by giving the pages back to the kernel,
+/// and each of them comes again by a fault.
+pub fn read_buffer(len: usize) -> Vec<u8> {
+    vec![0xff; len]
+}

@@ -72,7 +72,7 @@ pub fn read_direct(path: &Path, offset: u64, len: usize) -> io::Result<Bytes> {
         .open(path)?;
     let (block, before) = (BLOCK_BYTES as usize, (offset % BLOCK_BYTES) as usize);
     let whole = (before + len).next_multiple_of(block);
-    let mut memory = vec![0; whole + block];
+    let mut memory = super::read_buffer(whole + block);
     let (start, from) = (memory.as_ptr().align_offset(block), offset - before as u64);
     let due = file
         .metadata()?

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use kingbus_core::checksum::crc32c;
 
 use crate::disk::shortage::patiently;
+use crate::os::read_buffer;
 
 /// The file's form; another one is of another version.
 const MAGIC: [u8; 8] = *b"kb-idx-1";
@@ -356,7 +357,7 @@ impl Reading<'_> {
         let entries = self.entries(kind, from, count_max)?;
         for near in entries.chunk_by(|a, b| b.offset - a.end() <= GAP_BYTES_MAX) {
             let (first, last) = (near[0], near[near.len() - 1]);
-            let mut bytes = vec![0; (last.end() - first.offset) as usize];
+            let mut bytes = read_buffer((last.end() - first.offset) as usize);
             self.file
                 .read_exact_at(&mut bytes, u64::from(first.offset))?;
             for entry in near {
