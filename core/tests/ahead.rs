@@ -10,10 +10,15 @@ mod nodes;
 mod upstream;
 
 use kingbus_core::chunk::{ChunkBuilder, Part, Transaction};
-use kingbus_core::gtid::{Gtid, Tsid};
-use kingbus_core::node::catalog::Start;
-use kingbus_core::node::config::{AHEAD_BYTES_MAX, PENDING_MAX, UNAPPLIED_ENTRIES_MAX};
-use kingbus_core::node::port::{AdminInput, DiskInput, Input, SourceEffect, SourceInput};
+use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::node::catalog::{SourceFacts, Start};
+use kingbus_core::node::config::{
+    AHEAD_BYTES_MAX, LOOK_DOUBT_MS, PENDING_MAX, STEADY_MS, UNAPPLIED_ENTRIES_MAX,
+};
+use kingbus_core::node::port::{
+    AdminEffect, AdminInput, DiskInput, Input, Outcome, SourceEffect, SourceInput,
+};
+use kingbus_core::node::succession::{Candidate, SuccessionChange};
 use kingbus_core::types::Epoch;
 
 use crate::binlog::{Binlog, UUID};
@@ -30,8 +35,8 @@ struct Following {
 }
 
 impl Following {
-    /// They have the head of the first file, and from then on the leader's disk does not answer.
-    fn without_the_leaders_disk() -> Following {
+    /// They have the head of the first file.
+    fn new() -> Following {
         let mut cluster = Cluster::founded();
         let (leader, _) = cluster.roles();
         let (token, definition) = (1, Some(upstream::definition("db1", Start::Earliest)));
@@ -61,9 +66,57 @@ impl Following {
             position: file.position,
             chunks: 0,
         };
-        following.machine().unanswered = Some(0);
         following.machine().for_source.clear();
         following
+    }
+
+    /// From then on the leader's disk does not answer.
+    fn without_the_leaders_disk() -> Following {
+        let mut following = Following::new();
+        following.machine().unanswered = Some(0);
+        following
+    }
+
+    /// An operator has another source take over, which does not get beyond its first step.
+    fn begin_a_switch(&mut self) {
+        let change = SuccessionChange::Add(Box::new(Candidate {
+            definition: upstream::definition("db2", Start::Earliest),
+            priority: 1,
+            named_by: None,
+        }));
+        let token = 2;
+        self.tell(Input::Admin(AdminInput::ChangeSuccession { token, change }));
+        self.cluster.wait(100);
+        let mut effects = self.machine().for_source.iter();
+        let look = effects.find_map(|effect| match effect {
+            SourceEffect::Order {
+                number, definition, ..
+            } if definition.host == "db2" => Some(*number),
+            _ => None,
+        });
+        let number = look.expect("the candidate is asked how it is");
+        let result = Ok(Outcome::Facts(Box::new(upstream::empty(Uuid([2; 16])))));
+        self.tell(Input::Source(SourceInput::Obeyed { number, result }));
+        let told = self
+            .cluster
+            .ask(self.leader, AdminInput::SwitchSource { token, to: None });
+        assert!(matches!(told, AdminEffect::Done { .. }), "{told:?}");
+    }
+
+    /// The source says that it has purged all that it has, and the leader has the time to doubt it.
+    fn source_purges_up_to(&mut self, gno: u64) {
+        let mut purged = GtidSet::new();
+        purged.add_range(Tsid::untagged(UUID), 1, gno);
+        let facts = SourceFacts {
+            executed: purged.clone(),
+            purged,
+            ..upstream::empty(UUID)
+        };
+        self.tell(Input::Source(SourceInput::Looked {
+            epoch: EPOCH,
+            facts,
+        }));
+        self.cluster.wait(STEADY_MS + LOOK_DOUBT_MS);
     }
 
     fn machine(&mut self) -> &mut Machine {
@@ -189,4 +242,25 @@ fn commits_pass_a_command_unless_it_ends_the_connection() {
     three.disk_answers();
     assert!(three.is_disconnected());
     assert_eq!(three.acknowledged(), 1);
+}
+
+#[test]
+fn the_source_waits_for_the_disk_while_another_one_takes_over() {
+    let mut three = Following::new();
+    three.begin_a_switch();
+    three.machine().unanswered = Some(0);
+    three.commit(1, 100);
+    assert_eq!(three.acknowledged(), 0);
+    three.disk_answers();
+    assert_eq!(three.acknowledged(), 1);
+}
+
+#[test]
+fn the_source_may_purge_what_was_acknowledged() {
+    let mut three = Following::without_the_leaders_disk();
+    three.commit(1, 100);
+    three.source_purges_up_to(1);
+    assert!(!three.is_disconnected());
+    three.source_purges_up_to(2);
+    assert!(three.is_disconnected());
 }
