@@ -249,7 +249,8 @@ pub fn take(
     Reading {
         bytes,
         took,
-        sent: bytes + ports::queued_bytes(port) - queued,
+        // What was queued before may have been for earlier readers, which are gone.
+        sent: (bytes + ports::queued_bytes(port)).saturating_sub(queued),
         cpu,
         readers_cpu: own_cpu() - readers_cpu,
     }

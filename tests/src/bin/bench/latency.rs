@@ -91,6 +91,7 @@ fn far(arguments: &Arguments, figures: &mut Figures) {
         let (rate, writers) = LOADS[0];
         let load = Load {
             round,
+            before: 0,
             rate,
             writers,
             ms: 1_000 * load_seconds(arguments),
@@ -182,6 +183,8 @@ impl Other {
 #[derive(Clone, Copy)]
 pub struct Load {
     round: u64,
+    /// Transactions that each writer has committed in this round before.
+    before: u64,
     /// Transactions a second.
     rate: u64,
     writers: u64,
@@ -229,11 +232,14 @@ impl Load {
         format!("{}{case}", self.rate)
     }
 
-    /// The same in a new round, for so long.
-    pub fn again(self, round: &mut u64, ms: u64) -> Load {
-        *round += 1;
-        let round = *round;
-        Load { round, ms, ..self }
+    /// The same again and again, each for so long. The writers keep their UUIDs: thousands would make the
+    /// source slower with each turn.
+    pub fn turns(self, ms: u64) -> impl Iterator<Item = Load> {
+        let turn = Load { ms, ..self };
+        (0..).map(move |n| Load {
+            before: n * turn.each(),
+            ..turn
+        })
     }
 
     /// Of each writer.
@@ -262,6 +268,7 @@ pub fn loads(seconds: u64, round: &mut u64) -> Vec<Load> {
             *round += 1;
             loads.push(Load {
                 round: *round,
+                before: 0,
                 rate,
                 writers,
                 ms: 1_000 * seconds,
@@ -279,6 +286,7 @@ pub fn first_load(seconds: u64, round: &mut u64, way: Way) -> Load {
     let (rate, writers) = LOADS[0];
     Load {
         round: *round,
+        before: 0,
         rate,
         writers,
         ms: 1_000 * seconds,
@@ -359,14 +367,14 @@ fn write(source: &Server, start: Instant, load: Load, writer: u64, sent: &Sent) 
     let pause = Duration::from_secs(1) * load.writers as u32 / load.rate as u32;
     let worker = 1_000 * load.round + writer;
     let begin = Instant::now();
-    for gno in 1..sent.len() as u64 {
-        let due = begin + pause * gno as u32;
+    for number in 1..sent.len() {
+        let (due, gno) = (begin + pause * number as u32, load.before + number as u64);
         thread::sleep(due.saturating_duration_since(Instant::now()));
         let next = format!("SET gtid_next = '{}'", Gtid { tsid, gno });
         conn.query_drop(next).expect("a GTID of our own");
         let insert = format!("INSERT INTO load_.rows_ VALUES ({worker}, {gno}, REPEAT('x', 300))");
         let now = start.elapsed().as_nanos() as u64;
-        sent[gno as usize].store(now, Ordering::SeqCst);
+        sent[number].store(now, Ordering::SeqCst);
         conn.query_drop(insert).expect("a row");
     }
 }
@@ -377,7 +385,7 @@ fn read(reader: Reader, start: Instant, load: Load, sent: &[Sent]) -> Vec<f64> {
         let seen = start.elapsed().as_nanos() as u64;
         let writer = (0..load.writers).find(|w| tsid == Tsid::untagged(uuid(load.round, *w)));
         if let Some(writer) = writer {
-            let sent = sent[writer as usize][gno as usize].load(Ordering::SeqCst);
+            let sent = sent[writer as usize][(gno - load.before) as usize].load(Ordering::SeqCst);
             times.push((seen - sent) as f64 / 1e6);
         }
         times.len() as u64 == load.transactions()

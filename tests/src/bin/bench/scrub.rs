@@ -1,6 +1,7 @@
 //! What the scrub costs commits, drains and readers: the same nodes with it and without, in turn.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -9,6 +10,7 @@ use kingbus_core::node::config::SCRUB_S_DEFAULT;
 use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::failover::median;
+use kingbus_tests::http;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
@@ -29,8 +31,17 @@ const RESTING: &str = "resting: ";
 const ERROR_MAX: f64 = 1.0;
 const PAIRS_MIN: usize = 30;
 
+/// A source and its nodes take so many pairs of large drains, which fill 10 GB. Then others take over.
+const DRAINS_MAX: usize = 20;
+
+/// Dumps that begin in one turn, and changes of the leader.
+const DUMPS: u32 = 25;
+const HAND_OVERS: u32 = 5;
+
 /// How long a load of commits takes.
 const LOAD_MS: u64 = 250;
+
+const NO_SYNCS: &str = "SET GLOBAL sync_binlog = 0, innodb_flush_log_at_trx_commit = 0";
 
 /// A node has read its configuration again after this time.
 const RELOAD: Duration = Duration::from_millis(5);
@@ -76,24 +87,25 @@ impl<'a> Turns<'a> {
     }
 
     /// Measures one line in pairs, in both orders.
-    fn line(
+    fn line(&mut self, name: &str, unit: &'static str, measure: impl FnMut(&mut Cluster) -> f64) {
+        self.pairs(name, unit, 1..=self.arguments.rounds(), measure);
+    }
+
+    /// Some pairs of a line, by their numbers. Returns whether it has ended.
+    fn pairs(
         &mut self,
         name: &str,
         unit: &'static str,
+        numbers: RangeInclusive<usize>,
         mut measure: impl FnMut(&mut Cluster) -> f64,
-    ) {
-        if self
-            .arguments
-            .line
-            .as_ref()
-            .is_some_and(|line| !name.contains(&format!("_{line}_m")))
-        {
-            return;
+    ) -> bool {
+        if !is_wanted(self.arguments, name) {
+            return true;
         }
         // The first time would measure the disk.
         measure(&mut self.cluster);
         let mut ways = [SCRUBBING, RESTING];
-        for pairs in 1..=self.arguments.rounds() {
+        for pairs in numbers {
             for way in ways {
                 self.scrub(way == SCRUBBING);
                 let value = measure(&mut self.cluster);
@@ -104,9 +116,11 @@ impl<'a> Turns<'a> {
             let difference = self.figures.difference(SCRUBBING, RESTING, name);
             let (percent, error) = difference.expect("both were measured");
             if pairs == self.arguments.rounds() || pairs >= PAIRS_MIN && error < ERROR_MAX {
-                return println!("  {name}: {percent:+.1} % ± {error:.1} in {pairs} pairs");
+                println!("  {name}: {percent:+.1} % ± {error:.1} in {pairs} pairs");
+                return true;
             }
         }
+        false
     }
 
     fn scrub(&mut self, scrubs: bool) {
@@ -120,9 +134,19 @@ impl<'a> Turns<'a> {
     }
 }
 
+fn is_wanted(arguments: &Arguments, name: &str) -> bool {
+    let line = arguments.line.as_ref();
+    line.is_none_or(|line| name.contains(&format!("_{line}_m")))
+}
+
 /// Three nodes that take in binlog.
 pub fn writes(arguments: &Arguments, figures: &mut Figures) {
     println!("commits and drains, with the scrub and without");
+    small_writes(arguments, figures);
+    large_drains(arguments, figures);
+}
+
+fn small_writes(arguments: &Arguments, figures: &mut Figures) {
     let scratch = Scratch::new("scrub-source");
     let (source, backlog) = latency::source(&scratch, arguments.backlog_bytes());
     source.run(&[
@@ -131,10 +155,10 @@ pub fn writes(arguments: &Arguments, figures: &mut Figures) {
          INSERT INTO load_.rows_ VALUES (worker, n, REPEAT('x', 200)); SET n = n + 1; END WHILE; END",
     ]);
     let mut turns = Turns::new(3, &source, arguments, figures);
-    let mut round = 0;
-    for load in latency::loads(1, &mut round) {
+    for load in latency::loads(1, &mut 0) {
+        let mut loads = load.turns(LOAD_MS);
         turns.line(&format!("latency_{}_ms", load.name()), "ms", |cluster| {
-            let load = load.again(&mut round, LOAD_MS);
+            let load = loads.next().expect("they never end");
             latency::through_nodes(cluster, &source, load, backlog).medians()[1]
         });
     }
@@ -145,18 +169,32 @@ pub fn writes(arguments: &Arguments, figures: &mut Figures) {
         worker += 1;
         median(commits::commit(&source, worker, LOAD_MS / 5))
     });
-    source.run(&[
-        "SET GLOBAL rpl_semi_sync_source_enabled = OFF",
-        "SET GLOBAL sync_binlog = 0, innodb_flush_log_at_trx_commit = 0",
-    ]);
+    turns.line("leader_move_ms", "ms", |cluster| {
+        median((0..HAND_OVERS).map(|_| {
+            worker += 1;
+            hand_over(cluster, &source, worker)
+        }))
+    });
+    source.run(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF", NO_SYNCS]);
     turns.line("drain_small_mbs", "MB/s", |cluster| {
         worker += 1;
         drain(cluster, &source, &format!("CALL load_.small({worker})"))
     });
-    turns.line("drain_large_mbs", "MB/s", |cluster| {
-        let update = "UPDATE load_.backlog SET n = -1 - n WHERE n BETWEEN -16 AND 15";
-        drain(cluster, &source, update)
-    });
+}
+
+fn large_drains(arguments: &Arguments, figures: &mut Figures) {
+    let name = "drain_large_mbs";
+    let update = "UPDATE load_.backlog SET n = -1 - n WHERE n BETWEEN -16 AND 15";
+    let (mut has_ended, mut pairs) = (!is_wanted(arguments, name), 0);
+    while !has_ended {
+        let scratch = Scratch::new("scrub-source");
+        let (source, _) = latency::source(&scratch, arguments.backlog_bytes());
+        source.run(&[NO_SYNCS]);
+        let mut turns = Turns::new(3, &source, arguments, figures);
+        let measure = |cluster: &mut Cluster| drain(cluster, &source, update);
+        has_ended = turns.pairs(name, "MB/s", pairs + 1..=pairs + DRAINS_MAX, measure);
+        pairs += DRAINS_MAX;
+    }
 }
 
 /// One node that serves a backlog.
@@ -200,10 +238,29 @@ pub fn reads(arguments: &Arguments, figures: &mut Figures, size: Size) {
     line("json", &|node| {
         rate(bytes, changes::read(node, &[String::new()])[0])
     });
+    let half = format!("{}:1-{}", backlog.source.uuid(), backlog.transactions() / 2);
+    turns.line(&format!("dump_{name}_start_ms"), "ms", |_| {
+        median((1..=DUMPS).map(|id| {
+            let mut dump = Dump::start_narrow(port, id, &half);
+            dump.read_gtid();
+            dump.asked.elapsed().as_secs_f64() * 1e3
+        }))
+    });
+}
+
+/// Milliseconds from the order to hand over until the next leader has acknowledged a commit.
+fn hand_over(cluster: &Cluster, source: &Server, worker: usize) -> f64 {
+    begin_file(cluster, source);
+    let (leader, began) = (cluster.nodes[cluster.leader()].admin(), Instant::now());
+    let answer = http::request(leader, "POST", "/handover", "").expect("an answer");
+    assert_eq!(answer.code, 200, "POST /handover: {}", answer.body);
+    source.run(&[&format!("INSERT INTO load_.rows_ VALUES ({worker}, 0, '')")]);
+    began.elapsed().as_secs_f64() * 1e3
 }
 
 /// How fast the nodes connect again and take in what a statement wrote during a pause.
 fn drain(cluster: &Cluster, source: &Server, statement: &str) -> f64 {
+    begin_file(cluster, source);
     let (leader, before) = (&cluster.nodes[cluster.leader()], source.binlog_bytes());
     assert!(leader.command(&["source", "pause"], None).1);
     source.run(&[statement]);
@@ -212,6 +269,12 @@ fn drain(cluster: &Cluster, source: &Server, statement: &str) -> f64 {
     cluster.wait_executed(&executed, seconds(60));
     let took = began.elapsed();
     rate(source.binlog_bytes() - before, took)
+}
+
+/// A source reads the file of the store's last transaction from its beginning for each new connection.
+fn begin_file(cluster: &Cluster, source: &Server) {
+    source.run(&["FLUSH BINARY LOGS", "DROP TABLE IF EXISTS load_.none"]);
+    cluster.wait_executed(&source.executed(), seconds(60));
 }
 
 fn passes(node: &Node) -> u64 {
