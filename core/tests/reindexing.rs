@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kingbus_core::gtid::Uuid;
 use kingbus_core::log::{
-    Chore, Done, HardState, Layout, Place, Recovered, SegmentStart, Settled, Store, Writer,
+    Chore, Done, HardState, Layout, Place, RECORD_HEADER_LEN, Recovered, SegmentStart, Settled,
+    Store, Writer,
 };
 use kingbus_core::node::base::Base;
 use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
@@ -152,4 +153,60 @@ fn purged_segments_are_read_once() {
         }
     }
     assert_eq!((read, log.rows), (None, (PURGED + 1..=ENTRIES).collect()));
+}
+
+/// A new leader has replaced the last entry, and that one is applied. Of its write, so many bytes are lost.
+fn index_of_a_replaced_entry(lost: usize) -> Done {
+    let (mut log, mut out) = (Log::default(), Vec::new());
+    let mut writer = Writer::new(LAYOUT, 6, &Recovered::default());
+    let start = SegmentStart {
+        hard: HardState { term: 2, vote: 1 },
+        commit: Index(0),
+        first_index: Index(1),
+        entries_len: 100,
+    };
+    writer.begin_segment(start, SegmentId(1), None, &mut out);
+    for term in [1, 2] {
+        let entry = Entry {
+            term,
+            index: 1,
+            ..Entry::default()
+        };
+        writer.append(None, &[entry], Index(0), true, &mut out);
+        writer.written(writer.last_seq());
+    }
+    let mut bytes = Vec::new();
+    for effect in out {
+        if let DiskEffect::Write { parts, .. } = effect {
+            bytes.extend(parts.concat());
+        }
+    }
+    let kept = bytes.len() - lost;
+    bytes[kept..].fill(0);
+    log.files.insert(writer.segment(), bytes);
+    let settled = Settled {
+        cluster: LAYOUT.cluster,
+        disk: writer.disk().expect("it has written"),
+        first: Index(1),
+        first_segment: None,
+        applied: Index(1),
+        end: writer.durable(),
+        open: writer.segment(),
+    };
+    let chore = Chore::Reindex {
+        read: None,
+        durable: settled.end,
+        checkpoint_bytes: 1 << 20,
+    };
+    chore.carry_out(&settled, &mut log)
+}
+
+#[test]
+fn a_lost_write_does_not_bring_back_the_entry_that_it_replaced() {
+    let done = index_of_a_replaced_entry(0);
+    assert!(matches!(done, Done::Reindexed(None)), "{done:?}");
+    for lost in [RECORD_HEADER_LEN / 2, RECORD_HEADER_LEN] {
+        let done = index_of_a_replaced_entry(lost as usize);
+        assert!(matches!(done, Done::Stuck(..)), "{lost}: {done:?}");
+    }
 }

@@ -256,6 +256,12 @@ impl Recovery {
         Index(state.applied.index.0 + state.metas.len() as u64)
     }
 
+    /// Whether the segment that was read last has sound records up to this offset, or up to its seal.
+    pub(super) fn reaches(&self, (segment, offset): (SegmentId, u64)) -> bool {
+        let end = &self.fold.state.end;
+        end.segment == segment && (end.sealed || end.offset >= offset)
+    }
+
     /// The log is committed up to this entry. Returns whether it was read that far.
     pub(super) fn commit(&mut self, last: Index, index: &mut dyn FnMut(Vec<IndexOp>)) -> bool {
         self.fold.apply(last, index);

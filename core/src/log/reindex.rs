@@ -95,6 +95,11 @@ pub(super) fn reindex(
         if let Err(damage) = recovery.segment(id, 0, id == log.end.0, &mut read, &mut put) {
             return Ok(Done::Stuck(id, damage.to_string()));
         }
+        // A lost write looks like a torn tail. An entry that it replaced must not be taken for applied.
+        if id == log.end.0 && !recovery.reaches(log.end) {
+            let what = format!("segment {id} ends before offset {}", log.end.1);
+            return Ok(Done::Stuck(id, what));
+        }
         if recovery.makes_index() && first.is_some_and(|first| recovery.last() < first) {
             needed = SegmentId(id.0 + 1);
         }
