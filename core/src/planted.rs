@@ -205,6 +205,8 @@ bugs! {
     NewIndexMissesPurge = "new-index-misses-purge": "A new index begins with segments that are deleted.",
     NewIndexEndsEarly = "new-index-ends-early":
         "A new index lacks the entries whose commit is not written yet.",
+    NewIndexMissesLostWrite = "new-index-misses-lost-write":
+        "A new index takes a lost write for a torn tail.",
     NewIndexKeepsPurged = "new-index-keeps-purged":
         "An index that is made whole keeps rows of deleted segments.",
     BookmarkUnchecked = "bookmark-unchecked": "A start believes a bookmark that has gone bad.",

@@ -96,7 +96,7 @@ pub(super) fn reindex(
             return Ok(Done::Stuck(id, damage.to_string()));
         }
         // A lost write looks like a torn tail. An entry that it replaced must not be taken for applied.
-        if id == log.end.0 && !recovery.reaches(log.end) {
+        if id == log.end.0 && !recovery.reaches(log.end) && !planted(Bug::NewIndexMissesLostWrite) {
             let what = format!("segment {id} ends before offset {}", log.end.1);
             return Ok(Done::Stuck(id, what));
         }
