@@ -1,0 +1,51 @@
+//! The index while no file can be opened. The limit holds for a whole process, so this test has its own.
+
+use std::thread;
+use std::time::Duration;
+
+use kingbus::disk::index::Index;
+use kingbus_core::node::index::{Content, IndexOp, Row};
+use kingbus_core::types::{Index as LogIndex, SegmentId, Span, Term};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+const SHORTAGE: Duration = Duration::from_millis(100);
+
+/// Begins the work during a shortage of files.
+fn without_files<T>(work: impl FnOnce() -> T) -> T {
+    let before = getrlimit(Resource::Nofile);
+    let none = Rlimit {
+        current: Some(0),
+        ..before
+    };
+    setrlimit(Resource::Nofile, none).expect("a lower limit");
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            thread::sleep(SHORTAGE);
+            setrlimit(Resource::Nofile, before).expect("the former limit");
+        });
+        work()
+    })
+}
+
+#[test]
+fn too_many_open_files_delay_the_index_and_do_not_fail_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path().join("index");
+    let row = Row {
+        index: LogIndex(1),
+        term: Term(1),
+        span: Span {
+            segment: SegmentId(1),
+            offset: 100,
+            len: 40,
+        },
+        content: Content::Empty,
+    };
+    let mut index = without_files(|| Index::open(&folder)).expect("made");
+    without_files(|| index.put(&[IndexOp::Row(row.clone())])).expect("put");
+    drop(index);
+    let index = without_files(|| Index::open(&folder)).expect("opened");
+    assert_eq!(without_files(|| index.last_row()), Ok(Some(row)));
+    let index = without_files(|| Index::anew(&folder)).expect("made anew");
+    assert_eq!(index.last_row(), Ok(None));
+}
