@@ -12,6 +12,7 @@ use kingbus_core::node::port::DiskInput;
 use kingbus_core::types::SegmentId;
 use tokio::sync::mpsc::{Sender, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep};
+use tracing::warn;
 
 use super::Answers;
 use super::ahead::Ahead;
@@ -24,6 +25,9 @@ use crate::times;
 
 /// Pause before a full disk is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
+
+/// Jobs that take so long are worth a line in the log: it may be all that explains a new leader.
+const SLOW: Duration = Duration::from_secs(1);
 
 /// Jobs taken together at most; bounds the time to the first answer.
 const GROUP_JOBS_MAX: usize = 256;
@@ -102,8 +106,10 @@ impl LogThread {
     pub(super) async fn run(mut self, mut jobs: UnboundedReceiver<LogJob>) {
         let mut group = Vec::new();
         while jobs.recv_many(&mut group, GROUP_JOBS_MAX).await > 0 {
+            let begun = Instant::now();
             match self.group(group.drain(..)).await {
-                Ok(()) => {}
+                Ok(()) if begun.elapsed() < SLOW => {}
+                Ok(()) => warn!("disk: a write took {} s", begun.elapsed().as_secs()),
                 Err(Trouble::Stopped) => return,
                 Err(Trouble::Broken(text)) => {
                     self.answer(DiskInput::Damaged { text });

@@ -204,6 +204,10 @@ fn commits_of_the_source_do_not_wait_for_the_leaders_slow_disk() {
     let unacknowledged = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_source_no_tx'";
     let (_, count): (String, u64) = source.row(unacknowledged).expect("a row");
     assert_eq!(count, 0);
+    wait::until("the log names the slow disk", seconds(30), || {
+        let log = cluster.nodes[2].log();
+        log.contains("disk: a write took").then_some(())
+    });
     // What was acknowledged outlives the leader, and the source.
     let executed = source.executed();
     drop(source);
