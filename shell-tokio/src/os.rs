@@ -29,8 +29,8 @@ impl Thread {
     }
 }
 
-/// Memory to read into. It has no zeros: jemalloc makes many of those by giving the pages back to the kernel,
-/// and each of them comes again by a fault.
+/// Memory to read into. It is not zeroed: jemalloc zeroes a large buffer by giving its pages back to the
+/// kernel, and the read then takes a page fault for each of them.
 pub fn read_buffer(len: usize) -> Vec<u8> {
     vec![0xff; len]
 }
