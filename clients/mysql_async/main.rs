@@ -1,11 +1,14 @@
 //! Rows as mysql_async (Rust) reads them. See ../README.md for the arguments.
 
-use std::{env, error::Error, fs};
+use std::{env, fs};
+use std::error::Error;
 
 use futures_util::StreamExt;
 use mysql_async::binlog::events::EventData;
-use mysql_async::binlog::{EventType, row::BinlogRow};
-use mysql_async::{BinlogStreamRequest, Conn, OptsBuilder, Row, Sid, prelude::Queryable};
+use mysql_async::binlog::EventType;
+use mysql_async::binlog::row::BinlogRow;
+use mysql_async::{BinlogStreamRequest, Conn, OptsBuilder, Row, Sid};
+use mysql_async::prelude::Queryable;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {

@@ -1,27 +1,13 @@
-//! The pure state machines of kingbus: no clock, no socket, no file, no thread, no randomness.
+//! Re-exports the pure crates of kingbus. None of them uses a clock, socket, file, thread or source of
+//! randomness, so the simulator can run all of their decisions.
 
-#![forbid(unsafe_code)]
-
-pub mod accounts;
-pub mod archive;
-pub mod auth;
-pub mod buffers;
-pub mod checksum;
-pub mod chunk;
-pub mod compression;
-pub mod encryption;
-pub mod event;
-pub mod fingerprint;
-pub mod gtid;
-pub mod log;
-pub mod node;
-pub mod packet;
-pub mod planted;
-pub mod reader;
-pub mod recording;
-pub mod replica;
-pub mod rows;
-pub mod schema;
-pub mod source;
-pub mod types;
-pub mod version;
+pub use kingbus_api as api;
+pub use kingbus_archive as archive;
+pub use kingbus_base as base;
+pub use kingbus_binlog as binlog;
+pub use kingbus_log as log;
+pub use kingbus_node as node;
+pub use kingbus_protocol as protocol;
+pub use kingbus_rows as rows;
+pub use kingbus_server as server;
+pub use kingbus_source as source;

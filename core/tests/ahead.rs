@@ -9,17 +9,18 @@ mod member;
 mod nodes;
 mod upstream;
 
-use kingbus_core::chunk::{ChunkBuilder, Part, Transaction};
-use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::node::catalog::{SourceFacts, Start};
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
+use kingbus_core::log::state::catalog::Start;
+use kingbus_core::log::state::succession::{Candidate, SuccessionChange};
 use kingbus_core::node::config::{
     AHEAD_BYTES_MAX, LOOK_DOUBT_MS, PENDING_MAX, STEADY_MS, UNAPPLIED_ENTRIES_MAX,
 };
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskInput, Input, Outcome, SourceEffect, SourceInput,
 };
-use kingbus_core::node::succession::{Candidate, SuccessionChange};
-use kingbus_core::types::Epoch;
 
 use crate::binlog::{Binlog, UUID};
 use crate::nodes::{Cluster, Machine};

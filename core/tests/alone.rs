@@ -2,14 +2,14 @@
 
 use std::iter;
 
-use kingbus_core::gtid::Uuid;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::Recovered;
-use kingbus_core::node::applied::Applied;
-use kingbus_core::node::members::{Member, Members};
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::applied::Applied;
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::NodeId;
-use kingbus_core::version::Version;
 
 /// A node that hears of no leader asks for votes before so many ticks have passed.
 const ELECTION_TICKS_MAX: u64 = 200;

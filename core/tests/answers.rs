@@ -4,11 +4,11 @@
 
 mod member;
 
+use kingbus_core::base::types::{DiskId, Index, NodeId};
+use kingbus_core::log::members::{MemberChange, Reconfiguration};
 use kingbus_core::node::Node;
-use kingbus_core::node::members::{MemberChange, Reconfiguration};
 use kingbus_core::node::peer::{Envelope, NOTE};
 use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input, PeerInput};
-use kingbus_core::types::{DiskId, Index, NodeId};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 /// No entry is acknowledged.
@@ -124,7 +124,7 @@ impl Follower {
             disk: DiskId::new(1),
             disk_known: None,
             founder: None,
-            knows: kingbus_core::version::Version::LAST,
+            knows: kingbus_core::base::version::Version::LAST,
             message,
         })))
     }

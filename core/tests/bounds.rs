@@ -2,15 +2,16 @@
 
 mod member;
 
+use kingbus_core::api::search::Sought;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{Index, NodeId, SegmentId, Term};
 use kingbus_core::log::Recovered;
 use kingbus_core::node::Node;
 use kingbus_core::node::config::{PENDING_MAX, UNINDEXED_BYTES_MAX};
 use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, Sought,
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
-use kingbus_core::node::status::Status;
-use kingbus_core::types::{Index, NodeId, SegmentId, Term};
 use raft::eraftpb::{Message, MessageType};
 
 /// Node 2 of three, with an empty disk.
@@ -45,7 +46,7 @@ fn heartbeat(commit: u64) -> Input {
         disk: None,
         disk_known: None,
         founder: None,
-        knows: kingbus_core::version::Version::LAST,
+        knows: kingbus_core::base::version::Version::LAST,
         message,
     }))
 }

@@ -1,13 +1,14 @@
 //! Bounds and conditions hold when a command is applied, whatever its sender knew.
 
-use kingbus_core::node::applied::Applied;
-use kingbus_core::node::catalog::{Command, Sealed, SourceDefinition, Start};
-use kingbus_core::node::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
-use kingbus_core::node::meta::Meta;
-use kingbus_core::node::schemas::NewSchemas;
-use kingbus_core::node::succession::{CANDIDATES_MAX, Candidate, SuccessionChange, Switch};
-use kingbus_core::types::{Index, SegmentId, Span};
-use kingbus_core::version::Version;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{Index, SegmentId, Span};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::state::applied::Applied;
+use kingbus_core::log::state::catalog::{Command, SourceDefinition, Start};
+use kingbus_core::log::state::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
+use kingbus_core::log::state::meta::Meta;
+use kingbus_core::log::state::schemas::NewSchemas;
+use kingbus_core::log::state::succession::{CANDIDATES_MAX, Candidate, SuccessionChange, Switch};
 use raft::eraftpb::Entry;
 
 /// The state behind these commands, which are the entries from 2 on.

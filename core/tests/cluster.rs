@@ -5,10 +5,10 @@ mod member;
 #[allow(dead_code)]
 mod nodes;
 
-use kingbus_core::node::members::{MemberChange, Members};
+use kingbus_core::base::types::{NodeId, TICK_MS};
+use kingbus_core::log::members::{MemberChange, Members};
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
 use kingbus_core::node::words;
-use kingbus_core::types::{NodeId, TICK_MS};
 
 use crate::nodes::Cluster;
 

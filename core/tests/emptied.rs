@@ -4,14 +4,14 @@
 
 mod member;
 
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{DiskId, Index, NodeId};
+use kingbus_core::log::members::{Member, MemberChange, Members};
 use kingbus_core::node::Node;
-use kingbus_core::node::members::{Member, MemberChange, Members};
 use kingbus_core::node::peer::{Envelope, NOTE};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
-use kingbus_core::node::status::Status;
-use kingbus_core::types::{DiskId, Index, NodeId};
 use raft::eraftpb::{Entry, Message, MessageType};
 
 /// Longest time to an election, in ticks.
@@ -103,7 +103,7 @@ fn says(from: u64, disk: u32, known: u32, message: Message) -> Input {
         disk: DiskId::new(disk),
         disk_known: DiskId::new(known),
         founder: None,
-        knows: kingbus_core::version::Version::LAST,
+        knows: kingbus_core::base::version::Version::LAST,
         message: Message {
             from,
             to: 2,

@@ -6,25 +6,26 @@ mod binlog;
 mod upstream;
 
 use bytes::Bytes;
-use kingbus_core::buffers::Buffer;
-use kingbus_core::chunk::{ChunkBuilder, Part, Transaction};
-use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::base::buffers::Buffer;
+use kingbus_core::base::types::{Epoch, Index, NodeId, TICK_MS};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::log::Recovered;
-use kingbus_core::node::catalog::{SourceFacts, Start};
+use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::catalog::Start;
+use kingbus_core::log::state::index::IndexOp;
+use kingbus_core::log::state::succession::{Candidate, SuccessionChange};
 use kingbus_core::node::config::{
     RETRY_DOUBLED_MS, RETRY_INSIDE_MS_MAX, RETRY_MS_MAX, RETRY_MS_MIN, RETRY_REFUSED_MS_MAX,
     RETRY_REFUSED_MS_MIN, STEADY_MS,
 };
-use kingbus_core::node::index::IndexOp;
-use kingbus_core::node::members::{Member, Members};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, Order, Outcome, SourceEffect,
     SourceInput,
 };
-use kingbus_core::node::succession::{Candidate, SuccessionChange};
 use kingbus_core::node::{Config, Node};
 use kingbus_core::source::{Failure, Finding, Retry};
-use kingbus_core::types::{Epoch, Index, NodeId, TICK_MS};
 
 use crate::binlog::{Binlog, UUID};
 use crate::upstream::definition;
@@ -62,7 +63,7 @@ impl Alone {
             recent_rows_max: 4096,
             limits: Default::default(),
             conduct: Default::default(),
-            knows: kingbus_core::version::Version::LAST,
+            knows: kingbus_core::base::version::Version::LAST,
         };
         let mut alone = Alone {
             node: Node::new(config, Recovered::default()),

@@ -2,10 +2,10 @@
 
 mod member;
 
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::Node;
 use kingbus_core::node::port::{AdminEffect, AdminInput, Effect, Input};
-use kingbus_core::node::status::Status;
-use kingbus_core::types::TICK_MS;
 
 fn pass(node: &mut Node, ms: u64) {
     for _ in 0..ms / TICK_MS {

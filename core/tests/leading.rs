@@ -4,18 +4,19 @@ mod member;
 #[allow(dead_code)]
 mod upstream;
 
-use kingbus_core::compression::Wanted;
+use kingbus_core::api::report::Report;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{DiskId, Index, NodeId, TICK_MS};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::members::{Member, MemberChange, Members, Role};
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::node::Node;
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, Start};
 use kingbus_core::node::config::PROMOTED_BEHIND_MAX;
-use kingbus_core::node::health::report::Report;
-use kingbus_core::node::members::{Member, MemberChange, Members, Role};
 use kingbus_core::node::peer::{Envelope, NOTE};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
-use kingbus_core::types::{DiskId, Index, NodeId, TICK_MS};
-use kingbus_core::version::Version;
+use kingbus_core::protocol::compression::Wanted;
 use raft::eraftpb::{Message, MessageType};
 
 /// Ticks in which it leads.

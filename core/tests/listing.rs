@@ -6,9 +6,9 @@
 use std::path::Path;
 
 use kingbus_core::archive::TextSearch;
-use kingbus_core::event::listing::{FIRST_BYTES, INFO_BYTES_MAX, Listed, Listing};
-use kingbus_core::event::{Header, kind, make_rotate};
-use kingbus_core::replica::{EventRow, EventRows, Events};
+use kingbus_core::binlog::event::listing::{FIRST_BYTES, INFO_BYTES_MAX, Listed, Listing};
+use kingbus_core::binlog::event::{Header, kind, make_rotate};
+use kingbus_core::server::{EventRow, EventRows, Events};
 use proptest::prelude::*;
 
 fn read(file: &str) -> Vec<u8> {

@@ -1,10 +1,10 @@
 //! Changes of the members: what is refused, what a step makes of them, and majorities while it runs.
 
-use kingbus_core::node::members::{
+use kingbus_core::base::types::{DiskId, NodeId};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::members::{
     MEMBERS_MAX, Member, MemberChange, Members, MembersError, Reconfiguration, Role, VOTERS_MAX,
 };
-use kingbus_core::types::{DiskId, NodeId};
-use kingbus_core::version::Version;
 
 fn member(id: u64, role: Role) -> Member {
     Member {

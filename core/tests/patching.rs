@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_core::checksum::crc32c;
-use kingbus_core::gtid::Uuid;
+use kingbus_core::base::checksum::crc32c;
+use kingbus_core::base::types::{Index, SegmentId, Term};
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::catalog::Command;
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint, Content, IndexOp, Row};
 use kingbus_core::log::{
     Checked, Chore, Done, HardState, Layout, Place, Recovered, SegmentStart, Settled, Spare, Store,
     Writer,
 };
-use kingbus_core::node::catalog::Command;
-use kingbus_core::node::index::{BinlogFile, Checkpoint, Content, IndexOp, Row};
 use kingbus_core::node::port::DiskEffect;
-use kingbus_core::types::{Index, SegmentId, Term};
-use kingbus_core::version::Version;
 use proptest::prelude::*;
 use raft::eraftpb::Entry;
 

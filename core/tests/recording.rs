@@ -1,21 +1,26 @@
 //! Recordings: what is written is read back, and what is not as written is noticed.
 
 use bytes::Bytes;
-use kingbus_core::chunk::Part as ChunkPart;
-use kingbus_core::gtid::{GtidSet, Uuid};
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::api::limits::Limits;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{
+    Coordinate, Epoch, Index, NodeId, ReplicaId, SegmentId, Span, Term,
+};
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::Recovered;
-use kingbus_core::node::applied::Applied;
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, SourceFacts, Start};
-use kingbus_core::node::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::members::{Member, MemberChange, Members};
+use kingbus_core::log::chunk::Part as ChunkPart;
+use kingbus_core::log::members::{Member, MemberChange, Members};
+use kingbus_core::log::state::applied::Applied;
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
 use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::{
-    AdminInput, DiskInput, DumpRequest, Input, PeerInput, ReplicaInput, SourceInput,
+    AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput,
 };
+use kingbus_core::node::recording::{Part, Reading, Recorder, Replay, Unreadable};
 use kingbus_core::node::{Config, Node};
-use kingbus_core::recording::{Part, Reading, Recorder, Replay, Unreadable};
-use kingbus_core::types::{Coordinate, Epoch, Index, NodeId, ReplicaId, SegmentId, Span, Term};
 use raft::eraftpb::{Entry, Message, MessageType};
 
 const FILE_HEADER: usize = 16;
@@ -42,7 +47,7 @@ fn config() -> Config {
             ..Limits::default()
         },
         conduct: Default::default(),
-        knows: kingbus_core::version::Version::LAST,
+        knows: kingbus_core::base::version::Version::LAST,
     }
 }
 
@@ -164,7 +169,7 @@ fn every_input() -> Vec<Input> {
         disk: None,
         disk_known: None,
         founder: None,
-        knows: kingbus_core::version::Version::LAST,
+        knows: kingbus_core::base::version::Version::LAST,
         message: message(),
     };
     let checkpoint = Checkpoint {

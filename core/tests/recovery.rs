@@ -4,16 +4,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_core::gtid::Uuid;
+use kingbus_core::base::buffers::BLOCK_BYTES;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{Index, SegmentId, Span, Term};
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::catalog::{Command, SourceDefinition, Start};
+use kingbus_core::log::state::index::{Checkpoint, IndexOp, Row};
 use kingbus_core::log::{
-    BLOCK_BYTES, Bookmarks, Damage, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery,
-    SegmentStart, Writer, record_len,
+    Bookmarks, Damage, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery, SegmentStart,
+    Writer, record_len,
 };
-use kingbus_core::node::catalog::{Command, Sealed, SourceDefinition, Start};
-use kingbus_core::node::index::{Checkpoint, IndexOp, Row};
 use kingbus_core::node::port::DiskEffect;
-use kingbus_core::types::{Index, SegmentId, Span, Term};
-use kingbus_core::version::Version;
 use proptest::prelude::*;
 use raft::eraftpb::Entry;
 

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kingbus_core::gtid::Uuid;
+use kingbus_core::base::types::{Index, SegmentId, Term};
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::base::Base;
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_core::log::{
     Chore, Done, HardState, Layout, Place, RECORD_HEADER_LEN, Recovered, SegmentStart, Settled,
     Store, Writer,
 };
-use kingbus_core::node::base::Base;
-use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_core::node::port::DiskEffect;
-use kingbus_core::types::{Index, SegmentId, Term};
 use raft::eraftpb::Entry;
 
 const LAYOUT: Layout = Layout {

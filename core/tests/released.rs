@@ -6,24 +6,25 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
-use kingbus_core::auth::{Password, Plugin};
-use kingbus_core::chunk::Part;
-use kingbus_core::compression::Wanted;
-use kingbus_core::encryption::Encryption;
-use kingbus_core::event::FileMark;
-use kingbus_core::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{DiskId, Epoch, Index, NodeId, SegmentId, Span, Term};
+use kingbus_core::base::version::{Unreadable, Version};
+use kingbus_core::binlog::event::FileMark;
+use kingbus_core::binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_core::log::Beginning;
-use kingbus_core::node::applied::{Applied, Open};
-use kingbus_core::node::base::Base;
-use kingbus_core::node::catalog::{
-    Catalog, Command, Identity, Refusal, Sealed, SourceDefinition, Start,
+use kingbus_core::log::chunk::Part;
+use kingbus_core::log::members::{Member, Members, Reconfiguration, Role};
+use kingbus_core::log::state::applied::{Applied, Open};
+use kingbus_core::log::state::base::Base;
+use kingbus_core::log::state::catalog::{
+    Catalog, Command, Identity, Refusal, SourceDefinition, Start,
 };
-use kingbus_core::node::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
-use kingbus_core::node::members::{Member, Members, Reconfiguration, Role};
-use kingbus_core::source::LastTransaction;
-use kingbus_core::types::{DiskId, Epoch, Index, NodeId, SegmentId, Span, Term};
-use kingbus_core::version::{Unreadable, Version};
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
+use kingbus_core::log::state::meta::LastTransaction;
+use kingbus_core::protocol::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
+use kingbus_core::protocol::auth::{Password, Plugin};
+use kingbus_core::protocol::compression::Wanted;
+use kingbus_core::protocol::encryption::Encryption;
 
 const FIRST: &str = include_str!("released/db0419e.txt");
 

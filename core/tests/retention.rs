@@ -1,18 +1,19 @@
 //! What a leader purges by itself, and what it says when it cannot.
 
-use kingbus_core::event::{Header, kind};
-use kingbus_core::gtid::{GtidSet, Tsid, Uuid};
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{Index, NodeId, SegmentId, Span, Term};
+use kingbus_core::binlog::event::{Header, kind};
+use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
 use kingbus_core::log::Recovered;
-use kingbus_core::node::applied::Applied;
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, Start};
-use kingbus_core::node::consumers::{Consumer, ConsumerChange};
-use kingbus_core::node::index::{BinlogFile, Checkpoint};
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::members::{Member, Members};
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::applied::Applied;
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_core::log::state::consumers::{Consumer, ConsumerChange};
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint};
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
-use kingbus_core::node::status::Status;
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::{Index, NodeId, SegmentId, Span, Term};
 
 /// More than an entry holds, as each piece takes some bytes.
 const PIECES_MANY: u64 = 300_000;
@@ -43,7 +44,7 @@ impl Alone {
             recent_rows_max: 16,
             limits,
             conduct: Default::default(),
-            knows: kingbus_core::version::Version::LAST,
+            knows: kingbus_core::base::version::Version::LAST,
         };
         Alone {
             node: Node::new(config, Recovered::default()),

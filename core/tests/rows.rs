@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kingbus_core::event::{HEADER_LEN, Header, flags, kind, make_clock};
-use kingbus_core::node::clock::Scn;
+use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind, make_clock};
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::rows::schema::{History, Statement};
 use kingbus_core::rows::{Changes, Filter, Format, Unreadable, Wanted};
-use kingbus_core::schema::{History, Statement};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 

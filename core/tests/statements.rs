@@ -6,9 +6,9 @@
 mod binlog;
 
 use kingbus_core::archive::TextSearch;
-use kingbus_core::event::{MAGIC, kind};
+use kingbus_core::binlog::event::{MAGIC, kind};
+use kingbus_core::rows::schema::History;
 use kingbus_core::rows::{Changes, Wanted};
-use kingbus_core::schema::History;
 use serde_json::Value;
 
 use crate::binlog::Binlog;

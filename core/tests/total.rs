@@ -1,11 +1,11 @@
 //! Every parser of events answers for any bytes, without a panic.
 
-use kingbus_core::event::boundary::Boundary;
-use kingbus_core::event::{
+use kingbus_core::base::reader::Reader;
+use kingbus_core::binlog::event::boundary::Boundary;
+use kingbus_core::binlog::event::{
     self, Checksum, FormatDescription, GtidEvent, HEADER_LEN, Header, Heartbeat, PayloadHeader,
     Query, Rotate, kind,
 };
-use kingbus_core::reader::Reader;
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -6,11 +6,7 @@ use std::ops::Range;
 use proc_macro2::Span;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
-use syn::{
-    Attribute, BinOp, Block, Expr, ExprBinary, ExprIf, ExprMethodCall, ExprRepeat, ExprUnary,
-    GenericArgument, ImplItemFn, ItemConst, ItemFn, ItemImpl, ItemMod, ItemStatic, Lit, Pat,
-    ReturnType, Signature, Stmt, Type, UnOp, Variant,
-};
+use syn::{Attribute, BinOp, Block, Expr, ExprBinary, ExprIf, ExprMethodCall, ExprRepeat, ExprUnary, GenericArgument, ImplItemFn, ItemConst, ItemFn, ItemImpl, ItemMod, ItemStatic, Lit, Pat, ReturnType, Signature, Stmt, Type, UnOp, Variant};
 
 /// One change.
 #[derive(Debug)]

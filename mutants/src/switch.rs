@@ -4,7 +4,8 @@
 use std::fs::File;
 use std::io::Write;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 static ON: LazyLock<u32> = LazyLock::new(|| {
     let text = std::env::var("KINGBUS_MUTANT");

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::port::{DiskInput, Input};
-use kingbus_core::node::status::Status;
-use kingbus_core::types::TICK_MS;
 use kingbus_sim::oracles::{
     Violation, a_damaged_node_is_silent, a_damaged_node_says_so, a_sound_disk_is_trusted,
 };

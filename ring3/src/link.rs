@@ -6,12 +6,12 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_core::chunk::{Chunk, Part};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::catalog::SourceFacts;
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::node::port::{Input, SourceInput};
 use kingbus_core::source::{Assembler, Failure, Finding, History, StoredFile};
-use kingbus_core::types::Epoch;
 use kingbus_sim::oracles::{PURGED, no_silent_merge, the_source_is_understood};
 use kingbus_sim::plant::Plant;
 use kingbus_sim::trace::{Note, mark};

@@ -1,9 +1,9 @@
 //! Messages between nodes, as datagrams of madsim: each may be lost, and later ones overtake it.
 
 use bytes::Bytes;
+use kingbus_core::base::types::{Index, NodeId};
 use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::{Input, PeerInput};
-use kingbus_core::types::{Index, NodeId};
 use kingbus_sim::frames::{alter, frame_bytes, kind_name};
 use kingbus_sim::oracles::{Violation, frames_read_back, nobody_is_sent_what_it_cannot_read};
 use kingbus_sim::plant::Plant;

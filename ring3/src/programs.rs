@@ -1,7 +1,7 @@
 //! Nodes of two versions: each is stopped, and started with another program.
 
-use kingbus_core::types::NodeId;
-use kingbus_core::version::Version;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::base::version::Version;
 use kingbus_sim::oracles::may_run;
 use kingbus_sim::schedule::IndexLoss;
 

@@ -1,7 +1,7 @@
 //! What is purged: the operator's word, and what nodes delete.
 
+use kingbus_core::base::types::SegmentId;
 use kingbus_core::node::port::Input;
-use kingbus_core::types::SegmentId;
 use kingbus_sim::operator;
 use kingbus_sim::oracles::Violation;
 use kingbus_sim::trace::Note;

@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::BytesMut;
+use kingbus_core::base::types::{ReplicaId, Slice};
 use kingbus_core::node::port::{Input, ReplicaEffect, ReplicaInput};
-use kingbus_core::types::{ReplicaId, Slice};
 use kingbus_sim::oracles::{Violation, credit_is_kept};
 use kingbus_sim::plant::Plant;
 use kingbus_sim::trace::Note;

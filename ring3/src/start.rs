@@ -1,6 +1,6 @@
 //! A node starts: its disk is recovered as a shell does it.
 
-use kingbus_core::node::index::Row;
+use kingbus_core::log::state::index::Row;
 use kingbus_core::node::port::Input;
 use kingbus_core::node::{Config, Node};
 use kingbus_sim::disk::Disk;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use kingbus_core::api::status::Status;
 use kingbus_core::node::port::{AdminInput, Input};
-use kingbus_core::node::status::Status;
 use kingbus_sim::lacks::{Said, lacks};
 use kingbus_sim::operator::{Asked, STATUS_TOKEN, hand_over};
 use kingbus_sim::oracles::{Violation, serves_while_current};

@@ -1,8 +1,8 @@
 //! Messages between nodes, as a shell frames them.
 
 use bytes::{Bytes, BytesMut};
+use kingbus_core::base::types::Span;
 use kingbus_core::node::peer::{Body, Envelope, NOTE};
-use kingbus_core::types::Span;
 use raft::eraftpb::MessageType;
 
 use crate::rng::Rng;

@@ -1,8 +1,8 @@
 //! What a healed world still lacks: everything must be everywhere.
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::types::NodeId;
-use kingbus_core::version::Version;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use crate::operator::Wishes;
 use crate::oracles::{Oracles, members_text};

@@ -32,7 +32,7 @@ struct Arguments {
     /// A defect planted into the core, by its name in `ci/planted`.
     #[cfg(feature = "planted")]
     #[arg(long, global = true, value_parser = kingbus_sim::planted::bug)]
-    bug: Option<kingbus_core::planted::Bug>,
+    bug: Option<kingbus_core::base::planted::Bug>,
 }
 
 #[derive(Debug, Subcommand)]

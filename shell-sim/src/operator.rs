@@ -3,11 +3,12 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, Start};
-use kingbus_core::node::members::MemberChange;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::log::members::MemberChange;
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::node::port::AdminInput;
-use kingbus_core::node::status::Status;
-use kingbus_core::types::NodeId;
 
 use crate::oracles::OneHistory;
 use crate::schedule::{Change, Settings, address};

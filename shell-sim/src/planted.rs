@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-use kingbus_core::planted::{Bug, plant};
+use kingbus_core::base::planted::{Bug, plant};
 use serde::Serialize;
 
 use crate::run::{Failure, FailureKind, run};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use kingbus_core::node::health::finding::Kind;
+use kingbus_core::api::finding::Kind;
 
 use crate::schedule::{Harm, Structure};
 

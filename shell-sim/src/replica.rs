@@ -1,8 +1,8 @@
 //! A model replica: connects to any node that serves, asks for what it lacks, checks what it gets.
 
-use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::node::port::DumpRequest;
-use kingbus_core::types::{Coordinate, ReplicaId};
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::base::types::{Coordinate, ReplicaId};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use crate::mysql::client::{Client, REPLICA, Reply};
 use crate::oracles::{Have, OneHistory, ReplicaStream, Violation, clients_are_understood};

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use kingbus_core::planted::{Bug, plant};
+use kingbus_core::base::planted::{Bug, plant};
 use kingbus_sim::planted::{bug, caught};
 use kingbus_sim::run::{FailureKind, run};
 use kingbus_sim::schedule::Schedule;

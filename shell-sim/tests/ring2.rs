@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use kingbus::disk::Files;
 use kingbus::opening::{Trouble, log_folder, open};
-use kingbus_core::gtid::Uuid;
-use kingbus_core::types::SegmentId;
+use kingbus_core::base::types::SegmentId;
+use kingbus_core::binlog::gtid::Uuid;
 use kingbus_sim::ring2::plan::{ArchivePlan, Plan};
 use kingbus_sim::ring2::{Outcome, run};
 

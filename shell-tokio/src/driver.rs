@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::Node;
 use kingbus_core::node::config::CONFIRM_MS;
 use kingbus_core::node::port::{
     AdminInput, DiskInput, Effect, Input, PeerInput, ReplicaInput, SourceInput,
 };
-use kingbus_core::replica::StoredAccounts;
-use kingbus_core::types::TICK_MS;
+use kingbus_core::server::StoredAccounts;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 

@@ -2,7 +2,7 @@
 //! the cluster's secret or, for a node alone, from its data folder. So two clusters never appear as one
 //! server, whatever was copied.
 
-use kingbus_core::gtid::Uuid;
+use kingbus_core::binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 

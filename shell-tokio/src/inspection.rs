@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use kingbus_core::archive::Oldest;
-use kingbus_core::event::{Checksum, parse_previous_gtids};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::index::{BinlogFile, IndexOp, Row};
-use kingbus_core::types::Index as LogIndex;
+use kingbus_core::base::types::Index as LogIndex;
+use kingbus_core::binlog::event::{Checksum, parse_previous_gtids};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::state::index::{BinlogFile, IndexOp, Row};
 
 use crate::admin::progress::Progress;
 use crate::config::Config;

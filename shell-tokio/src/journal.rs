@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::node::status::{DiskStatus, Status};
+use kingbus_core::api::status::{DiskStatus, Status};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 

@@ -6,9 +6,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::node::catalog::{SourceDefinition, SourceFacts};
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::log::state::succession::Server;
 use kingbus_core::node::port::{Order, Outcome};
-use kingbus_core::node::succession::Server;
 use serde_json::json;
 use tokio::process::Command;
 use tokio::sync::watch;

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::node::catalog::SourceDefinition;
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
+use kingbus_core::log::state::catalog::SourceDefinition;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -160,9 +160,9 @@ fn judge(own: &Source, changed: Option<bool>, status: &Status) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use kingbus_core::base::types::SegmentId;
     use kingbus_core::log::Damage;
-    use kingbus_core::node::catalog::Start;
-    use kingbus_core::types::SegmentId;
+    use kingbus_core::log::state::catalog::Start;
 
     use super::*;
     use crate::serve::damaged_status;

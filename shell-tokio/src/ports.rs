@@ -4,9 +4,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kingbus_core::api::status::Status;
 use kingbus_core::node::port::Serving;
-use kingbus_core::node::status::Status;
-use kingbus_core::replica::{self, StoredAccounts};
+use kingbus_core::server::{self as replica, StoredAccounts};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

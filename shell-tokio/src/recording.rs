@@ -15,8 +15,8 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use kingbus_core::log::Recovered;
 use kingbus_core::node::port::{Effect, Input};
+use kingbus_core::node::recording::Recorder;
 use kingbus_core::node::{Config, Node};
-use kingbus_core::recording::Recorder;
 use tracing::{info, warn};
 
 use crate::config::Record;
@@ -179,10 +179,10 @@ fn write(file: File, path: &Path, frames: &Receiver<Bytes>, waiting: &AtomicU64)
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::gtid::Uuid;
-    use kingbus_core::node::members::{Member, Members};
-    use kingbus_core::recording::{Part, Reading};
-    use kingbus_core::types::NodeId;
+    use kingbus_core::base::types::NodeId;
+    use kingbus_core::binlog::gtid::Uuid;
+    use kingbus_core::log::members::{Member, Members};
+    use kingbus_core::node::recording::{Part, Reading};
 
     use super::*;
 
@@ -200,7 +200,7 @@ mod tests {
             recent_rows_max: 16,
             limits: Default::default(),
             conduct: Default::default(),
-            knows: kingbus_core::version::Version::LAST,
+            knows: kingbus_core::base::version::Version::LAST,
         }
     }
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::base::types::{DiskId, Index, Term};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::state::index::Checkpoint;
 use kingbus_core::node::go_on_alone;
-use kingbus_core::node::index::Checkpoint;
 use kingbus_core::node::port::{DiskEffect, DiskInput};
-use kingbus_core::types::{DiskId, Index, Term};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

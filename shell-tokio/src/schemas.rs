@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::catalog::{Command, SourceDefinition};
-use kingbus_core::node::clock::Scn;
-use kingbus_core::node::schemas::{NewSchemas, Schemas};
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Index;
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::log::state::catalog::{Command, SourceDefinition};
+use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
+use kingbus_core::rows::schema::{History, Name};
 use kingbus_core::rows::{Changes, place};
-use kingbus_core::schema::{History, Name};
-use kingbus_core::types::Index;
-use kingbus_core::version::Version;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::warn;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kingbus_core::api::finding::{Finding, FindingStatus, Kind};
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
+use kingbus_core::base::types::NodeId;
+use kingbus_core::base::version::Version;
 use kingbus_core::log::Damage;
-use kingbus_core::node::health::finding::{Finding, FindingStatus, Kind};
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::members::{Member, Members};
-use kingbus_core::node::status::{DiskStatus, SourceStatus, Status};
+use kingbus_core::log::members::{Member, Members};
 use kingbus_core::node::{self, Node, words};
-use kingbus_core::types::NodeId;
-use kingbus_core::version::Version;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{oneshot, watch};
@@ -28,7 +28,6 @@ use crate::driver::{self, Driver, Inbox, Inputs, Outlets};
 use crate::folder::{Folder, Note};
 use crate::identity::Identity;
 use crate::listening::bind;
-use crate::open_files;
 use crate::opening::{self, Opened, Trouble};
 use crate::os::{self, TcpListener};
 use crate::own_source::OwnSource;
@@ -38,7 +37,7 @@ use crate::recording::Recording;
 use crate::secret::Keys;
 use crate::service_manager::ServiceManager;
 use crate::tls::Authority;
-use crate::{archive, journal, log_lines, rejoin, reload, source};
+use crate::{archive, journal, log_lines, open_files, rejoin, reload, source};
 
 /// A node that cannot open its log says so to the others so often.
 const TOLD_EVERY: Duration = Duration::from_secs(1);

@@ -1,14 +1,13 @@
 //! What the service manager that started this process is told (systemd, sd_notify(3)): that the node listens,
 //! that it lives, that it reads its configuration again, that it stops.
 
-use std::env;
 use std::ffi::OsStr;
-use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use std::{env, io};
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;

@@ -8,13 +8,13 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use kingbus_core::auth::Password;
-use kingbus_core::encryption::SslMode;
-use kingbus_core::gtid::Uuid;
-use kingbus_core::node::catalog::SourceDefinition;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::port::{SourceEffect, SourceInput};
+use kingbus_core::protocol::auth::Password;
+use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings};
-use kingbus_core::types::Epoch;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout};

@@ -4,8 +4,8 @@ use std::thread;
 use std::time::Duration;
 
 use kingbus::disk::index::Index;
-use kingbus_core::node::index::{Content, IndexOp, Row};
-use kingbus_core::types::{Index as LogIndex, SegmentId, Span, Term};
+use kingbus_core::base::types::{Index as LogIndex, SegmentId, Span, Term};
+use kingbus_core::log::state::index::{Content, IndexOp, Row};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const SHORTAGE: Duration = Duration::from_millis(100);

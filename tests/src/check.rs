@@ -4,11 +4,10 @@ use std::time::{Duration, Instant};
 
 use mysql::Row;
 
-use crate::binlog;
 use crate::kingbus::Cluster;
 use crate::mysqld::{REPL, Server};
 use crate::scratch::Scratch;
-use crate::wait;
+use crate::{binlog, wait};
 
 /// Makes a replica follow the first of `ports` on 127.0.0.1 and, where there are more, fail over
 /// between all of them by MySQL's own means.

@@ -4,12 +4,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use kingbus_core::auth::{Nonce, Password, Plugin, scramble};
-use kingbus_core::compression::Method;
-use kingbus_core::event::{Checksum, GtidEvent, kind};
-use kingbus_core::gtid::{Gtid, GtidSet};
-use kingbus_core::packet::{HEADER_LEN, PACKET_BYTES_MAX, write_packet};
-use kingbus_core::reader::Reader;
+use kingbus_core::base::reader::Reader;
+use kingbus_core::binlog::event::{Checksum, GtidEvent, kind};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_core::protocol::auth::{Nonce, Password, Plugin, scramble};
+use kingbus_core::protocol::compression::Method;
+use kingbus_core::protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, write_packet};
 use socket2::SockRef;
 
 use crate::compressed::Wire;

@@ -12,10 +12,9 @@ use crate::http::{self, Response};
 use crate::mysqld::REPL;
 use crate::process::Process;
 use crate::proxy::{Mode, Proxy};
-use crate::s3;
 use crate::scratch::Scratch;
 use crate::wait::seconds;
-use crate::{ports, programs, wait};
+use crate::{ports, programs, s3, wait};
 
 /// Bound for a cluster to agree on a leader and serve.
 const READY: Duration = Duration::from_secs(30);

@@ -1,9 +1,8 @@
 //! Temporary folders and the cache folder.
 
-use std::env;
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 /// A folder that is removed in the end, unless the environment has `KEEP`.
 #[derive(Debug)]

@@ -3,13 +3,12 @@
 
 use std::fs;
 
-use kingbus_tests::http;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::{REPL, Server};
-use kingbus_tests::ports;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::{http, ports};
 use serde_json::{Value, json};
 
 fn get(port: u16, path: &str) -> Value {

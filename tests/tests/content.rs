@@ -2,14 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use kingbus_tests::binlog;
 use kingbus_tests::check::{assert_same_data, assert_same_events, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
+use kingbus_tests::process::Process;
 use kingbus_tests::proxy::Proxy;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{binlog, process::Process};
 
 /// The largest payload of one MySQL packet; an event is split where it, with its status byte, is
 /// larger.

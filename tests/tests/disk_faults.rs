@@ -6,14 +6,13 @@ use std::time::Duration;
 use kingbus_tests::check::{
     assert_same_data, assert_same_events, follow, wait_row, wait_same_executed,
 };
-use kingbus_tests::disk;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::{Scratch, copy_folder};
 use kingbus_tests::stage::Stage;
-use kingbus_tests::told;
 use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::{disk, told};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 /// Shows that all nodes have all, and give out the source's own bytes.

@@ -1,12 +1,13 @@
 //! The harness itself, tried with real servers only: what the other tests conclude from it holds.
 
+use std::time::Duration;
+
 use kingbus_tests::check::{assert_same_data, connected_port, follow, wait_same_executed};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::proxy::{Mode, Proxy};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 use kingbus_tests::{binlog, load, wait};
-use std::time::Duration;
 
 #[test]
 fn replica_behind_a_proxy_stops_and_goes_on() {

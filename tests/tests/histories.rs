@@ -1,8 +1,7 @@
 //! A source whose history is no longer the one that the store has from it, or only looks so.
 
-use std::fs;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use kingbus_tests::check::{assert_same_data, follow, replica_status, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};

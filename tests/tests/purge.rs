@@ -1,18 +1,16 @@
 //! Old binlog is purged: who needs it is told, who does not goes on, and a node that missed it comes back.
 
-use std::fs;
 use std::process::{Command, Stdio};
-use std::thread;
 use std::time::Instant;
+use std::{fs, thread};
 
 use kingbus_tests::check::{follow, move_to, replica_status, wait_row, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::programs;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
-use kingbus_tests::told;
 use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::{programs, told};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn insert(source: &Server, number: u32) {

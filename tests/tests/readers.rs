@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 use std::thread;
 
-use kingbus_core::gtid::{Gtid, GtidSet};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_tests::binlog;
 use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::dump::Dump;

@@ -5,15 +5,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use kingbus_tests::binlog;
 use kingbus_tests::check::{assert_same_data, assert_same_events, follow, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node, SERVER_UUID};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::programs;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
+use kingbus_tests::{binlog, programs};
 
 /// The `server_uuid` of the released nodes, whose last three digits are their `server_id`.
 const RELEASED_UUID: &str = "6b1f1d0e-0000-4000-8000-000000000";

@@ -1,10 +1,9 @@
 //! A web server of the operator's forbids a switch of the source, or carries out the promotion.
 
-use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::thread;
 use std::time::Instant;
+use std::{fs, thread};
 
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::ports;

@@ -4,9 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use kingbus_tests::kingbus::Cluster;
-use kingbus_tests::programs;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::{ports, wait};
+use kingbus_tests::{ports, programs, wait};
 
 /// Starts a node with this configuration and gives back what it says when it ends.
 ///

@@ -3,18 +3,20 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use kingbus_core::gtid::{GtidSet, Uuid};
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{Epoch, Index, NodeId, Slice, Span};
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::Recovered;
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, SourceFacts, Start};
-use kingbus_core::node::index::{BinlogFile, IndexOp};
-use kingbus_core::node::members::{Member, Members};
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_core::log::state::index::{BinlogFile, IndexOp};
 use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::{
     AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, ReplicaEffect, SourceEffect,
     SourceInput,
 };
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::{Epoch, Index, NodeId, Slice, Span};
 
 use crate::binlog;
 use crate::peers::wire;
@@ -55,7 +57,7 @@ pub(crate) fn config(id: u64, nodes: u64) -> Config {
         recent_rows_max: 4096,
         limits: Default::default(),
         conduct: Default::default(),
-        knows: kingbus_core::version::Version::LAST,
+        knows: kingbus_core::base::version::Version::LAST,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The binlog that the cases work on.
 
-use kingbus_core::event::kind;
+use kingbus_core::binlog::event::kind;
 
 use crate::binlog::Binlog;
 

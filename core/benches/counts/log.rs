@@ -1,14 +1,14 @@
 //! Records on their way to a segment, and the fold over a segment at a start.
 
 use bytes::Bytes;
-use kingbus_core::gtid::Uuid;
+use kingbus_core::base::types::{Epoch, Index, SegmentId};
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::catalog::Command;
+use kingbus_core::log::state::index::Row;
 use kingbus_core::log::{HardState, Layout, Recovered, Recovery, SegmentStart, Writer};
-use kingbus_core::node::catalog::Command;
 use kingbus_core::node::config::LONG_BODY_BYTES_DEFAULT;
-use kingbus_core::node::index::Row;
 use kingbus_core::node::port::DiskEffect;
 use kingbus_core::source::{Assembler, History};
-use kingbus_core::types::{Epoch, Index, SegmentId};
 use raft::eraftpb::Entry;
 
 use crate::count;
@@ -61,7 +61,7 @@ pub(crate) fn cases() {
             16 << 20,
             None,
             None,
-            kingbus_core::version::Version::LAST,
+            kingbus_core::base::version::Version::LAST,
         );
         let mut read = |offset: u64, len: usize| {
             let from = segment.len().min(offset as usize);

@@ -2,11 +2,11 @@
 //! the bytes for a replica's socket. Without the operating system and without the index's database.
 
 use bytes::Bytes;
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::base::types::ReplicaId;
+use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::node::port::{Input as NodeInput, ReplicaInput};
-use kingbus_core::replica::DumpRequest;
 use kingbus_core::source::{Input, Output, Session};
-use kingbus_core::types::ReplicaId;
 
 use crate::binlog::Binlog;
 use crate::cluster::Cluster;

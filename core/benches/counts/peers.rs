@@ -1,8 +1,9 @@
 //! Messages between nodes.
 
 use bytes::{Bytes, BytesMut};
-use kingbus_core::node::peer::{Body, Envelope, Frame, entry_crc, set_entry_crc};
-use kingbus_core::types::{DiskId, Index, NodeId};
+use kingbus_core::base::types::{DiskId, Index, NodeId};
+use kingbus_core::log::entry_crc;
+use kingbus_core::node::peer::{Body, Envelope, Frame, set_entry_crc};
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use crate::count;
@@ -40,7 +41,10 @@ fn to_and_fro(what: &str, envelope: &Envelope) -> Bytes {
 }
 
 /// What a node receives of a frame.
-pub(crate) fn wire(frame: Frame, stored: &dyn Fn(kingbus_core::types::Span) -> Bytes) -> Bytes {
+pub(crate) fn wire(
+    frame: Frame,
+    stored: &dyn Fn(kingbus_core::base::types::Span) -> Bytes,
+) -> Bytes {
     let mut bytes = BytesMut::with_capacity(frame.len());
     bytes.extend_from_slice(&frame.head);
     for body in frame.bodies {
@@ -89,7 +93,7 @@ fn message(msg_type: MessageType, entries: Vec<Entry>) -> Envelope {
         disk: Some(DiskId::of_random(1)),
         disk_known: Some(DiskId::of_random(2)),
         founder: Some(DiskId::of_random(1)),
-        knows: kingbus_core::version::Version::LAST,
+        knows: kingbus_core::base::version::Version::LAST,
         message,
     }
 }

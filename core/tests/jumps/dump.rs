@@ -1,11 +1,11 @@
 //! A dump, played to its end.
 
-use kingbus_core::event::{Checksum, Header, Rotate, kind};
-use kingbus_core::gtid::{Gtid, GtidSet};
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::base::types::{Index, ReplicaId};
+use kingbus_core::binlog::event::{Checksum, Header, Rotate, kind};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::node::Node;
 use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
-use kingbus_core::replica::DumpRequest;
-use kingbus_core::types::{Index, ReplicaId};
 
 use crate::log::Log;
 

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use kingbus_core::chunk::{HEAD_LEN, Part};
-use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::base::types::{DiskId, Epoch, Index, NodeId, SegmentId, Span, Term};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::log::chunk::{HEAD_LEN, Part};
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::applied::Applied;
+use kingbus_core::log::state::catalog::{Catalog, Identity};
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, IndexOp, Row};
+use kingbus_core::log::state::meta::{Change, Meta};
+use kingbus_core::log::state::search::last_within;
 use kingbus_core::log::{End, HardState, Recovered};
-use kingbus_core::node::applied::Applied;
-use kingbus_core::node::catalog::{Catalog, Identity};
-use kingbus_core::node::index::{BinlogFile, Checkpoint, ChunkRow, Content, IndexOp, Row};
-use kingbus_core::node::members::{Member, Members};
-use kingbus_core::node::meta::{Change, Meta};
 use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input};
-use kingbus_core::node::search::last_within;
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::{DiskId, Epoch, Index, NodeId, SegmentId, Span, Term};
 
 use crate::binlog;
 
@@ -274,7 +274,7 @@ impl Log {
             recent_rows_max: 16,
             limits: Default::default(),
             conduct: Default::default(),
-            knows: kingbus_core::version::Version::LAST,
+            knows: kingbus_core::base::version::Version::LAST,
         };
         let last = self.applied.index;
         let mut node = Node::new(

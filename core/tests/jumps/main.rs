@@ -7,7 +7,7 @@ mod binlog;
 mod dump;
 mod log;
 
-use kingbus_core::gtid::{Gtid, GtidSet};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::node::config::CURSOR_PASSED_ROWS_MAX;
 use proptest::prelude::*;
 

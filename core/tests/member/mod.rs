@@ -1,10 +1,10 @@
 //! A node whose messages a test makes up.
 
-use kingbus_core::gtid::Uuid;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::Recovered;
-use kingbus_core::node::members::{Member, Members};
+use kingbus_core::log::members::{Member, Members};
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::NodeId;
 
 /// Three voters.
 pub fn three() -> Members {
@@ -37,6 +37,6 @@ pub fn config(members: Members) -> Config {
         recent_rows_max: 16,
         limits: Default::default(),
         conduct: Default::default(),
-        knows: kingbus_core::version::Version::LAST,
+        knows: kingbus_core::base::version::Version::LAST,
     }
 }

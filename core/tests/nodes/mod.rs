@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{NodeId, SegmentId, TICK_MS};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::members::{MemberChange, Members};
 use kingbus_core::log::{Checked, Chore, Done, Recovered};
-use kingbus_core::node::members::{MemberChange, Members};
 use kingbus_core::node::peer::{Body, Envelope};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, SourceEffect,
 };
-use kingbus_core::node::status::Status;
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::{NodeId, SegmentId, TICK_MS};
-use kingbus_core::version::Version;
 
 use crate::member;
 

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use kingbus_core::api::search::{FoundTransaction, Sought};
 use kingbus_core::archive::{Import, Inventory, Lookup, Manifest, Next, Oldest, Replay, Survey};
-use kingbus_core::chunk::Chunk;
-use kingbus_core::event::{HEADER_LEN, Header, MAGIC, event_len, flags, kind, make_clock};
-use kingbus_core::gtid::{GtidSet, Tsid};
-use kingbus_core::node::clock::Scn;
-use kingbus_core::node::port::Sought;
-use kingbus_core::node::status::FoundTransaction;
-use kingbus_core::types::{Epoch, Index};
+use kingbus_core::base::types::{Epoch, Index};
+use kingbus_core::binlog::event::{HEADER_LEN, Header, MAGIC, event_len, flags, kind, make_clock};
+use kingbus_core::binlog::gtid::{GtidSet, Tsid};
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::log::chunk::Chunk;
 use proptest::prelude::*;
 use proptest::sample::Index as Pick;
 

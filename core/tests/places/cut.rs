@@ -1,7 +1,7 @@
 //! What is made of plain files without a node: surveys, excerpts, and the chunks of the log once more.
 
 use kingbus_core::archive::{Bound, Excerpt, Recut, Survey};
-use kingbus_core::types::Coordinate;
+use kingbus_core::base::types::Coordinate;
 use proptest::prelude::*;
 use proptest::sample::Index as Pick;
 

@@ -1,9 +1,9 @@
 //! Transactions that an operator looks for: the store says where the source's files have them.
 
-use kingbus_core::event::{Header, kind};
-use kingbus_core::gtid::{Gtid, Tsid};
-use kingbus_core::node::clock::Scn;
-use kingbus_core::node::port::Sought;
+use kingbus_core::api::search::Sought;
+use kingbus_core::binlog::event::{Header, kind};
+use kingbus_core::binlog::gtid::{Gtid, Tsid};
+use kingbus_core::binlog::scn::Scn;
 use proptest::prelude::*;
 
 use crate::store::Store;

@@ -8,10 +8,10 @@ mod cut;
 mod found;
 mod store;
 
-use kingbus_core::event::{Header, event_len, flags, kind, without_created};
-use kingbus_core::gtid::{GtidSet, Tsid};
+use kingbus_core::base::types::Coordinate;
+use kingbus_core::binlog::event::{Header, event_len, flags, kind, without_created};
+use kingbus_core::binlog::gtid::{GtidSet, Tsid};
 use kingbus_core::node::config::FILES_READ_MAX;
-use kingbus_core::types::Coordinate;
 use proptest::prelude::*;
 
 use crate::binlog::Binlog;

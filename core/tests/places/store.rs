@@ -3,27 +3,27 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_core::chunk::{Chunk, Part};
-use kingbus_core::event::{Header, event_len, flags, kind};
-use kingbus_core::gtid::{GtidSet, Uuid};
-use kingbus_core::log::{End, HardState, Recovered};
-use kingbus_core::node::applied::Applied;
-use kingbus_core::node::catalog::{Catalog, Identity};
-use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::node::members::{Member, Members};
-use kingbus_core::node::meta::Meta;
-use kingbus_core::node::port::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput,
-    Sought,
-};
-use kingbus_core::node::status::{FoundTransaction, ListedFile};
-use kingbus_core::node::{Config, Node};
-use kingbus_core::replica::DumpRequest;
-use kingbus_core::source::{Assembler, History};
-use kingbus_core::types::{
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::search::{FoundTransaction, Sought};
+use kingbus_core::base::types::{
     Coordinate, DiskId, Epoch, Index, NodeId, ReplicaId, SegmentId, Span, TICK_MS, Term,
 };
-use kingbus_core::version::Version;
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::event::{Header, event_len, flags, kind};
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
+use kingbus_core::log::chunk::{Chunk, Part};
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::applied::Applied;
+use kingbus_core::log::state::catalog::{Catalog, Identity};
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_core::log::state::meta::Meta;
+use kingbus_core::log::{End, HardState, Recovered};
+use kingbus_core::node::port::{
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, ListedFile, ReplicaEffect,
+    ReplicaInput,
+};
+use kingbus_core::node::{Config, Node};
+use kingbus_core::source::{Assembler, History};
 use raft::eraftpb::Entry;
 
 use crate::binlog::{self, Binlog};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kingbus_core::auth::{Password, Plugin, encrypt_password, scramble};
-use kingbus_core::replica::{Greeting, Input, StoredAccounts, Tls};
+use kingbus_core::protocol::auth::{Password, Plugin, encrypt_password, scramble};
+use kingbus_core::server::{Greeting, Input, StoredAccounts, Tls};
 
 use crate::client::{Client, PYMYSQL, SCRAMBLE, greeting, packet, response, server_key};
 use crate::logins::said;
@@ -268,7 +268,7 @@ fn accounts_change_their_own_password_and_nothing_else() {
 fn account_is_copied_from_another_server() {
     let stored = Arc::default();
     // Of MySQL 8.0 with print_identified_with_as_hex, for the password `hunter2`; then as it is printed here.
-    let text = kingbus_core::auth::crypt::make(b"hunter2", [9; 20]);
+    let text = kingbus_core::protocol::auth::crypt::make(b"hunter2", [9; 20]);
     let digits: String = text.bytes().map(|byte| format!("{byte:02X}")).collect();
     let create = format!(
         "CREATE USER `c`@`%` IDENTIFIED WITH 'caching_sha2_password' AS 0x{digits} REQUIRE NONE PASSWORD \

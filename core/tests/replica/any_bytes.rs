@@ -1,8 +1,8 @@
 //! Bytes of any kind and cut do no harm.
 
-use kingbus_core::auth::{Password, Plugin, scramble};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::replica::DumpRequest;
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::protocol::auth::{Password, Plugin, scramble};
 use proptest::prelude::*;
 
 use crate::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, packet, response};

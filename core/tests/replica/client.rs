@@ -3,13 +3,14 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use kingbus_core::accounts::Accounts;
-use kingbus_core::auth::{Password, Plugin, scramble};
-use kingbus_core::compression::Algorithms;
-use kingbus_core::packet::{HEADER_LEN, parse_header};
-use kingbus_core::replica::{
-    Account, DumpRequest, Greeting, Identity, Input, Output, Question, ServerKey, Session,
-    StoredAccounts, Tls, Told,
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::protocol::accounts::Accounts;
+use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+use kingbus_core::protocol::compression::Algorithms;
+use kingbus_core::protocol::packet::{HEADER_LEN, parse_header};
+use kingbus_core::server::{
+    Account, Greeting, Identity, Input, Output, Question, ServerKey, Session, StoredAccounts, Tls,
+    Told,
 };
 use rsa::RsaPrivateKey;
 
@@ -223,7 +224,7 @@ impl Client {
 
 pub(crate) fn packet(seq: u8, payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    kingbus_core::packet::write_packet(&mut out, &mut { seq }, payload);
+    kingbus_core::protocol::packet::write_packet(&mut out, &mut { seq }, payload);
     out
 }
 
@@ -278,6 +279,6 @@ pub(crate) fn response_with(
 }
 
 fn put_text(out: &mut Vec<u8>, text: &[u8]) {
-    kingbus_core::reader::put_lenenc(out, text.len() as u64);
+    kingbus_core::base::reader::put_lenenc(out, text.len() as u64);
     out.extend_from_slice(text);
 }

@@ -1,10 +1,10 @@
 //! Clients that compress.
 
 use bytes::BytesMut;
-use kingbus_core::auth::{Password, Plugin, scramble};
-use kingbus_core::compression::{Method, pack, unpack};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::replica::{Greeting, Input};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+use kingbus_core::protocol::compression::{Method, pack, unpack};
+use kingbus_core::server::{Greeting, Input};
 use proptest::prelude::*;
 
 use crate::client::{Client, REPLICA_9_7, SCRAMBLE, greeting, packet, response};

@@ -1,6 +1,6 @@
 //! A server's packets in the notation of the recordings.
 
-use kingbus_core::reader::Reader;
+use kingbus_core::base::reader::Reader;
 
 /// What the packets of a server are read by.
 #[derive(Clone, Copy)]

@@ -1,7 +1,7 @@
 //! The way to an encrypted connection.
 
-use kingbus_core::auth::{Password, Plugin, scramble};
-use kingbus_core::replica::{Greeting, Input, Tls};
+use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+use kingbus_core::server::{Greeting, Input, Tls};
 
 use crate::client::{Client, PYMYSQL, SCRAMBLE, greeting, packet, response};
 use crate::logins::said;

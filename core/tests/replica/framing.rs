@@ -1,8 +1,8 @@
 //! Events in packets, read back by one who puts packets together.
 
 use bytes::BytesMut;
-use kingbus_core::packet::{Inbound, PACKET_BYTES_MAX};
-use kingbus_core::replica::{DIRECT_BYTES_MIN, PACKETS_ROOM_MIN, Packets};
+use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX};
+use kingbus_core::server::{DIRECT_BYTES_MIN, PACKETS_ROOM_MIN, Packets};
 use proptest::prelude::*;
 
 use crate::dumps::dumping;

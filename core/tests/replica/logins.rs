@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kingbus_core::auth::{Nonce, Password, Plugin, encrypt_password, scramble};
-use kingbus_core::replica::Account;
+use kingbus_core::protocol::auth::{Nonce, Password, Plugin, encrypt_password, scramble};
+use kingbus_core::server::Account;
 
 use crate::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, response, server_key};
 use crate::describe::{Agreed, describe};

@@ -1,11 +1,11 @@
 //! What the node behind a session says: the source of `operator-queries-9.7.txt`, with one replica.
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::status::{DiskStatus, SourceStatus, Status};
-use kingbus_core::replica::{
+use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
+use kingbus_core::base::types::Coordinate;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::server::{
     Client, ClientDump, Clients, EventRow, FileSize, Question, Registration, Told,
 };
-use kingbus_core::types::Coordinate;
 
 const UUID: &str = "8bc176b8-e510-11f1-b9c4-02fc00000001";
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use kingbus_core::auth::{Password, Plugin, scramble};
+use kingbus_core::protocol::auth::{Password, Plugin, scramble};
 
 use crate::client::{Client, SCRAMBLE, greeting, response_with, server_key};
 use crate::describe::{Agreed, describe};

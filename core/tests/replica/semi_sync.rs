@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use bytes::BytesMut;
-use kingbus_core::event::{Header, kind};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::packet::{Inbound, PACKET_BYTES_MAX, parse_header};
-use kingbus_core::replica::{Input, PACKETS_ROOM_MIN};
+use kingbus_core::binlog::event::{Header, kind};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header};
+use kingbus_core::server::{Input, PACKETS_ROOM_MIN};
 use proptest::prelude::*;
 
 use crate::client::{Client, REPLICA_9_7, greeting, packet};

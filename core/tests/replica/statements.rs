@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use kingbus_core::auth::{Password, Plugin, scramble};
-use kingbus_core::replica::{NewSource, Question, Secret};
+use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+use kingbus_core::server::{NewSource, Question, Secret};
 
 use crate::client::{Client, NOW, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting};
 use crate::describe::{Agreed, answers, describe};

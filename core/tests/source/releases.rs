@@ -1,8 +1,8 @@
 //! Sources of other releases: what each answers, is asked for, and sends.
 
-use kingbus_core::auth::Plugin;
-use kingbus_core::event::{kind, make_heartbeat_v2};
-use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::binlog::event::{kind, make_heartbeat_v2};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::protocol::auth::Plugin;
 use kingbus_core::source::{Finding, Input, Retry};
 
 use crate::binlog::{Binlog, SERVER_ID};

@@ -1,10 +1,10 @@
 //! Login, set-up and failures of a session.
 
-use kingbus_core::auth::{self, Password, Plugin, Verifier};
-use kingbus_core::compression::{Method, Wanted};
-use kingbus_core::encryption::{PublicKey, SslMode};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::packet::write_packet;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::protocol::auth::{self, Password, Plugin, Verifier};
+use kingbus_core::protocol::compression::{Method, Wanted};
+use kingbus_core::protocol::encryption::{PublicKey, SslMode};
+use kingbus_core::protocol::packet::write_packet;
 use kingbus_core::source::{Input, Settings};
 
 use crate::binlog::Binlog;

@@ -1,9 +1,10 @@
 //! The stream of events through a session.
 
 use bytes::BufMut;
-use kingbus_core::chunk::{CHUNK_BYTES_MAX, Chunk, Part};
-use kingbus_core::compression::Wanted;
-use kingbus_core::event::{kind, make_heartbeat_v2};
+use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
+use kingbus_core::binlog::event::{kind, make_heartbeat_v2};
+use kingbus_core::log::chunk::{Chunk, Part};
+use kingbus_core::protocol::compression::Wanted;
 use kingbus_core::source::{Input, Settings, UNCOMMITTED_BYTES_MAX};
 use proptest::prelude::*;
 

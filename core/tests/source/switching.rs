@@ -1,9 +1,11 @@
 //! What becomes of files when the store goes on from another source, or from one that lost something.
 
-use kingbus_core::event::{Checksum, FileMark, Header, Rotate, checksum_ok, kind, make_rotate};
-use kingbus_core::gtid::{GtidSet, Tsid, Uuid};
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::event::{
+    Checksum, FileMark, Header, Rotate, checksum_ok, kind, make_rotate,
+};
+use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
 use kingbus_core::source::{Assembler, Failure, Finding, History, StoredFile};
-use kingbus_core::types::Epoch;
 
 use crate::assembler::{Sink, drain, store_behind};
 use crate::binlog::{Binlog, UUID};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use kingbus_core::planted::Bug;
+use kingbus_core::base::planted::Bug;
 use kingbus_sim::planted::{Finding, bug, search};
 use kingbus_sim::say::say;
 

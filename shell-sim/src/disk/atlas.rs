@@ -1,8 +1,8 @@
 //! Each harm in each stored structure, so that no pair is left to chance.
 
+use kingbus_core::base::types::{Index, SegmentId};
+use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::log::{Bookmarks, Kind, RECORD_HEADER_LEN, record_start};
-use kingbus_core::node::index::IndexOp;
-use kingbus_core::types::{Index, SegmentId};
 
 use super::Disk;
 use super::flaws::Known;

@@ -1,10 +1,10 @@
 //! The disk as the core's chores see it, and as an oracle sees what they leave.
 
 use bytes::Bytes;
+use kingbus_core::base::types::{Index as EntryIndex, SegmentId};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_core::log::{Chore, Done, Place, Settled, Store, check_body};
-use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::types::{Index as EntryIndex, SegmentId};
-use kingbus_core::version::Version;
 
 use super::open::Begin;
 use super::{Disk, FAILING_PPM, INPUT_OUTPUT_ERROR, Index};

@@ -4,8 +4,8 @@
 //! Only what the log can know to be missing is taken away: records of which a later one, itself durable,
 //! says that they were. What was written last and lost without such a witness is a torn tail to any log.
 
+use kingbus_core::base::types::{SegmentId, Span};
 use kingbus_core::log::{ALIGNMENT, Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
-use kingbus_core::types::{SegmentId, Span};
 
 use super::segments::{Pending, SECTOR_BYTES, Segments};
 use crate::rng::Rng;

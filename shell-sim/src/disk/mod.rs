@@ -11,9 +11,9 @@ pub mod open;
 mod segments;
 
 use bytes::Bytes;
+use kingbus_core::base::types::{SegmentId, Span};
+use kingbus_core::log::state::index::{Content, IndexOp, Row};
 use kingbus_core::log::{Bookmarks, RECORD_HEADER_LEN, check_body};
-use kingbus_core::node::index::{Content, IndexOp, Row};
-use kingbus_core::types::{SegmentId, Span};
 
 pub use self::chores::ROTTEN;
 pub use self::index::Index;

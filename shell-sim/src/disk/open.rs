@@ -1,11 +1,11 @@
 //! Opening a disk as a shell does: recovery reads the segments that the index's last checkpoint
 //! does not cover, and the index gets what it lacks.
 
-use kingbus_core::gtid::Uuid;
+use kingbus_core::base::types::{Index as EntryIndex, SegmentId};
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::index::{IndexOp, Row};
 use kingbus_core::log::{Bookmarks, Damage, Recovered, Recovery, beginning};
-use kingbus_core::node::index::{IndexOp, Row};
-use kingbus_core::types::{Index as EntryIndex, SegmentId};
-use kingbus_core::version::Version;
 
 use super::{Disk, INPUT_OUTPUT_ERROR};
 use crate::schedule::BadReads;

@@ -5,18 +5,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_core::auth::{self, Nonce, Password, Plugin};
-use kingbus_core::compression::{Algorithms, Method};
-use kingbus_core::node::port::DumpRequest;
-use kingbus_core::reader::Reader;
-use kingbus_core::replica::{
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::base::reader::Reader;
+use kingbus_core::base::types::Coordinate;
+use kingbus_core::protocol::auth::{self, Nonce, Password, Plugin};
+use kingbus_core::protocol::compression::{Algorithms, Method};
+use kingbus_core::server::{
     Account, Greeting, Identity, Input, Output, PACKETS_ROOM_MIN, Session, StoredAccounts, Tls,
 };
-use kingbus_core::types::Coordinate;
 
 use super::packets::Packets;
-use super::{COM_BINLOG_DUMP, COM_BINLOG_DUMP_GTID, COM_QUERY, COM_REGISTER_REPLICA};
-use super::{DEPRECATE_EOF, QUERY_ATTRIBUTES, SEMI_SYNC, TLS, ZLIB, ZSTD, compression, read_len};
+use super::{
+    COM_BINLOG_DUMP, COM_BINLOG_DUMP_GTID, COM_QUERY, COM_REGISTER_REPLICA, DEPRECATE_EOF,
+    QUERY_ATTRIBUTES, SEMI_SYNC, TLS, ZLIB, ZSTD, compression, read_len,
+};
 use crate::rng::Rng;
 use crate::schedule::CLUSTER;
 

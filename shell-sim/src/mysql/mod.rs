@@ -4,7 +4,7 @@ pub mod client;
 pub mod packets;
 pub mod server;
 
-use kingbus_core::compression::Method;
+use kingbus_core::protocol::compression::Method;
 
 use crate::rng::Rng;
 

@@ -1,8 +1,8 @@
 //! Payloads in packets, which may be compressed. One that comes with a wrong number ends the connection.
 
 use bytes::{Bytes, BytesMut};
-use kingbus_core::compression::{Method, pack, unpack};
-use kingbus_core::packet::{Inbound, PACKET_BYTES_MAX, parse_header, write_packet};
+use kingbus_core::protocol::compression::{Method, pack, unpack};
+use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header, write_packet};
 
 /// One end of a connection.
 #[derive(Debug)]

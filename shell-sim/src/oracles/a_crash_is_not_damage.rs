@@ -1,7 +1,7 @@
 //! Promise 8, the other way round: a node trusts a disk on which a crash has only left out or torn what
 //! was not durable. It would else be lost with the first power cut.
 
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
 
 use super::{Violation, number};
 

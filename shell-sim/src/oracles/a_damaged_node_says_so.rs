@@ -1,6 +1,6 @@
 //! Promise 8: a node that cannot trust its disk says so, and does not serve.
 
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
 
 use super::Violation;
 

@@ -1,8 +1,8 @@
 //! Promise 6, for the operator: a node that does not follow its source says why.
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::catalog::SourceFacts;
-use kingbus_core::node::status::Status;
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::{Violation, number};
 

@@ -1,7 +1,7 @@
 //! What operators are told (docs/internals/health.md): each node says which members say nothing.
 
-use kingbus_core::node::health::finding::Kind;
-use kingbus_core::node::status::Status;
+use kingbus_core::api::finding::Kind;
+use kingbus_core::api::status::Status;
 
 use super::Violation;
 

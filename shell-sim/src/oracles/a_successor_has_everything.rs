@@ -1,7 +1,7 @@
 //! Promise 1, where another server takes the source's place: it has all that was ever acknowledged, and the
 //! one before gets no more acknowledgements from then on.
 
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::{Violation, number};
 

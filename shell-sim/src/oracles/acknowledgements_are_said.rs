@@ -1,8 +1,8 @@
 //! The status says up to where a semi-synchronous replica has everything, which is what its node was told
 //! last (docs/internals/sending.md, "Semi-synchronous replicas").
 
-use kingbus_core::node::status::Status;
-use kingbus_core::types::Coordinate;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Coordinate;
 
 use super::Violation;
 

@@ -1,15 +1,15 @@
 //! All oracles together: each is told what it must know of what happens.
 
 use bytes::Bytes;
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{Index, SegmentId};
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::members::Members;
+use kingbus_core::log::state::base::Base;
+use kingbus_core::log::state::catalog::Command;
+use kingbus_core::log::state::index::{Content, IndexOp, Row};
 use kingbus_core::log::{RecordHeader, Recovered};
-use kingbus_core::node::base::Base;
-use kingbus_core::node::catalog::Command;
-use kingbus_core::node::index::{Content, IndexOp, Row};
-use kingbus_core::node::members::Members;
-use kingbus_core::node::status::Status;
-use kingbus_core::types::{Index, SegmentId};
-use kingbus_core::version::Version;
 
 use super::a_leader_has_a_majority::a_leader_has_a_majority;
 use super::a_leader_is_a_voter::a_leader_is_a_voter;

@@ -1,11 +1,11 @@
 //! When everything is everywhere and all time-outs have passed, a node leaves its disk alone and holds
 //! nothing. Promise 7 needs that: what stays behind adds up.
 
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Index;
 use kingbus_core::log::Chore;
 use kingbus_core::node::bounds::Bound;
 use kingbus_core::node::port::DiskEffect;
-use kingbus_core::node::status::Status;
-use kingbus_core::types::Index;
 
 use super::{Violation, number};
 

@@ -1,7 +1,7 @@
 //! A follower answers for what is on its disk (Raft, section 5.3 and figure 2): what it has said it
 //! has, it must not lose.
 
-use kingbus_core::types::Index;
+use kingbus_core::base::types::Index;
 
 use super::logs::Logs;
 use super::{Violation, number};

@@ -1,8 +1,8 @@
 //! The stored form of the state leaves nothing out (docs/internals/state.md). The model's index keeps values
 //! and not bytes, so no start would show that.
 
-use kingbus_core::node::index::Checkpoint;
-use kingbus_core::version::Version;
+use kingbus_core::base::version::Version;
+use kingbus_core::log::state::index::Checkpoint;
 
 use super::Violation;
 

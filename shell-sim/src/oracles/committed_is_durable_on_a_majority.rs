@@ -1,7 +1,7 @@
 //! What is committed is durable on a majority (Raft, sections 5.3 and 5.4.2); while voters change, on
 //! one of the old and on one of the new ones (section 6).
 
-use kingbus_core::types::Index;
+use kingbus_core::base::types::Index;
 
 use super::Violation;
 use super::configurations::{Configurations, text};

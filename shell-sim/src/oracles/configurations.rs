@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::node::members::{Members, Role};
-use kingbus_core::types::{DiskId, Index, NodeId};
+use kingbus_core::base::types::{DiskId, Index, NodeId};
+use kingbus_core::log::members::{Members, Role};
 
 use super::members_are_a_function_of_the_log::members_of;
 use super::{Violation, number};
@@ -177,7 +177,7 @@ impl Configurations {
 
 /// On one line.
 pub fn text(members: &Members) -> String {
-    let one = |member: &kingbus_core::node::members::Member| {
+    let one = |member: &kingbus_core::log::members::Member| {
         let outgoing = if member.outgoing { "*" } else { "" };
         let future = if member.becomes_voter { "+" } else { "" };
         format!("{}{outgoing} {}{future}", member.id, member.role.name())

@@ -1,7 +1,7 @@
 //! Promise 8: the scrub finds any damage in its time, and a restart forgets none (docs/internals/repair.md).
 
-use kingbus_core::node::status::Status;
-use kingbus_core::types::TICK_MS;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::TICK_MS;
 
 use super::{Violation, number};
 

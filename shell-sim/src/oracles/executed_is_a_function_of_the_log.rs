@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Violation;
 

@@ -3,9 +3,9 @@
 //! same number.
 
 use bytes::Bytes;
-use kingbus_core::chunk::{Chunk, Part};
-use kingbus_core::event::without_created;
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::binlog::event::without_created;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::source::{number, raised};
 
 use super::Violation;

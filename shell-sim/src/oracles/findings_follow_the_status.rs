@@ -1,8 +1,8 @@
 //! A node looks at itself each second. What was wrong at three looks in a row is a finding, and nothing else
 //! is (docs/internals/health.md).
 
-use kingbus_core::node::health::finding::Kind;
-use kingbus_core::node::status::Status;
+use kingbus_core::api::finding::Kind;
+use kingbus_core::api::status::Status;
 
 use super::Violation;
 

@@ -1,8 +1,8 @@
 //! Promise 5, for replicas: one is refused only for what the node does not have any more, by name, or for
 //! what it has itself and neither the source nor the store.
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::replica::ERROR_TEXT_BYTES_MAX;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::protocol::packet::ERROR_TEXT_BYTES_MAX;
 
 use super::{Violation, number};
 

@@ -1,7 +1,7 @@
 //! Leader completeness (Raft, section 5.4): what is committed in a term is in the log of each leader of
 //! a later one.
 
-use kingbus_core::types::Index;
+use kingbus_core::base::types::Index;
 
 use super::logs::Logs;
 use super::{Violation, number};

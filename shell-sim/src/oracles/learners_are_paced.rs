@@ -1,6 +1,6 @@
 //! Learners that lack much are sent it at a limited rate (docs/internals/members.md), by the leader's clock.
 
-use kingbus_core::types::TICK_MS;
+use kingbus_core::base::types::TICK_MS;
 
 use super::{Violation, number};
 

@@ -1,10 +1,10 @@
 //! Who belongs to the cluster is what the log says (Raft, section 6, and its author's dissertation,
 //! chapter 4).
 
-use kingbus_core::node::members::{Members, Reconfiguration};
-use kingbus_core::node::status::Status;
-use kingbus_core::types::{DiskId, Index};
-use kingbus_core::version::Version;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{DiskId, Index};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::members::{Members, Reconfiguration};
 
 use super::Violation;
 use super::configurations::Configurations;

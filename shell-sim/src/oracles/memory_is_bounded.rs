@@ -1,6 +1,6 @@
 //! Promise 7: nothing in memory grows with a transaction, the backlog or the log.
 
-use kingbus_core::chunk::BODY_BYTES_MAX;
+use kingbus_core::log::chunk::BODY_BYTES_MAX;
 use kingbus_core::node::bounds::Bound;
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 

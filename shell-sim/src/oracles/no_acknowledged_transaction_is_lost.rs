@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::gtid::Gtid;
-use kingbus_core::types::{Index, NodeId};
+use kingbus_core::base::types::{Index, NodeId};
+use kingbus_core::binlog::gtid::Gtid;
 
 use super::Violation;
 use super::configurations::Configurations;

@@ -2,12 +2,12 @@
 //! byte for byte as the store has them from the source.
 
 use bytes::{Buf, BytesMut};
-use kingbus_core::event::boundary::{Boundary, Step};
-use kingbus_core::event::{
+use kingbus_core::base::types::Coordinate;
+use kingbus_core::binlog::event::boundary::{Boundary, Step};
+use kingbus_core::binlog::event::{
     Checksum, HEADER_LEN, Header, Heartbeat, Rotate, checksum_ok, flags, kind, without_created,
 };
-use kingbus_core::gtid::{Gtid, GtidSet};
-use kingbus_core::types::Coordinate;
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 
 use super::file_names_never_go_back::check_rotate;
 use super::{OneHistory, Violation};

@@ -1,8 +1,8 @@
 //! Promise 6: nothing is merged silently. A store follows a source only if the source said that it has
 //! all the store has, and the rest still.
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::catalog::SourceFacts;
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Violation;
 

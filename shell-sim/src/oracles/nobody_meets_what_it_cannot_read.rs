@@ -1,9 +1,9 @@
 //! No node is sent, or finds in its own log, what its program cannot read
 //! (docs/internals/state.md, "Versions").
 
-use kingbus_core::node::meta::Meta;
+use kingbus_core::base::version::{Unreadable, Version};
+use kingbus_core::log::state::meta::Meta;
 use kingbus_core::node::peer::Envelope;
-use kingbus_core::version::{Unreadable, Version};
 
 use super::{Violation, number};
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::node::clock::Scn;
-use kingbus_core::node::status::Status;
-use kingbus_core::types::Index;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Index;
+use kingbus_core::binlog::scn::Scn;
 
 use super::{OneHistory, Violation};
 

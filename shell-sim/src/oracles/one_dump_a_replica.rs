@@ -1,7 +1,7 @@
 //! Promise 4: a replica that comes again ends its earlier dump, as on a real source. Two of them would
 //! mean that somebody reads what nobody applies.
 
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
 
 use super::Violation;
 

@@ -9,16 +9,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kingbus_core::accounts::AccountChange;
-use kingbus_core::checksum::crc32c;
-use kingbus_core::chunk::{Chunk, Part};
-use kingbus_core::event::{Checksum, GtidEvent, event_len};
-use kingbus_core::gtid::{Gtid, GtidSet};
-use kingbus_core::node::catalog::Command;
-use kingbus_core::node::index::{Content, Row};
-use kingbus_core::node::succession::SuccessionChange;
-use kingbus_core::types::Index;
-use kingbus_core::version::Version;
+use kingbus_core::base::checksum::crc32c;
+use kingbus_core::base::types::Index;
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::event::{Checksum, GtidEvent, event_len};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_core::log::chunk::{Chunk, Part};
+use kingbus_core::log::state::catalog::Command;
+use kingbus_core::log::state::index::{Content, Row};
+use kingbus_core::log::state::succession::SuccessionChange;
+use kingbus_core::protocol::accounts::AccountChange;
 
 use super::{ServedFiles, Violation};
 use crate::source::shapes::Recipe;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::types::NodeId;
+use kingbus_core::base::types::NodeId;
 
 use super::{Violation, number};
 

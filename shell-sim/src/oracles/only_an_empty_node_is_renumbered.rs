@@ -1,7 +1,7 @@
 //! A node that takes a new number deletes its log. So only one whose disk was emptied does that, and the
 //! number is one of its own machine (docs/internals/members.md).
 
-use kingbus_core::types::NodeId;
+use kingbus_core::base::types::NodeId;
 
 use super::{Violation, number};
 

@@ -1,6 +1,6 @@
 //! Promise 1: a source is told of what came from it, on the connection that it came by.
 
-use kingbus_core::types::Epoch;
+use kingbus_core::base::types::Epoch;
 
 use super::{Violation, number};
 

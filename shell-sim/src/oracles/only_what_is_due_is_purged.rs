@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::event::Header;
-use kingbus_core::node::base::Base;
-use kingbus_core::node::limits::Limits;
+use kingbus_core::api::limits::Limits;
+use kingbus_core::binlog::event::Header;
+use kingbus_core::log::state::base::Base;
 use kingbus_core::node::port::AdminInput;
 
 use super::{Oracles, ServedFile, Set, Violation};

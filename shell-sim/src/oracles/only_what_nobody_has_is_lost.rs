@@ -1,6 +1,6 @@
 //! Promise 8: error 1236 stops a replica for good, so a node calls lost only what nobody has.
 
-use kingbus_core::node::status::DamageStatus;
+use kingbus_core::api::status::DamageStatus;
 
 use super::{Violation, number};
 

@@ -1,10 +1,11 @@
 //! Promise 3, in coordinates: each transaction is in the file and at the position that it had at the source,
 //! in what a node lists, finds and sends from a named place.
 
-use kingbus_core::event::{Header, kind};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::status::{FoundTransaction, ListedFile};
-use kingbus_core::types::Index;
+use kingbus_core::api::search::FoundTransaction;
+use kingbus_core::base::types::Index;
+use kingbus_core::binlog::event::{Header, kind};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::node::port::ListedFile;
 
 use super::{OneHistory, Violation};
 

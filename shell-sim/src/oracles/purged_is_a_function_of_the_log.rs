@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::node::applied::Applied;
-use kingbus_core::node::base::Base;
-use kingbus_core::node::index::Row;
-use kingbus_core::node::status::Status;
-use kingbus_core::types::{Index, SegmentId};
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{Index, SegmentId};
+use kingbus_core::log::state::applied::Applied;
+use kingbus_core::log::state::base::Base;
+use kingbus_core::log::state::index::Row;
 
 use super::{OneHistory, StateMachineSafety, Violation};
 

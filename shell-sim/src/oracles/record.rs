@@ -1,10 +1,10 @@
 //! What a node writes to its log, read back from the bytes.
 
 use bytes::Bytes;
+use kingbus_core::base::types::SegmentId;
+use kingbus_core::base::version::Version;
+use kingbus_core::log::state::base::Base;
 use kingbus_core::log::{Beginning, Kind, RecordHeader, Recovered};
-use kingbus_core::node::base::Base;
-use kingbus_core::types::SegmentId;
-use kingbus_core::version::Version;
 
 /// A record that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! A patch writes about 1 MiB, and a node repairs at most 20 MiB a second (docs/internals/repair.md).
 
-use kingbus_core::types::TICK_MS;
+use kingbus_core::base::types::TICK_MS;
 
 use super::{Violation, number};
 

@@ -1,12 +1,12 @@
 //! A node answers each request of an operator once, and in time. What it calls done is in the log
 //! (docs/internals/requests.md).
 
-use kingbus_core::node::catalog::Command;
+use kingbus_core::base::types::{Index, TICK_MS};
+use kingbus_core::log::members::{MemberChange, Members, Role};
+use kingbus_core::log::state::catalog::Command;
+use kingbus_core::log::state::succession::SuccessionChange;
 use kingbus_core::node::config::REQUEST_MS_MAX;
-use kingbus_core::node::members::{MemberChange, Members, Role};
 use kingbus_core::node::port::AdminInput;
-use kingbus_core::node::succession::SuccessionChange;
-use kingbus_core::types::{Index, TICK_MS};
 
 use super::the_shell_is_told::is_possible;
 use super::{Oracles, Violation, number};

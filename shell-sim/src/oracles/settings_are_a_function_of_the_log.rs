@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::node::catalog::Command;
-use kingbus_core::node::consumers::{Consumer, ConsumerChange};
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::schemas::Schemas;
-use kingbus_core::node::status::Status;
-use kingbus_core::node::succession::{Policy, SuccessionChange};
-use kingbus_core::types::Index;
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Index;
+use kingbus_core::log::state::catalog::Command;
+use kingbus_core::log::state::consumers::{Consumer, ConsumerChange};
+use kingbus_core::log::state::schemas::Schemas;
+use kingbus_core::log::state::succession::{Policy, SuccessionChange};
 
 use super::Violation;
 

@@ -1,9 +1,9 @@
 //! State-machine safety (Raft, section 5.4.3): what one node has applied at an index, no other node
 //! applies anything else at. With it, on every node: each entry in its turn, once.
 
-use kingbus_core::checksum::crc32c;
-use kingbus_core::node::index::{Content, Row};
-use kingbus_core::types::Index;
+use kingbus_core::base::checksum::crc32c;
+use kingbus_core::base::types::Index;
+use kingbus_core::log::state::index::{Content, Row};
 
 use super::{Violation, number};
 

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kingbus_core::accounts::{AccountChange, Rights, What};
-use kingbus_core::node::members::Members;
-use kingbus_core::node::status::Status;
-use kingbus_core::replica::StoredAccounts;
-use kingbus_core::types::Index;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Index;
+use kingbus_core::log::members::Members;
+use kingbus_core::protocol::accounts::{AccountChange, Rights, What};
+use kingbus_core::server::StoredAccounts;
 
 use super::Violation;
 

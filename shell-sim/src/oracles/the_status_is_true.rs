@@ -1,8 +1,8 @@
 //! The status of a node agrees with what the node was told and what it does, and each of its parts with the
 //! others (docs/internals/requests.md).
 
-use kingbus_core::node::status::Status;
-use kingbus_core::types::TICK_MS;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::TICK_MS;
 
 use super::{Oracles, Violation};
 use crate::source::Link;

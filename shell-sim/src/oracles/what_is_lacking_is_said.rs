@@ -1,7 +1,7 @@
 //! The status says which of the node's GTIDs a replica was not sent (docs/internals/health.md).
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Violation;
 

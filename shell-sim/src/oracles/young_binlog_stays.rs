@@ -1,6 +1,6 @@
 //! A file stays for the time that was set, even if one clock is wrong (docs/internals/purge.md).
 
-use kingbus_core::event::Header;
+use kingbus_core::binlog::event::Header;
 
 use super::{ServedFile, Violation};
 

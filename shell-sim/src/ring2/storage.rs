@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use kingbus::os::unix_time;
 use kingbus_core::archive::Manifest;
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::binlog::gtid::GtidSet;
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,

@@ -5,9 +5,9 @@ use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use kingbus_core::chunk::{Chunk, Part};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::chunk::{Chunk, Part};
 use tokio::sync::Notify;
 
 use super::impostor;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::node::members::Role;
+use kingbus_core::log::members::Role;
 
 use super::{Hardware, Schedule, Target, What};
 

@@ -1,9 +1,9 @@
 //! What can go wrong.
 
-use super::hardware::Hardware;
 use serde::{Deserialize, Serialize};
 
 use super::Upstream;
+use super::hardware::Hardware;
 
 /// One thing that goes wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

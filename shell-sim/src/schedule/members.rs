@@ -1,7 +1,7 @@
 //! Who the nodes are at the beginning: voters first, then learners, then spares outside of the cluster.
 
-use kingbus_core::node::members::{Member, Members, Role};
-use kingbus_core::types::NodeId;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::log::members::{Member, Members, Role};
 
 use super::Schedule;
 

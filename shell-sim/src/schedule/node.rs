@@ -1,12 +1,12 @@
 //! What a node is told when it starts.
 
-use kingbus_core::gtid::Uuid;
+use kingbus_core::api::limits::Limits;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::members::Members;
 use kingbus_core::node::Config;
 use kingbus_core::node::config::{Conduct, SCRUB_S_DEFAULT};
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::members::Members;
-use kingbus_core::types::NodeId;
-use kingbus_core::version::Version;
 
 use super::{BadReads, Hardware, Schedule, What};
 use crate::rng::Rng;

@@ -1,6 +1,6 @@
 //! The world a schedule plays in: sizes, speeds and rates, all plain numbers with a name.
 
-use kingbus_core::version::Version;
+use kingbus_core::base::version::Version;
 use serde::{Deserialize, Serialize};
 
 macro_rules! settings {

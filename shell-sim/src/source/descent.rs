@@ -1,7 +1,7 @@
 //! How one history comes from another: a replica that is promoted, a source that lost its end, one
 //! that gets what it lacks.
 
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::events::Hand;
 use super::shapes::{Recipe, Shape};

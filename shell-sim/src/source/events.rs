@@ -1,7 +1,7 @@
 //! Binlog events as a MySQL 9.7 source writes them, with checksums.
 
-use kingbus_core::event::{HEADER_LEN, Header, flags, kind};
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind};
+use kingbus_core::binlog::gtid::GtidSet;
 
 /// When each run begins, in seconds since 1970.
 pub const FIRST_SECOND: u32 = 1_700_000_000;
@@ -128,7 +128,7 @@ pub(super) fn query(statement: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::event::{Checksum, FormatDescription, checksum_ok};
+    use kingbus_core::binlog::event::{Checksum, FormatDescription, checksum_ok};
 
     use super::*;
 

@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::catalog::SourceFacts;
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::source::{Assembler, Failure, History, StoredFile};
-use kingbus_core::types::Epoch;
 
 use super::{Piece, Source, Stream, Wire};
 

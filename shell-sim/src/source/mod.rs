@@ -14,8 +14,8 @@ mod stream;
 mod wire;
 
 use bytes::Bytes;
-use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::node::catalog::{SourceFacts, SourceVariables};
+use kingbus_core::api::facts::{SourceFacts, SourceVariables};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use self::events::Hand;
 pub use self::link::Link;

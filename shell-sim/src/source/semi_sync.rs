@@ -3,7 +3,7 @@
 //! With AFTER_SYNC a transaction that waits is in the binlog and in `gtid_owned`; with AFTER_COMMIT it
 //! is executed, and only its client waits.
 
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Transaction;
 use crate::schedule::Settings;

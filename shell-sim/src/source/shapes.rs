@@ -1,8 +1,8 @@
 //! Transactions of every kind that a source writes.
 
-use kingbus_core::event::kind;
-use kingbus_core::gtid::Gtid;
-use kingbus_core::reader::put_lenenc;
+use kingbus_core::base::reader::put_lenenc;
+use kingbus_core::binlog::event::kind;
+use kingbus_core::binlog::gtid::Gtid;
 
 use super::events::{Hand, VERSION_NUMBER, put, query};
 
@@ -278,9 +278,9 @@ fn put_varint(out: &mut Vec<u8>, value: u64) {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::event::boundary::{Boundary, Step};
-    use kingbus_core::event::{Checksum, HEADER_LEN, Header, checksum_ok};
-    use kingbus_core::gtid::{Tsid, Uuid};
+    use kingbus_core::binlog::event::boundary::{Boundary, Step};
+    use kingbus_core::binlog::event::{Checksum, HEADER_LEN, Header, checksum_ok};
+    use kingbus_core::binlog::gtid::{Tsid, Uuid};
 
     use super::*;
 

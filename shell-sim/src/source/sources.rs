@@ -3,7 +3,7 @@
 //! A *history* is a source as long as it only grows. One that comes back without its last transactions
 //! has another history from then on; the one before stays for comparing with.
 
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Source;
 use super::descent::Inheritance;

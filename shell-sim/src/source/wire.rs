@@ -4,12 +4,12 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, BytesMut};
-use kingbus_core::auth::Password;
-use kingbus_core::compression::{Method, Wanted};
-use kingbus_core::encryption::{PublicKey, SslMode};
-use kingbus_core::node::catalog::SourceFacts;
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::protocol::auth::Password;
+use kingbus_core::protocol::compression::{Method, Wanted};
+use kingbus_core::protocol::encryption::{PublicKey, SslMode};
 use kingbus_core::source::{Input, Output, Session, Settings};
-use kingbus_core::types::Epoch;
 
 use super::link::Pumped;
 use super::{Piece, Source, Stream};

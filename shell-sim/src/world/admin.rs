@@ -1,14 +1,15 @@
 //! An operator who tries all other requests, at any node and at any time: pauses, limits, consumers, the
 //! schema history, purges and searches by time, candidates.
 
-use kingbus_core::node::clock::Scn;
-use kingbus_core::node::consumers::{ARCHIVE, Consumer, ConsumerChange};
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::port::{AdminEffect, AdminInput, Input, Sought};
-use kingbus_core::node::schemas::NewSchemas;
-use kingbus_core::node::status::Status;
-use kingbus_core::node::succession::{Candidate, Server, SuccessionChange};
-use kingbus_core::types::{Index, TICK_MS};
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::search::Sought;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{Index, TICK_MS};
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_core::log::state::schemas::NewSchemas;
+use kingbus_core::log::state::succession::{Candidate, Server, SuccessionChange};
+use kingbus_core::node::port::{AdminEffect, AdminInput, Input};
 
 use super::{Event, World};
 use crate::operator::{ADMIN_TOKENS, server};

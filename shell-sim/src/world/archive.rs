@@ -1,10 +1,10 @@
 //! The archive, as a repair sees it: it has all binlog, and is slow, away or wrong now and then.
 
-use kingbus_core::checksum::crc32c;
+use kingbus_core::base::checksum::crc32c;
+use kingbus_core::base::types::Index;
 use kingbus_core::log::Spare;
-use kingbus_core::node::index::Row;
+use kingbus_core::log::state::index::Row;
 use kingbus_core::node::port::{AdminInput, Input};
-use kingbus_core::types::Index;
 
 use super::{Event, World};
 use crate::rng::Rng;

@@ -1,12 +1,12 @@
 //! Times without news: a majority that is left alone while faults last, and the rest after the end.
 
+use kingbus_core::api::limits::Limits;
+use kingbus_core::base::types::{Index, NodeId};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::members::Role;
+use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::node::bounds::Bound;
-use kingbus_core::node::index::IndexOp;
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::members::Role;
 use kingbus_core::node::port::DiskEffect;
-use kingbus_core::types::{Index, NodeId};
-use kingbus_core::version::Version;
 
 use super::World;
 use super::damage::LOSS_PPM_MAX;

@@ -1,13 +1,14 @@
 //! A program that reads changes of rows at one node after the other, and is killed now and then.
 
 use bytes::Bytes;
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::clock::Scn;
-use kingbus_core::node::port::{AdminInput, Input, ReplicaEffect, ReplicaInput, Sought};
-use kingbus_core::node::status::{FoundTransaction, Status};
+use kingbus_core::api::search::{FoundTransaction, Sought};
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::ReplicaId;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::node::port::{AdminInput, Input, ReplicaEffect, ReplicaInput};
 use kingbus_core::rows::place::{self, NoPlace};
 use kingbus_core::rows::{Changes, Wanted};
-use kingbus_core::types::ReplicaId;
 
 use super::{Event, World};
 use crate::operator::FIND_TOKENS;

@@ -1,10 +1,10 @@
 //! Disks that cannot be trusted: what a node must do about it, and the operator who starts it again.
 
 use bytes::Bytes;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Span;
 use kingbus_core::log::{RECORD_HEADER_LEN, RecordHeader, record_start};
 use kingbus_core::node::port::{DiskInput, Input};
-use kingbus_core::node::status::Status;
-use kingbus_core::types::Span;
 
 use super::host::{Host, Process};
 use super::{CLUSTER, Event, World};

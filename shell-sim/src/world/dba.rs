@@ -2,14 +2,13 @@
 //! position, and changes accounts.
 
 use bytes::Bytes;
-use kingbus_core::accounts::{Rights, What};
-use kingbus_core::event::event_len;
-use kingbus_core::node::port::{
-    AdminEffect, AdminInput, DumpRequest, Input, ReplicaEffect, ReplicaInput,
-};
-use kingbus_core::node::status::Status;
-use kingbus_core::replica::{self, FileSize, Output, Question, Told};
-use kingbus_core::types::{Coordinate, Index, ReplicaId};
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{Coordinate, Index, ReplicaId};
+use kingbus_core::binlog::event::event_len;
+use kingbus_core::node::port::{AdminEffect, AdminInput, Input, ReplicaEffect, ReplicaInput};
+use kingbus_core::protocol::accounts::{Rights, What};
+use kingbus_core::server::{self as replica, FileSize, Output, Question, Told};
 
 use super::{Event, World};
 use crate::mysql::client::{Client, OPERATOR, Reply, UNIX_TIME};

@@ -1,12 +1,13 @@
 //! Promise 8: what goes bad in what was durable is noticed when the node starts.
 
+use kingbus_core::base::version::Version;
+
 use super::{CLUSTER, World};
 use crate::disk::Disk;
 use crate::disk::open::Begin;
 use crate::oracles::{Violation, damage_is_noticed};
 use crate::rng::Rng;
 use crate::schedule::Harm;
-use kingbus_core::version::Version;
 
 /// Starts before which something goes bad.
 const DRILL_PPM: u64 = 100_000;

@@ -1,13 +1,13 @@
 //! What a node wants done.
 
 use bytes::Bytes;
-use kingbus_core::chunk::Part;
+use kingbus_core::base::types::{SegmentId, Slice};
+use kingbus_core::log::chunk::Part;
+use kingbus_core::log::state::index::{Content, IndexOp, Row};
 use kingbus_core::log::{Kind, RecordHeader};
-use kingbus_core::node::index::{Content, IndexOp, Row};
 use kingbus_core::node::port::{
     AdminEffect, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
 };
-use kingbus_core::types::{SegmentId, Slice};
 
 use super::{Event, World};
 use crate::operator::{ADMIN_TOKENS, DBA_TOKENS, FIND_TOKENS};

@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use kingbus_core::base::types::{Epoch, ReplicaId, Span};
 use kingbus_core::log::Done;
 use kingbus_core::node::port::{DiskEffect, Input, Order, SourceInput};
-use kingbus_core::types::{Epoch, ReplicaId, Span};
 
 /// An event. Nodes go by their number from 0; `life` counts a node's starts: what is meant for an
 /// earlier one is dropped.

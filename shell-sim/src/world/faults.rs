@@ -1,7 +1,7 @@
 //! Faults begin, strike and end.
 
+use kingbus_core::base::version::Version;
 use kingbus_core::node::port::Input;
-use kingbus_core::version::Version;
 
 use super::{Event, World};
 use crate::oracles::{Calm, Violation};

@@ -1,7 +1,7 @@
 //! Hardware fails, and works again.
 
+use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::port::Input;
-use kingbus_core::types::TICK_MS;
 
 use super::World;
 use crate::oracles::Violation;

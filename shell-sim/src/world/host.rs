@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use kingbus_core::gtid::GtidSet;
+use kingbus_core::base::types::{Index, ReplicaId, SegmentId};
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::node::Node;
 use kingbus_core::node::port::SourceInput;
-use kingbus_core::types::{Index, ReplicaId, SegmentId};
-use kingbus_core::version::Version;
 
 use super::TICK_US;
 use super::event::Event;

@@ -1,9 +1,9 @@
 //! The operator changes who belongs to the cluster.
 
-use kingbus_core::node::index::{Content, Row};
-use kingbus_core::node::members::{Members, Role};
+use kingbus_core::base::types::NodeId;
+use kingbus_core::log::members::{Members, Role};
+use kingbus_core::log::state::index::{Content, Row};
 use kingbus_core::node::port::Input;
-use kingbus_core::types::NodeId;
 
 use super::{Event, World};
 use crate::oracles::{Violation, members_text};

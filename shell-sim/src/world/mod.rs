@@ -34,8 +34,8 @@ mod wipe;
 
 use std::collections::{BTreeSet, BinaryHeap};
 
+use kingbus_core::base::types::{Index, NodeId, TICK_MS};
 use kingbus_core::node::port::{AdminInput, DiskInput, Input, PeerInput, SourceInput};
-use kingbus_core::types::{Index, NodeId, TICK_MS};
 
 use self::admin::Admin;
 use self::consumer::Consumer;

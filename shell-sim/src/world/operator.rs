@@ -1,8 +1,8 @@
 //! The operator, who names the source, and the watch that asks everybody for the status.
 
-use kingbus_core::node::health::finding::{FindingStatus, Kind};
+use kingbus_core::api::finding::{FindingStatus, Kind};
+use kingbus_core::api::status::Status;
 use kingbus_core::node::port::{AdminInput, DiskInput, Input};
-use kingbus_core::node::status::Status;
 
 use super::host::Process;
 use super::{Event, Progress, WATCH_US, World};

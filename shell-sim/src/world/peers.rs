@@ -1,11 +1,11 @@
 //! Messages between nodes, as frames on the network.
 
 use bytes::Bytes;
+use kingbus_core::base::types::{Index, NodeId};
+use kingbus_core::log::members::Role;
 use kingbus_core::node::config::PROMOTED_BEHIND_MAX;
-use kingbus_core::node::members::Role;
 use kingbus_core::node::peer::{Envelope, NOTE, entry_span};
 use kingbus_core::node::port::{Input, PeerInput};
-use kingbus_core::types::{Index, NodeId};
 use raft::eraftpb::MessageType;
 
 use super::{Event, World};

@@ -1,11 +1,11 @@
 //! What is purged: the operator's word, and what nodes delete.
 
-use kingbus_core::node::base::Base;
-use kingbus_core::node::catalog::Command;
-use kingbus_core::node::index::{Content, Row};
+use kingbus_core::base::types::{Index, SegmentId};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::state::base::Base;
+use kingbus_core::log::state::catalog::Command;
+use kingbus_core::log::state::index::{Content, Row};
 use kingbus_core::node::port::Input;
-use kingbus_core::types::{Index, SegmentId};
-use kingbus_core::version::Version;
 
 use super::World;
 use crate::operator;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use kingbus_core::log::Recovered;
 use kingbus_core::node::port::{Effect, Input};
+use kingbus_core::node::recording::Recorder;
 use kingbus_core::node::{Config, Node};
-use kingbus_core::recording::Recorder;
 
 use super::World;
 

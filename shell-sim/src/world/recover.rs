@@ -1,9 +1,9 @@
 //! The operator gives up the cluster, and has one node go on alone: `kingbus recover`.
 
+use kingbus_core::base::types::DiskId;
+use kingbus_core::base::version::Version;
 use kingbus_core::node::go_on_alone;
 use kingbus_core::node::port::DiskEffect;
-use kingbus_core::types::DiskId;
-use kingbus_core::version::Version;
 
 use super::World;
 use crate::oracles::{Violation, a_survivor_begins_anew};

@@ -1,7 +1,7 @@
 //! A node with an emptied disk comes back under a new number. Each number has a host of its own, of which one
 //! for each machine is present.
 
-use kingbus_core::types::NodeId;
+use kingbus_core::base::types::NodeId;
 
 use super::World;
 use crate::oracles::{Violation, only_an_empty_node_is_renumbered};

@@ -1,11 +1,11 @@
 //! Nodes and replicas.
 
 use bytes::Bytes;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{Index, ReplicaId};
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 use kingbus_core::node::port::{Input, ReplicaInput};
-use kingbus_core::node::status::Status;
-use kingbus_core::replica;
-use kingbus_core::types::{Index, ReplicaId};
+use kingbus_core::server as replica;
 
 use super::{Event, World};
 use crate::oracles::{

@@ -1,6 +1,6 @@
 //! Binlog is kept for a time, where a schedule says so: the operator who sets it, and the time of day.
 
-use kingbus_core::node::limits::Limits;
+use kingbus_core::api::limits::Limits;
 use kingbus_core::node::port::{AdminInput, Input};
 
 use super::World;

@@ -1,12 +1,12 @@
 //! Nodes and the source.
 
 use bytes::Bytes;
-use kingbus_core::chunk::{Chunk, Part};
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::catalog::SourceDefinition;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::chunk::{Chunk, Part};
+use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::port::{Input, SourceEffect, SourceInput, StoredFile};
 use kingbus_core::source::{self, Failure, Finding};
-use kingbus_core::types::Epoch;
 
 use super::upstream::source_number;
 use super::{Event, World};

@@ -1,9 +1,9 @@
 //! A server that follows the store and can take the source's place, where a schedule has one: what nodes
 //! tell it and the source to do.
 
-use kingbus_core::node::catalog::SourceDefinition;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::log::state::succession::{Candidate, Policy, Server, SuccessionChange};
 use kingbus_core::node::port::{AdminInput, Input, Order, Outcome, SourceInput};
-use kingbus_core::node::succession::{Candidate, Policy, Server, SuccessionChange};
 
 use super::upstream::source_number;
 use super::{Event, World};

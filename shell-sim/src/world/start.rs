@@ -1,9 +1,9 @@
 //! A node starts: its disk is recovered as a shell does it.
 
+use kingbus_core::base::types::{Index, SegmentId};
 use kingbus_core::log::Recovered;
-use kingbus_core::node::index::{IndexOp, Row};
+use kingbus_core::log::state::index::{IndexOp, Row};
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::{Index, SegmentId};
 
 use super::host::Process;
 use super::{Event, TICK_US, World};

@@ -1,10 +1,10 @@
 //! Scrub, repair and a new index: the chores of a node, what must come of them, and the operator who has a
 //! backup where no copy is left.
 
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::{Index, NodeId};
 use kingbus_core::log::{Chore, Done, Settled};
 use kingbus_core::node::port::{DiskInput, Input};
-use kingbus_core::node::status::Status;
-use kingbus_core::types::{Index, NodeId};
 
 use super::{Event, World};
 use crate::disk::ROTTEN;

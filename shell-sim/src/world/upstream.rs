@@ -1,9 +1,10 @@
 //! What happens on the source's side: another source takes over, the binlog is purged or loses its end,
 //! versions change. And what the store must say of it.
 
-use kingbus_core::node::catalog::{SourceDefinition, SourceFacts};
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::api::status::Status;
+use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::port::StoredFile;
-use kingbus_core::node::status::Status;
 
 use super::{Event, World};
 use crate::oracles::{IS_ITS_OWN, LACKS, PURGED, Told, Violation, a_refused_source_is_reported};

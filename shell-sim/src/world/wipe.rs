@@ -1,6 +1,6 @@
 //! A node loses its disk and comes again under its old number, with an empty one.
 
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Event, World};

@@ -1,8 +1,8 @@
 //! `kingbus source candidates`, `add`, `remove`, `failover` and `switch`.
 
 use clap::Args;
-use kingbus_core::node::status::SuccessionStatus;
-use kingbus_core::node::succession::Server;
+use kingbus_core::api::status::SuccessionStatus;
+use kingbus_core::log::state::succession::Server;
 use serde_json::json;
 
 use super::cli::{SourceArgs, pretty, say};
@@ -184,7 +184,7 @@ impl SwitchArgs {
                 .clone()
                 .ok_or("no candidate can take over now")?,
         };
-        let name = |one: &&kingbus_core::node::status::CandidateStatus| {
+        let name = |one: &&kingbus_core::api::status::CandidateStatus| {
             format!("{}:{}", one.host, one.port) == to
         };
         let one = status.candidates.iter().find(name);

@@ -7,11 +7,11 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use clap::Subcommand;
-use kingbus_core::node::clock::Scn;
-use kingbus_core::node::consumers::{CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
-use kingbus_core::node::port::Sought;
-use kingbus_core::node::status::{ConsumerStatus, Status};
-use kingbus_core::types::Index;
+use kingbus_core::api::search::Sought;
+use kingbus_core::api::status::{ConsumerStatus, Status};
+use kingbus_core::base::types::Index;
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::log::state::consumers::{CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use kingbus_core::api::search::Sought;
 use kingbus_core::archive::{Bound, Excerpt};
-use kingbus_core::node::port::Sought;
+use kingbus_core::base::types::Coordinate;
 use kingbus_core::source::number;
-use kingbus_core::types::Coordinate;
 
 use super::client::Client;
 use super::find_command::place_path;

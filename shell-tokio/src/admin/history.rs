@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
 use serde::Serialize;
 
 /// Time between two samples.

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{StatusCode, header};
-use axum::middleware;
 use axum::response::{IntoResponse, Response};
-use kingbus_core::gtid::Uuid;
-use kingbus_core::node::catalog::SourceDefinition;
-use kingbus_core::node::members::MemberChange;
-use kingbus_core::node::status::{SourceStatus, Status};
-use kingbus_core::replica::StoredAccounts;
-use kingbus_core::types::NodeId;
+use axum::{Json, middleware};
+use kingbus_core::api::status::{SourceStatus, Status};
+use kingbus_core::base::types::NodeId;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::members::MemberChange;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::server::StoredAccounts;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::SetOnce;

@@ -1,8 +1,8 @@
 //! `kingbus binlogs` and `replicas`: what is in the store, and who reads it.
 
 use clap::Args;
-use kingbus_core::node::status::Status;
-use kingbus_core::types::Coordinate;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Coordinate;
 use serde::de::DeserializeOwned;
 
 use super::cli::{pretty, say};

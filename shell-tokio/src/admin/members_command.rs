@@ -4,8 +4,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use kingbus_core::node::status::{MemberStatus, Status};
-use kingbus_core::version::Version;
+use kingbus_core::api::status::{MemberStatus, Status};
+use kingbus_core::base::version::Version;
 
 use super::cli::{pretty, say};
 use super::client::{Client, Method, note};

@@ -4,8 +4,8 @@ use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kingbus_core::node::health::report::NodeReport;
-use kingbus_core::node::status::{DiskStatus, Status};
+use kingbus_core::api::report::NodeReport;
+use kingbus_core::api::status::{DiskStatus, Status};
 
 use super::history::source_lag;
 use crate::counters::{

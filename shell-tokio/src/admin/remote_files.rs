@@ -1,7 +1,7 @@
 //! The binlog files that the command line can get through a node: those of the archive, then its own.
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::status::Status;
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::source::number;
 
 use super::client::{Client, encoded};

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use clap::{Args, Subcommand};
-use kingbus_core::node::limits::{HELD_BYTES_DEFAULT, HELD_SECONDS_DEFAULT, Limits};
+use kingbus_core::api::limits::{HELD_BYTES_DEFAULT, HELD_SECONDS_DEFAULT, Limits};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tracing::info;

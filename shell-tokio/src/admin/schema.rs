@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use clap::Subcommand;
-use kingbus_core::schema::History;
+use kingbus_core::rows::schema::History;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tracing::info;

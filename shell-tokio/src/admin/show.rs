@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use kingbus_core::node::health::finding::{FindingStatus, Urgency};
-use kingbus_core::node::health::report::Report;
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
+use kingbus_core::api::finding::{FindingStatus, Urgency};
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::report::Report;
+use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
 
 use super::http::NodeStatus;
 use super::v1::leaders_source;

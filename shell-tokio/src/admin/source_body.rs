@@ -1,7 +1,7 @@
 //! A source in the body of a request.
 
-use kingbus_core::compression::Wanted;
-use kingbus_core::node::catalog::SourceDefinition;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::protocol::compression::Wanted;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{parse_start, typed};

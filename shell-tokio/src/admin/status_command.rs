@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kingbus_core::node::health::finding::Urgency;
+use kingbus_core::api::finding::Urgency;
 
 use super::cli::{pretty, say};
 use super::client::{Client, Method, note};

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use kingbus_core::node::status::Status;
-use kingbus_core::version::Version;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::version::Version;
 
 use super::cli::say;
 use super::node_args::NodeArgs;

@@ -5,8 +5,8 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use kingbus_core::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
-use kingbus_core::auth::{Password, Plugin};
+use kingbus_core::protocol::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
+use kingbus_core::protocol::auth::{Password, Plugin};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 

@@ -19,10 +19,10 @@ mod watch;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use kingbus_core::api::search::{FoundTransaction, Sought};
+use kingbus_core::api::status::Status;
 use kingbus_core::archive::{Inventory, Lookup, Oldest};
-use kingbus_core::node::consumers::ARCHIVE;
-use kingbus_core::node::port::Sought;
-use kingbus_core::node::status::{FoundTransaction, Status};
+use kingbus_core::log::state::consumers::ARCHIVE;
 use tokio::sync::watch::Receiver;
 
 pub use self::bucket::{Bucket, Manifests};

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kingbus_core::node::limits::Limits;
+use kingbus_core::api::limits::Limits;
 use tokio::time::sleep;
 
 use super::blocks::BLOCK_BYTES;

@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::archive::{Manifest, Next, Oldest, Replay};
-use kingbus_core::replica::DumpRequest;
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 

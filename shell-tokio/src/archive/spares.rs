@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kingbus_core::archive::Recut;
 use kingbus_core::log::Spare;
-use kingbus_core::node::index::{BinlogFile, Row};
+use kingbus_core::log::state::index::{BinlogFile, Row};
 use tokio::time::timeout;
 use tracing::warn;
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kingbus_core::gtid::Uuid;
-use kingbus_core::node::status::{ListedFile, Status};
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::node::port::ListedFile;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 

@@ -7,11 +7,11 @@ use std::cell::RefCell;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use kingbus_core::compression::{Algorithms, Wanted};
-use kingbus_core::gtid::Uuid;
+use kingbus_core::api::limits::{HELD_BYTES_DEFAULT, Limits};
+use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::node::config::{Conduct, LEARNER_BYTES_S_DEFAULT, SEGMENT_BYTES_DEFAULT};
-use kingbus_core::node::limits::{HELD_BYTES_DEFAULT, Limits};
 use kingbus_core::node::members::rejoin::REJOIN_STEP;
+use kingbus_core::protocol::compression::{Algorithms, Wanted};
 
 use super::sections::{
     AdminSection, File, IdentitySection, OperatorSection, ReplicasSection, SourceSection,

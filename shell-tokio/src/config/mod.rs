@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use kingbus_core::compression::{Algorithms, Wanted};
-use kingbus_core::gtid::Uuid;
-use kingbus_core::node::catalog::Start;
+use kingbus_core::api::limits::Limits;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::catalog::Start;
 use kingbus_core::node::config::Conduct;
-use kingbus_core::node::limits::Limits;
+use kingbus_core::protocol::compression::{Algorithms, Wanted};
 
 pub use self::archive::Archive;
 pub use self::file::is_address;

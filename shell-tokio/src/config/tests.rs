@@ -1,6 +1,6 @@
 //! What configurations are read as, and what is said of wrong ones.
 
-use kingbus_core::node::catalog::Start;
+use kingbus_core::log::state::catalog::Start;
 
 use super::*;
 

@@ -7,8 +7,8 @@
 
 use std::ops::Range;
 
-use kingbus_core::log::BLOCK_BYTES;
-use kingbus_core::types::SegmentId;
+use kingbus_core::base::buffers::BLOCK_BYTES;
+use kingbus_core::base::types::SegmentId;
 
 /// What is made durable together is short if it is less.
 const SHORT_BYTES_MAX: u64 = 8 << 10;

@@ -20,8 +20,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
 use bytes::Bytes;
-use kingbus_core::log;
-use kingbus_core::types::SegmentId;
+use kingbus_core::base::types::SegmentId;
 use tracing::info;
 
 use super::files::{self, Files};
@@ -32,7 +31,7 @@ use crate::os::{self, File};
 pub const DIRECT_BYTES_MIN: usize = 128 << 10;
 
 /// Of what place, length and memory of a direct write are multiples.
-const BLOCK_BYTES: usize = log::BLOCK_BYTES as usize;
+const BLOCK_BYTES: usize = kingbus_core::base::buffers::BLOCK_BYTES as usize;
 
 /// Bytes copied for one write.
 const BUFFER_BYTES: usize = 1 << 20;

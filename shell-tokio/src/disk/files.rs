@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use kingbus_core::types::SegmentId;
+use kingbus_core::base::types::SegmentId;
 
 use super::shortage::patiently;
 use crate::os::{self, File, OpenOptions};

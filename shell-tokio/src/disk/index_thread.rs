@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::log::{Bookmarks, Done};
-use kingbus_core::node::index::IndexOp;
 use kingbus_core::node::port::{DiskEffect, DiskInput};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;

@@ -2,7 +2,7 @@
 //! fourth, and a reader for everybody who needs stored bytes.
 //!
 //! Payload is written once, to the segments. A write is readable by its
-//! [`Span`](kingbus_core::types::Span) from the moment it is given to [`Disk::carry_out`]: until it is in
+//! [`Span`](kingbus_core::base::types::Span) from the moment it is given to [`Disk::carry_out`]: until it is in
 //! the file it is in the hot cache.
 
 mod ahead;
@@ -25,11 +25,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use kingbus_core::checksum::crc32c;
+use kingbus_core::base::checksum::crc32c;
+use kingbus_core::base::types::Slice;
 use kingbus_core::log::Bookmarks;
-use kingbus_core::node::index::IndexOp;
+use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::node::port::{DiskEffect, DiskInput};
-use kingbus_core::types::Slice;
 use tokio::sync::mpsc::{self, UnboundedSender};
 
 pub use self::cache::{CACHE_BYTES_MAX, Cache};

@@ -4,10 +4,10 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::archive::{Manifest, Survey};
-use kingbus_core::event::Checksum;
-use kingbus_core::gtid::{GtidSet, Uuid};
-use kingbus_core::node::catalog::SourceFacts;
+use kingbus_core::binlog::event::Checksum;
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::source::number;
 
 use crate::admin::archive_command::{EMPTY, listed, open};

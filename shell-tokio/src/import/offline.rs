@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::status::Status;
 use kingbus_core::archive::Import;
-use kingbus_core::gtid::{GtidSet, Uuid};
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{Epoch, TICK_MS};
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
+use kingbus_core::log::members::Members;
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::node::Node;
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, SourceFacts, Start};
-use kingbus_core::node::limits::Limits;
-use kingbus_core::node::members::Members;
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
-use kingbus_core::node::status::Status;
-use kingbus_core::types::{Epoch, TICK_MS};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::{Instant, timeout};
 

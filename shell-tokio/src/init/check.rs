@@ -1,7 +1,8 @@
 //! Tries the source out, and says what a person should know of it before the node runs.
 
-use kingbus_core::gtid::Uuid;
-use kingbus_core::node::catalog::{SourceDefinition, SourceFacts};
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::catalog::SourceDefinition;
 
 use crate::secret::Keys;
 use crate::{os, source};

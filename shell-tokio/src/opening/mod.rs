@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_core::gtid::Uuid;
+use kingbus_core::base::types::{Index as LogIndex, SegmentId};
+use kingbus_core::base::version::Version;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::index::{Checkpoint, IndexOp, Row};
 use kingbus_core::log::{Damage, Recovered, Recovery, beginning};
 use kingbus_core::node::config::CHECKPOINT_BYTES_DEFAULT;
-use kingbus_core::node::index::{Checkpoint, IndexOp, Row};
-use kingbus_core::types::{Index as LogIndex, SegmentId};
-use kingbus_core::version::Version;
 use tracing::{info, warn};
 
 use crate::disk::files::{Files, read_at};

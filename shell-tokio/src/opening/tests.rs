@@ -4,12 +4,12 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use kingbus_core::node::catalog::{SourceDefinition, Start};
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::node::config::{LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT};
-use kingbus_core::node::members::{Member, Members};
-use kingbus_core::node::status::Status;
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::NodeId;
 use tokio::sync::oneshot;
 
 use super::*;

@@ -1,19 +1,18 @@
 //! The operating system.
 
 use std::cell::Cell;
+pub use std::fs::{
+    DirBuilder, File, OpenOptions, create_dir_all, read_dir, read_to_string, remove_file, rename,
+};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub use std::fs::{
-    DirBuilder, File, OpenOptions, create_dir_all, read_dir, read_to_string, remove_file, rename,
-};
-
 use axum::serve::Listener;
 use bytes::Bytes;
-use kingbus_core::log::BLOCK_BYTES;
+use kingbus_core::base::buffers::BLOCK_BYTES;
 use rand::distr::{Distribution, StandardUniform};
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use rustix::io::Errno;

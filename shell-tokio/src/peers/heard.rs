@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use kingbus_core::node::members::ADDRESS_BYTES_MAX;
-use kingbus_core::types::NodeId;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::log::members::ADDRESS_BYTES_MAX;
 
 /// Callers remembered at once.
 const CALLERS_MAX: usize = 64;

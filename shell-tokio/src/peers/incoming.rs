@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::buffers::Buffers;
+use kingbus_core::base::buffers::Buffers;
+use kingbus_core::base::types::NodeId;
 use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::PeerInput;
-use kingbus_core::types::NodeId;
 use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};

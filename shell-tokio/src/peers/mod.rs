@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kingbus_core::node::members::Members;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::base::version::Version;
+use kingbus_core::log::members::Members;
 use kingbus_core::node::members::rejoin::{REJOIN_STEP, configured};
 use kingbus_core::node::peer::{Envelope, Frame};
-use kingbus_core::types::NodeId;
-use kingbus_core::version::Version;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kingbus_core::base::types::NodeId;
 use kingbus_core::node::peer::{Body, Frame};
-use kingbus_core::types::NodeId;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};

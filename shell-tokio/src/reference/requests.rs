@@ -6,7 +6,7 @@ use crate::admin::admission::OPEN;
 use crate::admin::routes::{self, Route};
 
 /// Where the types of bodies and answers are.
-pub const SOURCES: [&str; 18] = [
+pub const SOURCES: [&str; 19] = [
     include_str!("../admin/files.rs"),
     include_str!("../admin/schema.rs"),
     include_str!("../admin/databus.rs"),
@@ -15,16 +15,17 @@ pub const SOURCES: [&str; 18] = [
     include_str!("../admin/users.rs"),
     include_str!("../admin/retention.rs"),
     include_str!("../admin/succession.rs"),
-    include_str!("../../../core/src/node/limits.rs"),
+    include_str!("../../../core/api/src/limits.rs"),
     include_str!("../admin/v1.rs"),
     include_str!("../admin/changes.rs"),
     include_str!("../admin/consumers.rs"),
     include_str!("../admin/operations.rs"),
     include_str!("../admin/history.rs"),
-    include_str!("../../../core/src/node/status.rs"),
-    include_str!("../../../core/src/node/health/finding.rs"),
-    include_str!("../../../core/src/node/health/report.rs"),
-    include_str!("../../../core/src/types.rs"),
+    include_str!("../../../core/api/src/status.rs"),
+    include_str!("../../../core/api/src/search.rs"),
+    include_str!("../../../core/api/src/finding.rs"),
+    include_str!("../../../core/api/src/report.rs"),
+    include_str!("../../../core/base/src/types.rs"),
 ];
 
 /// What the text of a body's type begins with.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kingbus_core::auth::Password;
-use kingbus_core::compression::Algorithms;
-use kingbus_core::replica::{Account, StoredAccounts, Tls};
+use kingbus_core::protocol::auth::Password;
+use kingbus_core::protocol::compression::Algorithms;
+use kingbus_core::server::{Account, StoredAccounts, Tls};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::Replicas;

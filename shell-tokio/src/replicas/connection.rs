@@ -10,12 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::base::types::{Coordinate, ReplicaId};
 use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
 use kingbus_core::node::port::ReplicaEffect;
-use kingbus_core::replica::{
-    ClientDump, DumpRequest, IDLE_SECONDS_MAX, Input, Output, ServerKey, Session,
-};
-use kingbus_core::types::{Coordinate, ReplicaId};
+use kingbus_core::server::{ClientDump, IDLE_SECONDS_MAX, Input, Output, ServerKey, Session};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -412,9 +411,9 @@ mod tests {
     use std::task::{Context, Waker};
 
     use bytes::Bytes;
-    use kingbus_core::gtid::GtidSet;
+    use kingbus_core::base::types::{SegmentId, Slice, Span};
+    use kingbus_core::binlog::gtid::GtidSet;
     use kingbus_core::node::port::DiskInput;
-    use kingbus_core::types::{SegmentId, Slice, Span};
     use tokio::net::TcpListener;
     use tokio::sync::mpsc;
 

@@ -3,11 +3,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::dump_errors::FATAL_ERROR_READING_BINLOG;
+use kingbus_core::base::types::{Coordinate, ReplicaId};
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
-use kingbus_core::replica::DumpRequest;
-use kingbus_core::replica::dump_errors::FATAL_ERROR_READING_BINLOG;
-use kingbus_core::types::{Coordinate, ReplicaId};
 use tokio::sync::{oneshot, watch};
 
 use super::Registry;

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use kingbus_core::base::types::Slice;
 use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
 use kingbus_core::node::port::ReplicaEffect;
-use kingbus_core::replica::Session;
-use kingbus_core::types::Slice;
+use kingbus_core::server::Session;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{Mutex, MutexGuard, oneshot};
@@ -213,14 +213,14 @@ pub(super) mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use kingbus_core::auth::{Password, Plugin, scramble};
-    use kingbus_core::checksum::crc32c;
-    use kingbus_core::compression::Algorithms;
-    use kingbus_core::gtid::Uuid;
+    use kingbus_core::base::checksum::crc32c;
+    use kingbus_core::base::types::{Index, ReplicaId, SegmentId, Span, Term};
+    use kingbus_core::binlog::gtid::Uuid;
     use kingbus_core::log::{Kind, RECORD_HEADER_LEN, RecordHeader};
-    use kingbus_core::packet::write_packet;
-    use kingbus_core::replica::{Account, Greeting, Identity, Input, Output, Tls};
-    use kingbus_core::types::{Index, ReplicaId, SegmentId, Span, Term};
+    use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+    use kingbus_core::protocol::compression::Algorithms;
+    use kingbus_core::protocol::packet::write_packet;
+    use kingbus_core::server::{Account, Greeting, Identity, Input, Output, Tls};
     use socket2::SockRef;
     use tokio::io::AsyncReadExt;
     use tokio::time::timeout;

@@ -21,10 +21,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use kingbus_core::auth::make_key;
+use kingbus_core::base::types::ReplicaId;
 use kingbus_core::node::port::{ReplicaEffect, Serving};
-use kingbus_core::replica::{Greeting, Identity, ServerKey};
-use kingbus_core::types::ReplicaId;
+use kingbus_core::protocol::auth::make_key;
+use kingbus_core::server::{Greeting, Identity, ServerKey};
 use tokio::sync::{OnceCell, Semaphore, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -276,7 +276,7 @@ impl Port {
                 hostname: self.place.0.clone(),
                 port: self.place.1,
                 connection_id,
-                scramble: kingbus_core::auth::nonce(os::random()),
+                scramble: kingbus_core::protocol::auth::nonce(os::random()),
                 seed: os::random(),
                 compression: access.compression.clone(),
                 tls: access.tls,
@@ -294,11 +294,11 @@ fn prepare(stream: &TcpStream) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::auth::{Password, Plugin, scramble};
-    use kingbus_core::compression::Algorithms;
-    use kingbus_core::gtid::Uuid;
-    use kingbus_core::packet::write_packet;
-    use kingbus_core::replica::{Account, Tls};
+    use kingbus_core::binlog::gtid::Uuid;
+    use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+    use kingbus_core::protocol::compression::Algorithms;
+    use kingbus_core::protocol::packet::write_packet;
+    use kingbus_core::server::{Account, Tls};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::task::JoinHandle;
     use tokio::time::timeout;
@@ -370,7 +370,7 @@ mod tests {
         write_packet(&mut packet, &mut 1, &login);
         stream.write_all(&packet).await.expect("written");
         let mut last = payload(&mut stream).await;
-        if last == kingbus_core::auth::FAST_AUTH_OK {
+        if last == kingbus_core::protocol::auth::FAST_AUTH_OK {
             last = payload(&mut stream).await;
         }
         (stream, last)

@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use kingbus_core::event::FileCut;
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::base::types::{ReplicaId, Slice, Span};
+use kingbus_core::binlog::event::FileCut;
 use kingbus_core::node::port::ReplicaEffect;
-use kingbus_core::replica::DumpRequest;
-use kingbus_core::types::{ReplicaId, Slice, Span};
 
 use super::feed::{Feed, Feeds};
 use super::line;

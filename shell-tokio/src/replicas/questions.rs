@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use kingbus_core::encryption::SslMode;
-use kingbus_core::node::catalog::SourceDefinition;
-use kingbus_core::node::status::ListedFile;
-use kingbus_core::replica::{DumpRequest, EventRows, Events, FileSize, NewSource, Question, Told};
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::node::port::ListedFile;
+use kingbus_core::protocol::encryption::SslMode;
+use kingbus_core::server::{EventRows, Events, FileSize, NewSource, Question, Told};
 use kingbus_core::source::number;
 use tokio::time::{Instant, sleep};
 use tracing::info;

@@ -3,10 +3,11 @@
 
 use std::net::IpAddr;
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::catalog::{SourceDefinition, SourceFacts};
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::source::{Input, Output};
-use kingbus_core::types::Epoch;
 use tokio::time::timeout;
 
 use super::{

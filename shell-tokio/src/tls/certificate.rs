@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kingbus_core::replica::time_text;
+use kingbus_core::server::time_text;
 use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::objects::{oid_registry, oid2abbrev};

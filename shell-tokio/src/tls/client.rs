@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::auth;
-use kingbus_core::encryption::{Encryption, PublicKey, SslMode};
+use kingbus_core::protocol::auth;
+use kingbus_core::protocol::encryption::{Encryption, PublicKey, SslMode};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

@@ -9,7 +9,7 @@ mod stream;
 use std::io;
 use std::sync::Arc;
 
-use kingbus_core::replica::time_text;
+use kingbus_core::server::time_text;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -233,7 +233,7 @@ fn a_node_alone_is_repaired_from_the_archive() {
         let all = rounds::records(bytes)
             .into_iter()
             .map(|header| (header.offset, rounds::body(bytes, &header).to_vec()));
-        all.filter(|(_, body)| kingbus_core::chunk::Chunk::parse(body).is_ok())
+        all.filter(|(_, body)| kingbus_core::log::chunk::Chunk::parse(body).is_ok())
             .collect::<Vec<_>>()
     };
     for (nth, (offset, _)) in bodies(&before).iter().enumerate() {

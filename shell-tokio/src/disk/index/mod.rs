@@ -6,15 +6,14 @@
 
 mod volume;
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use kingbus_core::gtid::GtidSet;
-use kingbus_core::node::index::{BinlogFile, Checkpoint, IndexOp, Row};
-use kingbus_core::node::search::last_within;
-use kingbus_core::types::Index as LogIndex;
-use kingbus_core::version::Unreadable;
+use kingbus_core::base::types::Index as LogIndex;
+use kingbus_core::base::version::Unreadable;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
+use kingbus_core::log::state::search::last_within;
 
 use self::volume::{Items, KINDS, Volume};
 use super::shortage::patiently;

@@ -1,6 +1,6 @@
-use kingbus_core::node::applied::Applied;
-use kingbus_core::node::index::Content;
-use kingbus_core::types::{SegmentId, Span, Term};
+use kingbus_core::base::types::{SegmentId, Span, Term};
+use kingbus_core::log::state::applied::Applied;
+use kingbus_core::log::state::index::Content;
 use proptest::prelude::*;
 
 use super::*;

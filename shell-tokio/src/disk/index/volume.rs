@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use kingbus_core::checksum::crc32c;
+use kingbus_core::base::checksum::crc32c;
 
 use crate::disk::shortage::patiently;
 use crate::os::read_buffer;

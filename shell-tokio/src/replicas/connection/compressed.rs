@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kingbus_core::replica::{PACKETS_ROOM_MIN, Session};
+use kingbus_core::server::{PACKETS_ROOM_MIN, Session};
 use tokio::time::{Instant, timeout};
 
 use super::super::line::Line;

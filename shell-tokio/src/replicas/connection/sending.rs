@@ -1,7 +1,7 @@
 //! Events on their way from the log to the client.
 
-use kingbus_core::replica::{PACKETS_ROOM_MIN, Packets};
-use kingbus_core::types::{Slice, Span};
+use kingbus_core::base::types::{Slice, Span};
+use kingbus_core::server::{PACKETS_ROOM_MIN, Packets};
 use tokio::time::timeout;
 
 use super::super::line::Line;

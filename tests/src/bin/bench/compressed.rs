@@ -1,6 +1,6 @@
 //! One reader that wants its events compressed, of a node and of the source itself.
 
-use kingbus_core::compression::{Method, ZSTD_LEVEL_DEFAULT};
+use kingbus_core::protocol::compression::{Method, ZSTD_LEVEL_DEFAULT};
 use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;

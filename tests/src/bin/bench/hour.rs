@@ -1,14 +1,11 @@
 //! Whether the default time-outs hold while all cores are busy: three nodes under full load, in which no
 //! leader fails, and so nobody is to be elected.
 
-use std::fmt;
-use std::fs;
-use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fmt, fs, mem, thread};
 
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::{Cluster, Node};

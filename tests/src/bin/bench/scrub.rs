@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use kingbus_core::compression::{Method, ZSTD_LEVEL_DEFAULT};
 use kingbus_core::node::config::SCRUB_S_DEFAULT;
+use kingbus_core::protocol::compression::{Method, ZSTD_LEVEL_DEFAULT};
 use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::failover::median;

@@ -1,9 +1,9 @@
 //! The binlog of a model: events as a source writes them, in chunks of one size.
 
-use kingbus_core::chunk::{ChunkBuilder, Part, Transaction};
-use kingbus_core::event::{HEADER_LEN, Header, flags, kind};
-use kingbus_core::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_core::types::Epoch;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind};
+use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
 
 /// The source.
 pub const SOURCE: Uuid = Uuid([0x11; 16]);

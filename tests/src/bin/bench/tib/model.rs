@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kingbus::disk::{index_folder, log_folder};
-use kingbus_core::gtid::Uuid;
-use kingbus_core::types::Epoch;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::gtid::Uuid;
 use kingbus_tests::scratch::cache;
 
 use super::events::{Binlog, CHUNK_TRANSACTIONS, executed};

@@ -8,20 +8,22 @@ use std::path::Path;
 use bytes::Bytes;
 use kingbus::disk::index::Index;
 use kingbus::disk::{Files, index_folder, log_folder};
-use kingbus_core::gtid::{GtidSet, Uuid};
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{Epoch, NodeId};
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::Recovered;
-use kingbus_core::node::catalog::{Sealed, SourceDefinition, SourceFacts, Start};
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::node::config::{
     CHECKPOINT_BYTES_DEFAULT, LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT,
     SEGMENT_BYTES_DEFAULT,
 };
-use kingbus_core::node::index::IndexOp;
-use kingbus_core::node::members::{Member, Members};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
 use kingbus_core::node::{Config, Node};
-use kingbus_core::types::{Epoch, NodeId};
 
 use super::events::{SOURCE, VERSION};
 
@@ -65,7 +67,7 @@ impl Writing {
             recent_rows_max: RECENT_ROWS_MAX_DEFAULT,
             limits: Default::default(),
             conduct: Default::default(),
-            knows: kingbus_core::version::Version::LAST,
+            knows: kingbus_core::base::version::Version::LAST,
         };
         let mut writing = Writing {
             node: Node::new(config, Recovered::default()),

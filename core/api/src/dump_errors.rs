@@ -1,0 +1,80 @@
+//! Why a dump is refused, in MySQL's words where it has some: clients look for them.
+
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_protocol::packet::ERROR_TEXT_BYTES_MAX;
+
+/// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG. A replica stops at it.
+pub const FATAL_ERROR_READING_BINLOG: u16 = 1236;
+
+/// The store has no file of the name that the client gave.
+pub const NO_SUCH_FILE: &str = "Could not find first log file name in binary log index file";
+pub const BEYOND_THE_FILE: &str =
+    "Client requested source to start replication from position > file size";
+
+/// No event begins at the position; the next one `begins` there.
+pub fn inside_of_event_text(file: &str, position: u64, begins: u64) -> String {
+    format!(
+        "log event entry exceeded max_allowed_packet; Increase max_allowed_packet on source; the first event \
+         '{file}' at {position}: no event begins there, one begins at {begins}"
+    )
+}
+
+/// The store lacks a part of the file that the client named.
+pub fn hole_text(file: &str, begins: u64) -> String {
+    format!(
+        "the store has no events of '{file}' before position {begins}: begin there, or with a later file"
+    )
+}
+
+/// What a source says of transactions that it has purged. It must name them, and an error has not much
+/// room: what the replica has is left out first.
+pub fn purged_text(executed: &GtidSet, missing: &GtidSet) -> String {
+    let why = "Cannot replicate because the source purged required binary logs. Replicate the missing \
+               transactions from elsewhere, or provision a new replica from backup. Consider increasing the \
+               source's binary log expiration period.";
+    let (executed, missing) = (executed.to_string(), missing.to_string());
+    let text = format!(
+        "{why} The GTID set sent by the replica is '{executed}', and the missing transactions are '{missing}'"
+    );
+    if text.len() <= ERROR_TEXT_BYTES_MAX {
+        return text;
+    }
+    let text = format!("{why} The missing transactions are '{missing}'");
+    if text.len() <= ERROR_TEXT_BYTES_MAX {
+        return text;
+    }
+    let more = "... and more";
+    let end = text.floor_char_boundary(ERROR_TEXT_BYTES_MAX - more.len());
+    format!("{}{more}", &text[..end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(uuids: u8) -> GtidSet {
+        let one = |n: u8| format!("{n:02x}1fd7aa-1111-2222-3333-444444444444:1-1000000");
+        let all: Vec<String> = (0..uuids).map(one).collect();
+        all.join(",").parse().expect("a set")
+    }
+
+    #[test]
+    fn error_names_what_is_missing_however_much_the_replica_has() {
+        let text = purged_text(&set(1), &set(1));
+        assert!(text.contains("sent by the replica is '001fd7aa"), "{text}");
+        for (has, misses) in [(4, 1), (200, 3), (0, 4)] {
+            let text = purged_text(&set(has), &set(misses));
+            assert!(text.len() <= ERROR_TEXT_BYTES_MAX);
+            assert!(text.ends_with(&format!("are '{}'", set(misses))), "{text}");
+        }
+        let text = purged_text(&set(0), &set(200));
+        assert!(
+            text.len() <= ERROR_TEXT_BYTES_MAX && text.ends_with("... and more"),
+            "{text}"
+        );
+        assert!(
+            text.contains("are '001fd7aa-1111-2222-3333-444444444444:1-1000000,"),
+            "{text}"
+        );
+    }
+}

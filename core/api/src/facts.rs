@@ -1,0 +1,68 @@
+//! Describes a source as it reports itself when kingbus connects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use serde::{Deserialize, Serialize};
+
+/// What a source says of itself when a connection is made.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceFacts {
+    /// `VERSION()`.
+    pub version: String,
+    /// `@@server_id`.
+    pub server_id: u32,
+    /// `@@server_uuid`.
+    pub server_uuid: Uuid,
+    /// `@@binlog_checksum`: `CRC32` or `NONE`.
+    pub binlog_checksum: String,
+    /// `@@gtid_owned`: transactions being committed. One that waits for a semi-sync acknowledgement is
+    /// here and in the binlog, and not among the executed ones.
+    pub owned: GtidSet,
+    /// `@@gtid_executed`.
+    pub executed: GtidSet,
+    /// `@@gtid_purged`.
+    pub purged: GtidSet,
+    /// Whether the source accepted this connection as a semi-synchronous replica.
+    pub semi_sync: bool,
+    /// Whether the connection is encrypted.
+    pub encrypted: bool,
+    /// How it writes its binlog.
+    pub variables: SourceVariables,
+    /// Whether it lets nobody write.
+    pub read_only: bool,
+}
+
+/// System variables of a source that tell readers how it writes its binlog, by their names. Shared: they are
+/// compared after each step of a node, and told to each client.
+pub type SourceVariables = Arc<BTreeMap<String, String>>;
+
+/// The system variables that are read from the source and reported to clients as the store's own.
+pub const MIRRORED_VARIABLES: &[&str] = &[
+    "binlog_format",
+    "binlog_row_image",
+    "binlog_row_metadata",
+    "binlog_row_value_options",
+    "binlog_rows_query_log_events",
+    "binlog_transaction_compression",
+    "character_set_database",
+    "character_set_filesystem",
+    "character_set_server",
+    "character_set_system",
+    "collation_database",
+    "collation_server",
+    "default_collation_for_utf8mb4",
+    "default_storage_engine",
+    "explicit_defaults_for_timestamp",
+    "log_bin_use_v1_row_events",
+    "lower_case_file_system",
+    "lower_case_table_names",
+    "sql_mode",
+    "system_time_zone",
+    "time_zone",
+    "transaction_isolation",
+    "tx_isolation",
+    "version_compile_machine",
+    "version_compile_os",
+];

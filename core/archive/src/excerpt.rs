@@ -1,0 +1,106 @@
+//! A part of the binlog, cut between transactions, as files that `mysqlbinlog` reads.
+
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::event::MAGIC;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::number;
+
+use super::{Splitter, Transaction};
+
+/// What divides transactions into earlier and later ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Bound {
+    /// These are the earlier ones.
+    Gtids(GtidSet),
+    /// Those that begin before this place.
+    Place(Coordinate),
+}
+
+impl Bound {
+    fn is_behind(&self, file: Option<u64>, transaction: &Transaction) -> bool {
+        match self {
+            Bound::Gtids(gtids) => gtids.contains(&transaction.gtid),
+            Bound::Place(place) => {
+                (file, transaction.position) < (number(&place.file), place.position)
+            }
+        }
+    }
+
+    /// Whether a file with these transactions may have earlier ones, and whether it may have later ones.
+    pub fn divides(&self, file: &str, gtids: &GtidSet) -> (bool, bool) {
+        match self {
+            Bound::Gtids(earlier) => (earlier.intersects(gtids), !earlier.contains_set(gtids)),
+            Bound::Place(place) => {
+                let (file, at) = (number(file), (number(&place.file), place.position));
+                ((file, MAGIC.len() as u64) < at, (file, u64::MAX) > at)
+            }
+        }
+    }
+}
+
+/// Cuts one file. Its head always stays.
+#[derive(Debug)]
+pub struct Excerpt {
+    file: Option<u64>,
+    after: Option<Bound>,
+    until: Option<Bound>,
+    /// Of `until`, the GTIDs that are still to come, if the excerpt ends in this file.
+    left: Option<GtidSet>,
+    splitter: Splitter,
+    is_wanted: bool,
+    is_over: bool,
+}
+
+impl Excerpt {
+    /// Of the file with this name and these transactions. `until` is given for the last file only.
+    pub fn new(file: &str, gtids: &GtidSet, after: Option<Bound>, until: Option<Bound>) -> Excerpt {
+        let left = match &until {
+            Some(Bound::Gtids(until)) => Some(until.intersection(gtids)),
+            Some(Bound::Place(_)) | None => None,
+        };
+        Excerpt {
+            file: number(file),
+            after,
+            until,
+            left,
+            splitter: Splitter::verifying(),
+            is_wanted: false,
+            is_over: false,
+        }
+    }
+
+    /// Takes the next bytes, and appends those that stay.
+    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        self.splitter.take(bytes, |piece| {
+            if let Some(new) = piece.begins() {
+                self.is_wanted = !self
+                    .after
+                    .as_ref()
+                    .is_some_and(|after| after.is_behind(self.file, new));
+                self.is_over |= match &mut self.left {
+                    Some(left) if left.is_empty() => true,
+                    Some(left) => {
+                        left.subtract(&GtidSet::of(new.gtid));
+                        false
+                    }
+                    None => self
+                        .until
+                        .as_ref()
+                        .is_some_and(|until| !until.is_behind(self.file, new)),
+                };
+            }
+            if piece.position == MAGIC.len() as u64 {
+                out.extend(MAGIC);
+            }
+            if !self.is_over && (self.is_wanted || piece.transaction.is_none()) {
+                out.extend_from_slice(piece.bytes);
+            }
+            Ok(())
+        })
+    }
+
+    /// There are no more bytes. Error: the file is cut off.
+    pub fn finish(&self) -> Result<(), String> {
+        self.splitter.finish()
+    }
+}

@@ -1,0 +1,134 @@
+//! Binlog files in the place of a source: from their bytes to chunks for the log.
+
+use bytes::Bytes;
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::{
+    HEADER_LEN, Header, MAGIC, flags, kind, make_rotate, parse_previous_gtids,
+};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_source::{Assembler, History, StoredFile};
+
+use super::{Piece, Splitter};
+
+/// Answers a dump request as a source with these files would.
+#[derive(Debug)]
+pub struct Import {
+    assembler: Assembler,
+    splitter: Splitter,
+    /// What the store had at the beginning; it is passed over.
+    had: GtidSet,
+    /// What came since.
+    came: GtidSet,
+    may_have_holes: bool,
+    is_in_use: bool,
+}
+
+impl Import {
+    /// For a store that has these transactions, and ends in that file.
+    pub fn new(epoch: Epoch, had: GtidSet, stored: Option<StoredFile>) -> Import {
+        let history = History::new(Uuid::default(), had.clone(), GtidSet::new(), None);
+        Import {
+            assembler: Assembler::new(epoch, stored, history),
+            splitter: Splitter::default(),
+            had,
+            came: GtidSet::new(),
+            may_have_holes: false,
+            is_in_use: false,
+        }
+    }
+
+    /// The next file begins. Only a manifest can vouch for one with holes.
+    pub fn begin(&mut self, name: &str, may_have_holes: bool) -> Result<(), String> {
+        (self.splitter, self.may_have_holes, self.is_in_use) =
+            (Splitter::verifying(), may_have_holes, false);
+        let rotate = make_rotate(0, name, MAGIC.len() as u64, true);
+        self.assembler
+            .event(&rotate)
+            .map_err(|failure| failure.text)
+    }
+
+    /// Takes its next bytes. Error: what is wrong with it, and where.
+    pub fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let mut splitter = std::mem::take(&mut self.splitter);
+        let taken = splitter.take(bytes, |piece| self.piece(piece));
+        self.splitter = splitter;
+        taken
+    }
+
+    /// The file ends. The last one may end inside of a transaction if its server was still writing it.
+    pub fn end(&self, is_last: bool) -> Result<(), String> {
+        match is_last && self.is_in_use {
+            true => Ok(()),
+            false => self.splitter.finish(),
+        }
+    }
+
+    /// Whether more bytes are taken; else not until enough is committed.
+    pub fn wants_input(&self) -> bool {
+        self.assembler.wants_input()
+    }
+
+    /// The next chunk, with its number.
+    pub fn poll(&mut self) -> Option<(u64, Bytes)> {
+        self.assembler.poll()
+    }
+
+    /// All chunks up to and with `seq` are committed.
+    pub fn committed(&mut self, seq: u64) {
+        self.assembler.committed(seq);
+    }
+
+    fn piece(&mut self, piece: &Piece<'_>) -> Result<(), String> {
+        self.check(piece)?;
+        let taken = match piece.head.kind {
+            _ if piece
+                .transaction
+                .is_some_and(|open| self.had.contains(&open.gtid)) =>
+            {
+                Ok(())
+            }
+            kind::FORMAT_DESCRIPTION => {
+                self.is_in_use = piece.head.flags & flags::IN_USE != 0;
+                let head = Header {
+                    flags: piece.head.flags & !flags::IN_USE,
+                    ..piece.head
+                };
+                self.assembler
+                    .event(&[&head.encode(), &piece.bytes[HEADER_LEN..]].concat())
+            }
+            _ if piece.offset > 0 => self.assembler.go_on(piece.bytes),
+            _ if piece.bytes.len() < piece.head.len as usize => {
+                self.assembler.begin_long(piece.bytes)
+            }
+            _ => self.assembler.event(piece.bytes),
+        };
+        taken.map_err(|failure| failure.text)
+    }
+
+    /// Whether the event continues what came before it.
+    fn check(&mut self, piece: &Piece<'_>) -> Result<(), String> {
+        let position = piece.position;
+        if piece.follows_hole && !self.may_have_holes {
+            return Err(format!(
+                "events are missing before position {position}: take the whole file"
+            ));
+        }
+        if let Some(new) = piece.begins().filter(|new| !self.came.add(new.gtid)) {
+            let gtid = new.gtid;
+            return Err(format!(
+                "at position {position}: {gtid} comes again: take the files of one server"
+            ));
+        }
+        if piece.head.kind == kind::PREVIOUS_GTIDS {
+            let previous = parse_previous_gtids(piece.bytes, piece.checksum);
+            let previous = previous.map_err(|error| format!("at position {position}: {error}"))?;
+            let missing = previous.minus(&self.had).minus(&self.came);
+            if !missing.is_empty() {
+                return Err(format!(
+                    "a file is missing before it, with the transactions {missing}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! The files of an archive, and how they continue the store into the past.
+
+use std::fmt;
+use std::sync::Arc;
+
+use kingbus_api::search::Sought;
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_source::number;
+
+use super::Manifest;
+
+/// The manifests, in the order of the log.
+#[derive(Clone, Debug, Default)]
+pub struct Inventory(Vec<Arc<Manifest>>);
+
+/// Where the binlog begins that the nodes have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Oldest {
+    /// The transactions before it.
+    pub purged: GtidSet,
+    /// The number of its first transaction.
+    pub scn: Scn,
+    /// Its first file.
+    pub file: Option<String>,
+}
+
+impl From<&Status> for Oldest {
+    fn from(status: &Status) -> Oldest {
+        Oldest {
+            purged: status.purged.clone(),
+            scn: status.first_scn,
+            file: status.first_file.clone(),
+        }
+    }
+}
+
+impl Oldest {
+    /// Whether a file of this name comes earlier. The store's names never go back.
+    pub fn is_behind(&self, name: &str) -> bool {
+        number(name) < self.file.as_deref().and_then(number)
+    }
+
+    pub(super) fn missing_behind(&self, file: &Manifest) -> GtidSet {
+        file.missing_until(&self.purged, self.scn.number().saturating_sub(1))
+    }
+}
+
+/// Transactions that neither the archive nor the nodes have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// The file before them.
+    pub behind: String,
+    /// The transactions.
+    pub missing: GtidSet,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the archive has a gap: behind {}, this is missing: {}",
+            self.behind, self.missing
+        )
+    }
+}
+
+impl Inventory {
+    /// Of these, in any order.
+    pub fn new(mut files: Vec<Arc<Manifest>>) -> Inventory {
+        files.sort_by_cached_key(|file| (number(&file.name), file.name.clone()));
+        Inventory(files)
+    }
+
+    /// All files.
+    pub fn files(&self) -> &[Arc<Manifest>] {
+        &self.0
+    }
+
+    /// The file of this name.
+    pub fn get(&self, name: &str) -> Option<&Arc<Manifest>> {
+        let order =
+            |file: &Arc<Manifest>| (number(&file.name), &*file.name).cmp(&(number(name), name));
+        self.0.binary_search_by(order).ok().map(|at| &self.0[at])
+    }
+
+    /// Whether it has transactions, and a store that has these never had any of them, nor of those before.
+    pub fn is_of_other_history(&self, executed: &GtidSet) -> bool {
+        let last = self
+            .0
+            .iter()
+            .rfind(|file| !file.gtids.is_empty() && !executed.is_empty());
+        last.is_some_and(|last| {
+            !executed.intersects(&last.before) && !executed.intersects(&last.gtids)
+        })
+    }
+
+    /// The files that the nodes have no more. An archive of another history has none.
+    pub fn before(&self, oldest: &Oldest) -> &[Arc<Manifest>] {
+        let files = &self.0[..self.0.partition_point(|file| oldest.is_behind(&file.name))];
+        let last = files.iter().rfind(|file| !file.gtids.is_empty());
+        match last.is_none_or(|last| oldest.purged.contains_set(&last.gtids)) {
+            true => files,
+            false => &[],
+        }
+    }
+
+    /// Of those, the last ones, which lead to the nodes' binlog without a gap.
+    pub fn unbroken(&self, oldest: &Oldest) -> &[Arc<Manifest>] {
+        let files = self.before(oldest);
+        if files
+            .last()
+            .is_none_or(|last| !oldest.missing_behind(last).is_empty())
+        {
+            return &[];
+        }
+        let gap = files
+            .windows(2)
+            .rposition(|pair| !pair[0].missing_before(&pair[1]).is_empty());
+        &files[gap.map_or(0, |gap| gap + 1)..]
+    }
+
+    /// Where the binlog begins that archive and nodes have together.
+    pub fn widen(&self, oldest: &Oldest) -> Oldest {
+        let (files, mut wide) = (self.unbroken(oldest), oldest.clone());
+        files
+            .iter()
+            .for_each(|file| wide.purged.subtract(&file.gtids));
+        if let Some(first) = files.first() {
+            (wide.scn, wide.file) = (first.scn_of(1), Some(first.name.clone()));
+        }
+        wide
+    }
+
+    /// What is missing between the files, and between the last one and the nodes' binlog.
+    pub fn gaps(&self, oldest: Option<&Oldest>) -> Vec<Gap> {
+        let between = self
+            .0
+            .windows(2)
+            .map(|pair| (&pair[0], pair[0].missing_before(&pair[1])));
+        let last = self
+            .0
+            .last()
+            .zip(oldest)
+            .filter(|(last, oldest)| oldest.is_behind(&last.name));
+        let all = between.chain(last.map(|(last, oldest)| (last, oldest.missing_behind(last))));
+        let gaps = all.filter(|(_, missing)| !missing.is_empty());
+        gaps.map(|(file, missing)| Gap {
+            behind: file.name.clone(),
+            missing,
+        })
+        .collect()
+    }
+
+    /// The file that has a transaction, and whether the transaction before that file is archived, too.
+    pub fn locate(&self, sought: Sought, oldest: &Oldest) -> Option<(&Arc<Manifest>, bool)> {
+        let files = self.before(oldest);
+        let at = files.iter().position(|file| match sought {
+            Sought::Gtid(gtid) => file.gtids.contains(&gtid),
+            Sought::Time(us) => file.last_commit_us >= Some(us),
+            Sought::Scn(scn) => {
+                (file.scn_of(1).number()..=file.scn.number()).contains(&scn.number())
+            }
+        })?;
+        let earlier = files[..at].iter().rfind(|file| !file.gtids.is_empty());
+        Some((
+            &files[at],
+            earlier.is_some_and(|file| file.missing_before(&files[at]).is_empty()),
+        ))
+    }
+
+    /// The first files, which were archived more than `keep_s` ago by two clocks: this node's, and that of
+    /// the storage when it took the last file. What the nodes have stays, or it would be archived again.
+    pub fn expired(&self, oldest: &Oldest, now_s: u64, keep_s: u64) -> &[Arc<Manifest>] {
+        let now_s = self.0.last().map_or(0, |last| last.archived_s.min(now_s));
+        let files = self.before(oldest);
+        let old = files
+            .iter()
+            .take_while(|file| file.archived_s.saturating_add(keep_s) < now_s);
+        &files[..old.count()]
+    }
+}

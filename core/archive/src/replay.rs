@@ -1,0 +1,291 @@
+//! A dump out of archived files: what a `Cursor` would have sent while the nodes had them.
+
+use std::sync::Arc;
+
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::{
+    BEYOND_THE_FILE, NO_SUCH_FILE, hole_text, inside_of_event_text, purged_text,
+};
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::event::{
+    Checksum, MAGIC, in_the_middle, kind, make_clock, make_heartbeat, make_heartbeat_v2,
+    make_rotate, without_created,
+};
+use kingbus_source::number;
+
+use super::{Gap, Inventory, Manifest, Oldest, Piece, Splitter};
+
+const FIRST_POSITION: u64 = MAGIC.len() as u64;
+
+/// One client's way through the archive.
+#[derive(Debug)]
+pub struct Replay {
+    /// What it wants. What it is sent is added to the set that it has.
+    request: DumpRequest,
+    server_id: u32,
+    splitter: Splitter,
+    /// The file that is being read, or was read last.
+    file: Option<File>,
+}
+
+/// How a dump goes on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// With the bytes of this file.
+    File(Arc<Manifest>),
+    /// At the node, with this request.
+    Node(DumpRequest),
+    /// Not at all: error 1236, with this text.
+    Refuse(String),
+}
+
+/// How far a file is.
+#[derive(Debug, Default)]
+struct File {
+    manifest: Arc<Manifest>,
+    /// Where the client begins, if it named this file.
+    named: Option<u64>,
+    checksum: Checksum,
+    /// FORMAT_DESCRIPTION and PREVIOUS_GTIDS wait here until it is known what the client has of the file.
+    format: Vec<u8>,
+    previous: Vec<u8>,
+    is_announced: bool,
+    /// Transactions that have begun.
+    transactions: u64,
+    /// Whether the client has the one that began last.
+    is_known: bool,
+    /// Whether something was passed over since the last event.
+    skipped: bool,
+    /// Whether the client's clock shows the last transaction.
+    knows_clock: bool,
+    /// The position for a heartbeat. None: inside of a transaction that is sent, or behind the file's end.
+    resting: Option<u64>,
+}
+
+impl Replay {
+    /// None: the client asks for nothing that is older than the nodes' binlog.
+    pub fn new(request: DumpRequest, server_id: u32, oldest: &Oldest) -> Option<Replay> {
+        let is_older = match &request.place {
+            Some(place) => !place.file.is_empty() && oldest.is_behind(&place.file),
+            None => !request.executed.contains_set(&oldest.purged),
+        };
+        is_older.then(|| Replay {
+            request,
+            server_id,
+            splitter: Splitter::default(),
+            file: None,
+        })
+    }
+
+    /// Chooses what comes first, or behind the file that has ended.
+    pub fn choose(&mut self, inventory: &Inventory, oldest: &Oldest) -> Next {
+        let files = inventory.before(oldest);
+        let last = self.file.as_ref().map(|file| &*file.manifest);
+        let done = |file: &Arc<Manifest>| {
+            last.is_some_and(|last| number(&file.name) <= number(&last.name))
+        };
+        let ahead = &files[files.partition_point(done)..];
+        let next = match (&self.request.place, last) {
+            (None, _) => self.by_gtids(ahead, oldest),
+            (Some(_), Some(last)) => self.behind(last, ahead.first(), oldest),
+            (Some(place), None) => match ahead.iter().find(|file| file.name == place.file) {
+                Some(file) => Next::File(file.clone()),
+                None => Next::Refuse(NO_SUCH_FILE.to_owned()),
+            },
+        };
+        if let Next::File(manifest) = &next {
+            let named = self
+                .request
+                .place
+                .as_ref()
+                .filter(|_| last.is_none())
+                .map(|place| place.position);
+            self.file = Some(File {
+                manifest: manifest.clone(),
+                named,
+                ..File::default()
+            });
+            self.splitter = Splitter::default();
+        }
+        next
+    }
+
+    fn by_gtids(&self, ahead: &[Arc<Manifest>], oldest: &Oldest) -> Next {
+        let has = &self.request.executed;
+        let is_wanted = |file: &&Arc<Manifest>| {
+            !has.contains_set(&file.gtids) || file.gtids.is_empty() && self.file.is_some()
+        };
+        let mut missing = oldest.purged.minus(has);
+        match ahead.iter().find(is_wanted) {
+            Some(file) if has.contains_set(&file.before) => Next::File(file.clone()),
+            _ if missing.is_empty() => Next::Node(self.request.clone()),
+            Some(_) | None => {
+                ahead.iter().for_each(|file| missing.subtract(&file.gtids));
+                Next::Refuse(purged_text(has, &missing))
+            }
+        }
+    }
+
+    fn behind(&self, last: &Manifest, next: Option<&Arc<Manifest>>, oldest: &Oldest) -> Next {
+        let missing = next.map_or_else(
+            || oldest.missing_behind(last),
+            |next| last.missing_before(next),
+        );
+        match next {
+            _ if !missing.is_empty() => Next::Refuse(
+                Gap {
+                    behind: last.name.clone(),
+                    missing,
+                }
+                .to_string(),
+            ),
+            Some(next) => Next::File(next.clone()),
+            None => Next::Node(DumpRequest {
+                place: oldest.file.clone().map(|file| Coordinate {
+                    file,
+                    position: FIRST_POSITION,
+                }),
+                over_holes: true,
+                ..self.request.clone()
+            }),
+        }
+    }
+
+    /// Takes the next bytes of the file, and appends what the client is sent. Error: the text for error 1236.
+    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        let file = self.file.as_mut().expect("a file was chosen");
+        self.splitter.take(bytes, |piece| {
+            file.take(piece, &self.request, self.server_id, out)
+        })
+    }
+
+    /// The file has no more bytes. Error: the text for error 1236.
+    pub fn end(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+        let file = self.file.as_mut().expect("a file was chosen");
+        if self.splitter.finish().is_err() || file.transactions != file.manifest.gtids.count() {
+            return Err(file.is_other());
+        }
+        if file.named > Some(self.splitter.position()) {
+            return Err(BEYOND_THE_FILE.to_owned());
+        }
+        file.announce(&self.request, self.server_id, out);
+        if self.request.place.is_none() {
+            self.request.executed.union(&file.manifest.gtids);
+        }
+        // The ROTATE before the next file is read as this file's events are.
+        self.request.checksum = file.checksum == Checksum::Crc32;
+        Ok(())
+    }
+
+    /// Appends a heartbeat, unless none can come here.
+    pub fn heartbeat(&self, out: &mut Vec<u8>) {
+        if let Some(file) = &self.file {
+            file.heartbeat(&self.request, self.server_id, out);
+        }
+    }
+}
+
+impl File {
+    fn take(
+        &mut self,
+        piece: &Piece<'_>,
+        request: &DumpRequest,
+        server_id: u32,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let begins = piece.begins();
+        let is_foreign = begins.is_some_and(|new| !self.manifest.gtids.contains(&new.gtid));
+        if is_foreign || piece.follows_hole && self.manifest.whole {
+            return Err(self.is_other());
+        }
+        if let Some(new) = begins {
+            self.transactions += 1;
+            self.is_known = request.executed.contains(&new.gtid);
+        }
+        if piece.head.kind == kind::FORMAT_DESCRIPTION {
+            (self.format, self.checksum) = (piece.bytes.to_vec(), piece.checksum);
+        }
+        if !self.has_reached(piece, request)? || piece.head.kind == kind::FORMAT_DESCRIPTION {
+            return Ok(());
+        }
+        if piece.is_file_head() && self.previous.is_empty() && !self.is_announced {
+            self.previous = piece.bytes.to_vec();
+            return Ok(());
+        }
+        self.announce(request, server_id, out);
+        if self.is_known && piece.transaction.is_some() {
+            (self.skipped, self.knows_clock) = (true, false);
+            self.resting = piece.commits.then(|| piece.end()).or(self.resting);
+            return Ok(());
+        }
+        if std::mem::take(&mut self.skipped) {
+            self.heartbeat(request, server_id, out);
+        }
+        if request.clock && begins.is_some() && !std::mem::replace(&mut self.knows_clock, true) {
+            out.extend(make_clock(self.manifest.scn_of(self.transactions - 1).0));
+        }
+        out.extend_from_slice(piece.bytes);
+        self.resting = piece.commits.then(|| piece.end());
+        Ok(())
+    }
+
+    /// Whether the event is at or behind the place that the client named. Error: there is no such place.
+    fn has_reached(&self, piece: &Piece<'_>, request: &DumpRequest) -> Result<bool, String> {
+        let name = &self.manifest.name;
+        match self.named {
+            Some(from) if from < piece.position && piece.follows_hole && !request.over_holes => {
+                Err(hole_text(name, piece.position))
+            }
+            Some(from) if piece.position < from && from < piece.end() => {
+                Err(inside_of_event_text(name, from, piece.end()))
+            }
+            named => Ok(named <= Some(piece.position)),
+        }
+    }
+
+    /// Tells the client of the file, unless it was told.
+    fn announce(&mut self, request: &DumpRequest, server_id: u32, out: &mut Vec<u8>) {
+        if std::mem::replace(&mut self.is_announced, true) {
+            return;
+        }
+        let from = self.named.unwrap_or(FIRST_POSITION);
+        out.extend(make_rotate(
+            server_id,
+            &self.manifest.name,
+            from,
+            request.checksum,
+        ));
+        match self.named {
+            Some(_) if from > FIRST_POSITION && !request.by_gtid => {
+                out.extend(in_the_middle(&self.format))
+            }
+            // It has seen this start of the source, and would drop its temporary tables again.
+            None if self.is_known => out.extend(without_created(&self.format)),
+            Some(_) | None => out.append(&mut self.format),
+        }
+        out.append(&mut self.previous);
+    }
+
+    fn heartbeat(&self, request: &DumpRequest, server_id: u32, out: &mut Vec<u8>) {
+        let make = if request.heartbeat_v2 {
+            make_heartbeat_v2
+        } else {
+            make_heartbeat
+        };
+        if let Some(position) = self.resting {
+            out.extend(make(
+                server_id,
+                &self.manifest.name,
+                position,
+                self.checksum == Checksum::Crc32,
+            ));
+        }
+    }
+
+    fn is_other(&self) -> String {
+        format!(
+            "{} in the archive is not what its manifest says: run `kingbus verify`",
+            self.manifest.name
+        )
+    }
+}

@@ -1,0 +1,302 @@
+//! From the bytes of a binlog file, cut anywhere, to its events.
+
+use kingbus_binlog::event::boundary::{Boundary, BoundaryError, Step};
+use kingbus_binlog::event::crc::Crc;
+use kingbus_binlog::event::{
+    Checksum, FormatDescription, HEADER_LEN, Header, MAGIC, checksum_ok, kind,
+};
+use kingbus_binlog::gtid::Gtid;
+
+/// An event up to this length comes in one piece. The first piece of a longer one has at least as much.
+const WHOLE_BYTES_MAX: usize = 1 << 20;
+
+/// What a file begins with that MySQL has encrypted.
+const MAGIC_ENCRYPTED: [u8; 4] = [0xfd, b'b', b'i', b'n'];
+
+/// A transaction in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transaction {
+    /// Its GTID.
+    pub gtid: Gtid,
+    /// Where it begins.
+    pub position: u64,
+    /// When it was committed, in microseconds since 1970.
+    pub committed_us: u64,
+}
+
+/// An event, or a part of a long one.
+#[derive(Clone, Copy, Debug)]
+pub struct Piece<'a> {
+    /// The event's header.
+    pub head: Header,
+    /// Where the event begins.
+    pub position: u64,
+    /// Whether something is missing before the event.
+    pub follows_hole: bool,
+    /// The transaction that the event belongs to.
+    pub transaction: Option<&'a Transaction>,
+    /// Whether the transaction ends with these bytes.
+    pub commits: bool,
+    /// What the events of the file end with.
+    pub checksum: Checksum,
+    /// Where the bytes are in the event.
+    pub offset: usize,
+    /// The bytes.
+    pub bytes: &'a [u8],
+}
+
+impl Piece<'_> {
+    /// The transaction that begins with these bytes.
+    pub fn begins(&self) -> Option<&Transaction> {
+        self.transaction
+            .filter(|open| open.position == self.position && self.offset == 0)
+    }
+
+    /// Whether the event is FORMAT_DESCRIPTION or PREVIOUS_GTIDS.
+    pub fn is_file_head(&self) -> bool {
+        matches!(
+            self.head.kind,
+            kind::FORMAT_DESCRIPTION | kind::PREVIOUS_GTIDS
+        )
+    }
+
+    /// Where the event ends.
+    pub fn end(&self) -> u64 {
+        self.position + u64::from(self.head.len)
+    }
+}
+
+/// Reads one file. After an error it is of no more use.
+#[derive(Debug, Default)]
+pub struct Splitter {
+    verifies: bool,
+    /// Behind the event that began last; 0 before the magic number.
+    position: u64,
+    /// Bytes that are too few for a piece.
+    begun: Vec<u8>,
+    long: Option<Long>,
+    checksum: Option<Checksum>,
+    boundary: Boundary,
+    transaction: Option<Transaction>,
+}
+
+/// An event that comes in pieces.
+#[derive(Debug)]
+struct Long {
+    head: Header,
+    offset: usize,
+    commits: bool,
+    crc: Option<Crc>,
+}
+
+impl Splitter {
+    /// One that also verifies the checksums of events.
+    pub fn verifying() -> Splitter {
+        Splitter {
+            verifies: true,
+            ..Splitter::default()
+        }
+    }
+
+    /// Takes the next bytes. Error: that of `each`, or what is wrong with the file, and where.
+    pub fn take(
+        &mut self,
+        mut bytes: &[u8],
+        mut each: impl FnMut(&Piece<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        while !bytes.is_empty() {
+            let taken = if let Some(long) = self.long.take() {
+                self.go_on(long, bytes, &mut each)?
+            } else if self.begun.is_empty() && bytes.len() >= self.needed(bytes) {
+                self.begin(bytes, &mut each)?
+            } else {
+                let taken = bytes.len().min(self.needed(&self.begun) - self.begun.len());
+                self.begun.extend_from_slice(&bytes[..taken]);
+                if self.begun.len() == self.needed(&self.begun) {
+                    let begun = std::mem::take(&mut self.begun);
+                    self.begin(&begun, &mut each)?;
+                }
+                taken
+            };
+            bytes = &bytes[taken..];
+        }
+        Ok(())
+    }
+
+    /// There are no more bytes. Error: a file cannot end here.
+    pub fn finish(&self) -> Result<(), String> {
+        let position = self.position;
+        match self.transaction {
+            Some(open) => Err(format!(
+                "it is cut off in transaction {}, which begins at {}",
+                open.gtid, open.position
+            )),
+            None if self.checksum.is_none() || self.long.is_some() || !self.begun.is_empty() => {
+                Err(format!("it is cut off near position {position}"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Where the last event ends.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// How many bytes make a piece of what begins with these.
+    fn needed(&self, bytes: &[u8]) -> usize {
+        match (self.position, Header::parse(bytes)) {
+            (0, _) => MAGIC.len(),
+            (_, None) => HEADER_LEN,
+            (_, Some(head)) => WHOLE_BYTES_MAX.min(head.len as usize),
+        }
+    }
+
+    fn begin(
+        &mut self,
+        bytes: &[u8],
+        each: &mut impl FnMut(&Piece<'_>) -> Result<(), String>,
+    ) -> Result<usize, String> {
+        if self.position == 0 {
+            self.position = MAGIC.len() as u64;
+            return check_magic(bytes).map(|()| MAGIC.len());
+        }
+        let counted = self.position;
+        let wrong = |what: &str| format!("at position {counted}: {what}");
+        let head = Header::parse(bytes).ok_or_else(|| wrong("no event begins here"))?;
+        let bytes = &bytes[..bytes.len().min(head.len as usize)];
+        let is_whole = bytes.len() == head.len as usize;
+        let checksum = self.checksum(&head, bytes).map_err(|what| wrong(&what))?;
+        let verifies = self.verifies && checksum == Checksum::Crc32;
+        if verifies && is_whole && !checksum_ok(bytes) {
+            return Err(damaged(counted));
+        }
+        // An event says where it ends, modulo 2^32.
+        let hole = head
+            .next_position
+            .wrapping_sub((counted + u64::from(head.len)) as u32);
+        if hole > 0 && self.transaction.is_some() {
+            return Err(wrong("bytes are missing inside of a transaction"));
+        }
+        let position = counted + u64::from(hole);
+        self.position = position + u64::from(head.len);
+        let step = self.boundary.event(&head, bytes, checksum);
+        let step = step.map_err(|error| wrong(&misplaced(&error)))?;
+        if let Step::Begin {
+            gtid,
+            commit_timestamp,
+        } = step
+        {
+            // Before MySQL 8.0 only the header has a time.
+            let committed_us = match commit_timestamp {
+                0 => u64::from(head.timestamp) * 1_000_000,
+                us => us,
+            };
+            self.transaction = Some(Transaction {
+                gtid,
+                position,
+                committed_us,
+            });
+        }
+        let commits = step == Step::End;
+        if !is_whole {
+            let mut crc = verifies.then(|| Crc::new(head.len as usize));
+            crc.iter_mut().for_each(|crc| crc.update(bytes));
+            self.long = Some(Long {
+                head,
+                offset: bytes.len(),
+                commits,
+                crc,
+            });
+        }
+        self.give(head, (0, bytes), hole > 0, commits && is_whole, each)
+    }
+
+    fn go_on(
+        &mut self,
+        mut long: Long,
+        bytes: &[u8],
+        each: &mut impl FnMut(&Piece<'_>) -> Result<(), String>,
+    ) -> Result<usize, String> {
+        let (head, offset) = (long.head, long.offset);
+        let bytes = &bytes[..bytes.len().min(head.len as usize - offset)];
+        long.offset += bytes.len();
+        long.crc.iter_mut().for_each(|crc| crc.update(bytes));
+        let is_last = long.offset == head.len as usize;
+        let commits = long.commits && is_last;
+        if !is_last {
+            self.long = Some(long);
+        } else if long.crc.is_some_and(|crc| !crc.finish()) {
+            return Err(damaged(self.position - u64::from(head.len)));
+        }
+        self.give(head, (offset, bytes), false, commits, each)
+    }
+
+    fn give(
+        &mut self,
+        head: Header,
+        (offset, bytes): (usize, &[u8]),
+        follows_hole: bool,
+        commits: bool,
+        each: &mut impl FnMut(&Piece<'_>) -> Result<(), String>,
+    ) -> Result<usize, String> {
+        each(&Piece {
+            head,
+            position: self.position - u64::from(head.len),
+            follows_hole,
+            transaction: self.transaction.as_ref(),
+            commits,
+            checksum: self.checksum.expect("the first event says it"),
+            offset,
+            bytes,
+        })?;
+        if commits {
+            self.transaction = None;
+        }
+        Ok(bytes.len())
+    }
+
+    /// What the events end with, as the first one says.
+    fn checksum(&mut self, head: &Header, event: &[u8]) -> Result<Checksum, String> {
+        match self.checksum {
+            Some(_) if head.kind == kind::FORMAT_DESCRIPTION => Err(
+                "a second format description: this is a relay log, or several files in one"
+                    .to_owned(),
+            ),
+            Some(checksum) => Ok(checksum),
+            None => {
+                let format = FormatDescription::parse(event).map_err(|error| error.to_string())?;
+                if format.server_version.contains("MariaDB") {
+                    return Err("it is of MariaDB, whose GTIDs kingbus does not know".to_owned());
+                }
+                Ok(*self.checksum.insert(format.checksum))
+            }
+        }
+    }
+}
+
+fn check_magic(bytes: &[u8]) -> Result<(), String> {
+    match bytes.first_chunk() {
+        Some(&MAGIC) => Ok(()),
+        Some(&MAGIC_ENCRYPTED) => Err(
+            "MySQL has encrypted it: fetch it with `mysqlbinlog --read-from-remote-server --raw`"
+                .to_owned(),
+        ),
+        Some(_) | None => Err("it is no binlog file".to_owned()),
+    }
+}
+
+fn damaged(position: u64) -> String {
+    format!("at position {position}: the event does not match its checksum")
+}
+
+fn misplaced(error: &BoundaryError) -> String {
+    match error {
+        BoundaryError::Anonymous | BoundaryError::Outside(_) => {
+            "a transaction without a GTID: begin with a file that was written with gtid_mode=ON"
+                .to_owned()
+        }
+        BoundaryError::Open(gtid, _) => format!("transaction {gtid} has no end"),
+        BoundaryError::Malformed(..) => error.to_string(),
+    }
+}

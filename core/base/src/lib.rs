@@ -1,0 +1,13 @@
+//! Provides what every other core crate needs: identifiers, a byte reader, checksums, buffers and
+//! format versions.
+
+#![forbid(unsafe_code)]
+
+pub mod buffers;
+pub mod checksum;
+pub mod fingerprint;
+pub mod planted;
+pub mod reader;
+pub mod sealed;
+pub mod types;
+pub mod version;

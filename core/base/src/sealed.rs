@@ -1,0 +1,15 @@
+//! Holds a secret in encrypted form, so that the core never sees the plain text.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Bytes that only the shell can read: encrypted under the cluster's secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sealed(pub Vec<u8>);
+
+impl fmt::Debug for Sealed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sealed(..)")
+    }
+}

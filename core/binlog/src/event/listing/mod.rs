@@ -1,0 +1,133 @@
+//! What an event is called and says: the columns `Event_type` and `Info` of SHOW BINLOG EVENTS, as MySQL 9.7
+//! fills them.
+//!
+//! ```
+//! # use Listing;
+//! # let events: Vec<&[u8]> = Vec::new();
+//! let mut listing = Listing::default();
+//! // The file's FORMAT_DESCRIPTION comes first, also when rows from a later position are wanted.
+//! for event in events {
+//!     let row = listing.describe(event);
+//!     // MySQL adds a row for each event of a compressed transaction. `Pos` and `End_log_pos` of these rows
+//!     // are where the compressed event ends, and each counts for LIMIT.
+//!     for row in listing.inside(event) {}
+//! }
+//! ```
+//!
+//! Of a long event the first [`FIRST_BYTES`] say as much as the whole.
+
+mod info;
+mod inside;
+mod user_var;
+
+use super::{Checksum, FormatDescription, HEADER_LEN, Header, kind};
+pub use inside::Inside;
+
+/// The longest `info`. MySQL has no such bound: a statement may be as long as an event.
+pub const INFO_BYTES_MAX: usize = 16 << 10;
+
+/// So much of an event makes a whole `info`: what comes before a statement is shorter than 64 KiB, and
+/// PREVIOUS_GTIDS has at most 11 bytes for each of the text.
+pub const FIRST_BYTES: usize = 256 << 10;
+
+/// Describes the events of one file.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Listing {
+    /// What the file's events end with; CRC32 until its FORMAT_DESCRIPTION says otherwise.
+    checksum: Checksum,
+}
+
+/// What one row says of an event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// `Event_type`.
+    pub kind: &'static str,
+    /// `Server_id`.
+    pub server_id: u32,
+    /// `Info`: at most [`INFO_BYTES_MAX`]. Bytes that are not UTF-8 are replaced; MySQL sends them as they
+    /// are.
+    pub info: String,
+}
+
+impl Listing {
+    /// Describes the next event, given whole or by its first bytes. An event that cannot be read has no info;
+    /// MySQL ends the list there with error 1220.
+    pub fn describe(&mut self, event: &[u8]) -> Listed {
+        if let Ok(format) = FormatDescription::parse(event) {
+            self.checksum = format.checksum;
+        }
+        describe(event, self.checksum)
+    }
+
+    /// The events inside of a compressed transaction, read one by one; nothing for other events.
+    pub fn inside<'a>(&self, event: &'a [u8]) -> Inside<'a> {
+        Inside::new(event, self.checksum)
+    }
+}
+
+fn describe(event: &[u8], checksum: Checksum) -> Listed {
+    let Some(head) = Header::parse(event) else {
+        return Listed {
+            kind: name(kind::UNKNOWN),
+            server_id: 0,
+            info: String::new(),
+        };
+    };
+    Listed {
+        kind: name(head.kind),
+        server_id: head.server_id,
+        info: info::info(&head, event, checksum),
+    }
+}
+
+/// The body of an event, or as much of it as there is.
+fn body<'a>(head: &Header, event: &'a [u8], checksum: Checksum) -> &'a [u8] {
+    // A format description has its checksum always.
+    let trailer = match head.kind {
+        kind::FORMAT_DESCRIPTION => Checksum::Crc32,
+        _ => checksum,
+    };
+    let end = (head.len as usize).saturating_sub(trailer.trailer_len());
+    event
+        .get(HEADER_LEN..end.min(event.len()))
+        .unwrap_or_default()
+}
+
+fn name(of: u8) -> &'static str {
+    match of {
+        kind::START_V3 => "Start_v3",
+        kind::QUERY => "Query",
+        kind::STOP => "Stop",
+        kind::ROTATE => "Rotate",
+        kind::INTVAR => "Intvar",
+        kind::APPEND_BLOCK => "Append_block",
+        kind::DELETE_FILE => "Delete_file",
+        kind::RAND => "RAND",
+        kind::USER_VAR => "User var",
+        kind::FORMAT_DESCRIPTION => "Format_desc",
+        kind::XID => "Xid",
+        kind::BEGIN_LOAD_QUERY => "Begin_load_query",
+        kind::EXECUTE_LOAD_QUERY => "Execute_load_query",
+        kind::TABLE_MAP => "Table_map",
+        kind::WRITE_ROWS_V1 => "Write_rows_v1",
+        kind::UPDATE_ROWS_V1 => "Update_rows_v1",
+        kind::DELETE_ROWS_V1 => "Delete_rows_v1",
+        kind::INCIDENT => "Incident",
+        kind::HEARTBEAT | kind::HEARTBEAT_V2 => "Heartbeat",
+        kind::IGNORABLE => "Ignorable",
+        kind::ROWS_QUERY => "Rows_query",
+        kind::WRITE_ROWS => "Write_rows",
+        kind::UPDATE_ROWS => "Update_rows",
+        kind::DELETE_ROWS => "Delete_rows",
+        kind::GTID => "Gtid",
+        kind::ANONYMOUS_GTID => "Anonymous_Gtid",
+        kind::PREVIOUS_GTIDS => "Previous_gtids",
+        kind::TRANSACTION_CONTEXT => "Transaction_context",
+        kind::VIEW_CHANGE => "View_change",
+        kind::XA_PREPARE => "XA_prepare",
+        kind::PARTIAL_UPDATE_ROWS => "Update_rows_partial",
+        kind::TRANSACTION_PAYLOAD => "Transaction_payload",
+        kind::GTID_TAGGED => "Gtid_tagged_log_event",
+        _ => "Unknown",
+    }
+}

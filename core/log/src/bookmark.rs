@@ -1,0 +1,54 @@
+//! A copy of a recent checkpoint, kept outside of the index. With it a node that lacks its index starts at
+//! the end of its log, and makes the index while it runs. Its loss costs only time.
+
+use bytes::Bytes;
+use kingbus_base::checksum::crc32c;
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::SegmentId;
+
+use super::record::{Kind, RECORD_HEADER_LEN, RecordHeader};
+use crate::state::index::{Checkpoint, IndexOp};
+
+/// Picks the first checkpoint of each segment from what a node puts into its index.
+#[derive(Debug, Default)]
+pub struct Bookmarks {
+    segment: SegmentId,
+}
+
+impl Bookmarks {
+    /// What is to be kept in the place of the last bookmark, also while the index takes no puts.
+    pub fn next(&mut self, ops: &[IndexOp]) -> Option<Vec<u8>> {
+        let checkpoint = ops.iter().rev().find_map(|op| match op {
+            IndexOp::Checkpoint(checkpoint) if checkpoint.segment > self.segment => {
+                Some(checkpoint)
+            }
+            _ => None,
+        })?;
+        self.segment = checkpoint.segment;
+        let mut bytes = checkpoint.encode();
+        bytes.extend(crc32c(&bytes).to_le_bytes());
+        Some(bytes)
+    }
+}
+
+/// The checkpoint of a bookmark that is sound, and is of this log: it may have outlived the log that it was
+/// made of. Where two logs have an entry of the same index and term, they are the same up to there.
+pub(super) fn checkpoint(
+    bookmark: &[u8],
+    read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, String>,
+) -> Option<Checkpoint> {
+    let (bytes, crc) = bookmark.split_last_chunk()?;
+    if crc32c(bytes).to_le_bytes() != *crc && !planted(Bug::BookmarkUnchecked) {
+        return None;
+    }
+    let checkpoint = Checkpoint::decode(bytes).ok()?;
+    let (segment, last) = (checkpoint.segment, checkpoint.applied.index);
+    let offset = checkpoint.offset.checked_sub(RECORD_HEADER_LEN)?;
+    let header = RecordHeader::parse(&read(segment, offset, RECORD_HEADER_LEN as usize).ok()?)?;
+    let mut terms = checkpoint.terms.iter();
+    let (_, term) = terms.rfind(|(first, _)| *first <= header.index)?;
+    let is_there = (header.kind, header.segment, header.offset) == (Kind::Entry, segment, offset)
+        && (last..=last.next()).contains(&header.index)
+        && header.term == *term;
+    (is_there || planted(Bug::ForeignBookmarkBelieved)).then_some(checkpoint)
+}

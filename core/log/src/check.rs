@@ -1,0 +1,288 @@
+//! Holds the segments against the index.
+//!
+//! ```text
+//! | header, hard state, beginning | entry 7 | entry 8 | hard state, seal || header, .. | entry 9 |
+//! '------------- gap -------------'                   '------- gap ------''---- gap ---'
+//! ```
+//!
+//! The index says where each entry lies, so a check finds its way behind any damage. All that lies between
+//! two entries is a gap, replaced entries too. A gap counts to the entry behind it.
+
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Index, SegmentId, Span};
+use kingbus_binlog::gtid::GtidSet;
+use serde::{Deserialize, Serialize};
+
+use super::chore::{Place, Settled, Store, batch, record_end, record_start};
+use super::pages::Pages;
+use super::record::{Kind, SEGMENT_HEADER_LEN, header_crc};
+use super::scan::{UNCHAINED, wrong_header};
+use crate::state::index::{BinlogFile, Row};
+
+/// What a check found.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Checked {
+    /// The first entry that was read.
+    pub first: Index,
+    /// The last one.
+    pub last: Index,
+    /// Bytes of their bodies.
+    pub bytes: u64,
+    /// What is damaged, ascending.
+    pub flaws: Vec<Flaw>,
+    /// The entries whose bodies must come from elsewhere.
+    pub lacking: Vec<Row>,
+    /// Their binlog file.
+    pub file: Option<BinlogFile>,
+}
+
+/// Damage in entries that follow each other, or in the gaps before them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flaw {
+    /// The first entry.
+    pub first: Index,
+    /// The last one.
+    pub last: Index,
+    /// The first bad record.
+    pub place: Place,
+    /// What is wrong with it.
+    pub what: String,
+    /// The segment of the last bad record.
+    pub reaches: SegmentId,
+    /// The first and the last body that cannot be read.
+    pub bodies: Option<(Span, Span)>,
+    /// The transactions in such bodies.
+    pub gtids: GtidSet,
+}
+
+impl Flaw {
+    /// Whether a body lies in it.
+    pub fn covers(&self, span: Span) -> bool {
+        self.bodies
+            .is_some_and(|(first, last)| (first..=last).contains(&span))
+    }
+}
+
+/// What is checked, and rewritten, as a whole.
+pub(super) enum Stretch {
+    Entry(Row),
+    Gap(Gap),
+}
+
+/// What lies before an entry, in one segment.
+pub(super) struct Gap {
+    pub(super) before: Index,
+    pub(super) from: Place,
+    /// None: up to the seal.
+    pub(super) to: Option<u64>,
+}
+
+/// The stretches of one chore, in the order of the log.
+pub(super) struct Walk {
+    /// The entry before them.
+    pub(super) before: Option<Row>,
+    pub(super) stretches: Vec<Stretch>,
+    last: Index,
+}
+
+impl Walk {
+    /// Error: the index fails.
+    pub(super) fn new(
+        log: &Settled,
+        store: &mut dyn Store,
+        first: Index,
+        last: Index,
+    ) -> Result<Walk, String> {
+        let rows = batch(log, store, first, last)?;
+        let before = match first > log.first {
+            true => batch(log, store, Index(first.0 - 1), Index(first.0 - 1))?.pop(),
+            false => None,
+        };
+        let mut at = match (&before, log.first_segment) {
+            (Some(row), _) => record_end(row.span),
+            (None, Some(segment)) => (segment, 0),
+            (None, None) => (rows.first().map_or(log.end.0, |row| row.span.segment), 0),
+        };
+        let next = Index(first.0 + rows.len() as u64);
+        let mut walk = Walk {
+            before,
+            stretches: Vec::new(),
+            last: Index(next.0 - 1),
+        };
+        for row in rows {
+            walk.add_gaps(store, row.index, at, record_start(row.span));
+            at = record_end(row.span);
+            walk.stretches.push(Stretch::Entry(row));
+        }
+        if log.applied < next && next <= last {
+            walk.add_gaps(store, next, at, log.end);
+            walk.last = next;
+        }
+        Ok(walk)
+    }
+
+    fn add_gaps(&mut self, store: &mut dyn Store, before: Index, mut from: Place, to: Place) {
+        let mut add = |from, to| self.stretches.push(Stretch::Gap(Gap { before, from, to }));
+        if from.0 < to.0 && from.1 > 0 {
+            add(from, None);
+            from = (SegmentId(from.0.0 + 1), 0);
+        }
+        if from.0 < to.0 {
+            // A number is left out where a crash tore the head of its segment.
+            let all = store.segments().unwrap_or_default().into_iter();
+            all.filter(|id| (from.0..to.0).contains(id))
+                .for_each(|id| add((id, 0), None));
+            from = (to.0, 0);
+        }
+        if from < to {
+            add(from, Some(to.1));
+        }
+    }
+}
+
+impl Gap {
+    /// Reads it, behind a header with the checksum `previous`, if that is known. Returns the checksum of its
+    /// last header. Error: the offset of a bad record, and what is wrong.
+    pub(super) fn check(
+        &self,
+        log: &Settled,
+        pages: &mut Pages<'_>,
+        mut previous: Option<u32>,
+    ) -> Result<Option<u32>, (u64, String)> {
+        let (segment, mut offset) = self.from;
+        if offset == 0 {
+            let head = pages
+                .get(self.from, SEGMENT_HEADER_LEN as usize)
+                .map_err(|what| (0, what))?;
+            if let Some(what) = wrong_header(&head, log.cluster, segment) {
+                return Err((0, what.to_string()));
+            }
+            (offset, previous) = (SEGMENT_HEADER_LEN, Some(header_crc(&head)));
+        }
+        while self.to.is_none_or(|to| offset < to) {
+            let header = pages
+                .header((segment, offset))
+                .map_err(|what| (offset, what))?;
+            pages.body(&header).map_err(|what| (offset, what))?;
+            if previous
+                .replace(header.crc())
+                .is_some_and(|crc| crc != header.previous)
+            {
+                return Err((offset, UNCHAINED.to_owned()));
+            }
+            offset += header.record_len();
+            if header.kind == Kind::Seal {
+                break;
+            }
+        }
+        let leads_on = |to| {
+            let next = ((segment, to) < log.end)
+                .then(|| pages.header((segment, to)).ok())
+                .flatten();
+            offset == to && next.is_none_or(|next| Some(next.previous) == previous)
+        };
+        match self.to.is_none_or(leads_on) {
+            true => Ok(previous),
+            false => Err((
+                self.from.1,
+                "records that do not lead to the next entry".to_owned(),
+            )),
+        }
+    }
+}
+
+/// Reads entries, the gaps before them, and all that the index has of them. Error: the index fails.
+pub(super) fn check(
+    log: &Settled,
+    store: &mut dyn Store,
+    first: Index,
+    last: Index,
+) -> Result<Checked, String> {
+    let Walk {
+        before,
+        stretches,
+        last,
+    } = Walk::new(log, store, first, last)?;
+    let mut at = last;
+    while let Some(found) = store
+        .checkpoint(at)?
+        .filter(|found| found.applied.index >= first)
+    {
+        at = Index(found.applied.index.0 - 1);
+    }
+    let file = store.file(first)?;
+    let mut checked = Checked {
+        first,
+        last,
+        bytes: 0,
+        flaws: Vec::new(),
+        lacking: Vec::new(),
+        file,
+    };
+    let mut pages = Pages::new(store);
+    let mut previous = before.and_then(|row| Some(pages.header_of(&row).ok()?.crc()));
+    for stretch in stretches {
+        previous = match stretch {
+            Stretch::Entry(row) => checked.entry(&mut pages, row, previous),
+            Stretch::Gap(_) if planted(Bug::GapsNotChecked) => None,
+            Stretch::Gap(gap) => {
+                gap.check(log, &mut pages, previous)
+                    .unwrap_or_else(|(offset, what)| {
+                        checked.flaw(gap.before, (gap.from.0, offset), what);
+                        None
+                    })
+            }
+        };
+    }
+    Ok(checked)
+}
+
+impl Checked {
+    /// Returns the checksum of the entry's header, if the entry can be read.
+    fn entry(&mut self, pages: &mut Pages<'_>, row: Row, previous: Option<u32>) -> Option<u32> {
+        let (span, place) = (row.span, record_start(row.span));
+        self.bytes += u64::from(span.len);
+        match pages.entry(&row) {
+            Ok((header, _)) => {
+                if previous.is_some_and(|crc| crc != header.previous) {
+                    self.flaw(row.index, place, UNCHAINED.to_owned());
+                }
+                Some(header.crc())
+            }
+            Err(what) => {
+                let flaw = self.flaw(row.index, place, what);
+                if let Some(chunk) = row.chunk() {
+                    flaw.gtids.union(&chunk.gtids);
+                }
+                if span.len > 0 {
+                    flaw.bodies = Some((flaw.bodies.map_or(span, |(first, _)| first), span));
+                    self.lacking.push(row);
+                }
+                None
+            }
+        }
+    }
+
+    /// Extends the last flaw, or begins one.
+    fn flaw(&mut self, entry: Index, place: Place, what: String) -> &mut Flaw {
+        let (first, last, reaches) = (entry, entry, place.0);
+        if self
+            .flaws
+            .last()
+            .is_none_or(|flaw| flaw.last.next() < entry)
+        {
+            self.flaws.push(Flaw {
+                first,
+                last,
+                place,
+                what,
+                reaches,
+                bodies: None,
+                gtids: GtidSet::new(),
+            });
+        }
+        let flaw = self.flaws.last_mut().expect("there is one");
+        (flaw.last, flaw.reaches) = (last, reaches);
+        flaw
+    }
+}

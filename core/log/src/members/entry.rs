@@ -1,0 +1,67 @@
+//! A change of the members, as the log has it.
+
+use kingbus_base::version::{Unreadable, Version};
+use protobuf::Message as _;
+use raft_proto::eraftpb::ConfChangeV2;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::Members;
+use crate::state::stored::{self, first, second};
+
+/// A change of the configuration, as an entry of the log.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Reconfiguration {
+    /// What it makes of the membership.
+    pub members: Members,
+    /// What it is for Raft.
+    pub change: ConfChangeV2,
+}
+
+impl Eq for Reconfiguration {}
+
+impl Serialize for Reconfiguration {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(&self.encode())
+    }
+}
+
+impl<'de> Deserialize<'de> for Reconfiguration {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let body = Vec::<u8>::deserialize(from)?;
+        Reconfiguration::decode(&body, Version::LAST).map_err(serde::de::Error::custom)
+    }
+}
+
+impl Reconfiguration {
+    /// The body of an entry of Raft's type `EntryConfChangeV2`: Raft's own encoding, whose context is a
+    /// version byte and the members (postcard). It has the first version's form if that can say it.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut change = self.change.clone();
+        let context = match self.members.future_voters().next() {
+            None => stored::encode(&[1], &first::members(&self.members)),
+            Some(_) => stored::encode(&[2], &second::Members::from(&self.members)),
+        };
+        change.set_context(context.into());
+        change
+            .write_to_bytes()
+            .expect("a change of the configuration is always encodable")
+    }
+
+    /// Reads what [`encode`](Self::encode) made.
+    pub fn decode(body: &[u8], knows: Version) -> Result<Reconfiguration, Unreadable> {
+        let malformed = || Unreadable::from("a malformed change of the members");
+        let mut change = ConfChangeV2::parse_from_bytes(body).map_err(|_| malformed())?;
+        let context = change.take_context();
+        let members: Members = match stored::version("a change of the members", &context, 1, knows)?
+        {
+            (Version::FIRST, members) => stored::decode::<Vec<first::Member>>(members)?.into(),
+            (_, members) => stored::decode::<second::Members>(members)?.into(),
+        };
+        let right =
+            members.all.is_sorted_by(|a, b| a.id < b.id) && members.voters().next().is_some();
+        match right {
+            true => Ok(Reconfiguration { members, change }),
+            false => Err(malformed()),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Single records, read from a store of which any part may be damaged.
+
+use bytes::Bytes;
+
+use super::chore::{Place, Store, record_start};
+use super::record::{Kind, RECORD_HEADER_LEN, RecordHeader};
+use crate::state::index::Row;
+
+/// Bytes read at once.
+const AHEAD_BYTES: usize = 256 << 10;
+
+/// Reads ahead. Errors say what is wrong with a record.
+pub(super) struct Pages<'a> {
+    store: &'a mut dyn Store,
+    start: Place,
+    bytes: Bytes,
+    /// A read failed. Only what is needed is read from then on: a bad sector takes no neighbour with it.
+    is_careful: bool,
+}
+
+impl Pages<'_> {
+    pub(super) fn new(store: &mut dyn Store) -> Pages<'_> {
+        Pages {
+            store,
+            start: Place::default(),
+            bytes: Bytes::new(),
+            is_careful: false,
+        }
+    }
+
+    /// Exactly so many bytes.
+    pub(super) fn get(&mut self, at: Place, len: usize) -> Result<Bytes, String> {
+        let end = (self.start.0, self.start.1 + self.bytes.len() as u64);
+        if at < self.start || end < (at.0, at.1 + len as u64) {
+            let ahead = if self.is_careful {
+                len
+            } else {
+                len.max(AHEAD_BYTES)
+            };
+            self.bytes = match self.store.read(at, ahead) {
+                Err(_) if ahead > len => {
+                    self.is_careful = true;
+                    self.store.read(at, len)?
+                }
+                read => read?,
+            };
+            self.start = at;
+        }
+        let from = (at.1 - self.start.1) as usize;
+        match from + len <= self.bytes.len() {
+            true => Ok(self.bytes.slice(from..from + len)),
+            false => Err("the file is shorter than the record".to_owned()),
+        }
+    }
+
+    /// The header that was written to a place.
+    pub(super) fn header(&mut self, at: Place) -> Result<RecordHeader, String> {
+        match RecordHeader::parse(&self.get(at, RECORD_HEADER_LEN as usize)?) {
+            Some(header) if (header.segment, header.offset) == at => Ok(header),
+            Some(_) => Err("a record of another place".to_owned()),
+            None => Err("a record header with a wrong checksum".to_owned()),
+        }
+    }
+
+    /// The body that was written behind a header.
+    pub(super) fn body(&mut self, header: &RecordHeader) -> Result<Bytes, String> {
+        let body = self.get(
+            (header.segment, header.offset + RECORD_HEADER_LEN),
+            header.len as usize,
+        )?;
+        match header.body_is(&body) {
+            true => Ok(body),
+            false => Err("a record body with a wrong checksum".to_owned()),
+        }
+    }
+
+    /// The header of an entry.
+    pub(super) fn header_of(&mut self, row: &Row) -> Result<RecordHeader, String> {
+        let header = self.header(record_start(row.span))?;
+        match (header.kind, header.index, header.term, header.len)
+            == (Kind::Entry, row.index, row.term, row.span.len)
+        {
+            true => Ok(header),
+            false => Err("another record than the index names".to_owned()),
+        }
+    }
+
+    /// Header and body of an entry.
+    pub(super) fn entry(&mut self, row: &Row) -> Result<(RecordHeader, Bytes), String> {
+        let header = self.header_of(row)?;
+        Ok((header, self.body(&header)?))
+    }
+}

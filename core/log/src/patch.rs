@@ -1,0 +1,244 @@
+//! Rewrites damaged records where they lie, in sealed segments.
+//!
+//! An entry gets its body back, at the same offset. A gap becomes padding: a later segment has what counts of
+//! it, the hard state and the beginning. A new header is made to have the checksum that the next record
+//! names, so no sound neighbour is touched, and a crash in between leaves no more damage than there was.
+
+use bytes::Bytes;
+use kingbus_base::buffers::BLOCK_BYTES;
+use kingbus_base::checksum::crc32c;
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Index, Term};
+use raft_proto::eraftpb::EntryType;
+
+use super::check::{Checked, Gap, Stretch, Walk, check};
+use super::chore::{Place, Settled, Spare, Store, record_end, record_start};
+use super::pages::Pages;
+use super::record::{
+    Kind, PATCHED, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader, header_crc,
+};
+use crate::state::index::{Content, Row};
+
+/// The longest body of padding.
+static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
+
+/// Bytes that follow each other. They are written at once: a disk replaces a bad block only as a whole.
+struct Write {
+    at: Place,
+    end: Place,
+    parts: Vec<Bytes>,
+}
+
+struct Patch<'a> {
+    log: &'a Settled,
+    pages: Pages<'a>,
+    /// The checksum of the header before the next stretch, if it is known.
+    previous: Option<u32>,
+    writes: Vec<Write>,
+}
+
+/// Repairs what it can of these entries, and returns what is left. Error: the index fails.
+pub(super) fn patch(
+    log: &Settled,
+    store: &mut dyn Store,
+    (first, last): (Index, Index),
+    spares: &[Spare],
+) -> Result<Checked, String> {
+    let walk = Walk::new(log, store, first, last)?;
+    let mut pages = Pages::new(store);
+    let previous = walk
+        .before
+        .and_then(|row| Some(pages.header_of(&row).ok()?.crc()));
+    let mut patch = Patch {
+        log,
+        pages,
+        previous,
+        writes: Vec::new(),
+    };
+    for stretch in &walk.stretches {
+        match stretch {
+            Stretch::Entry(row) if row.span.segment < log.open => patch.entry(row, spares),
+            Stretch::Gap(gap) if gap.from.0 < log.open => patch.gap(gap),
+            Stretch::Entry(_) | Stretch::Gap(_) => break,
+        }
+    }
+    let Patch { writes, .. } = patch;
+    let written = writes
+        .into_iter()
+        .try_for_each(|write| write.to(store, !spares.is_empty()));
+    let mut checked = check(log, store, first, last)?;
+    if let (Err(error), Some(flaw)) = (written, checked.flaws.first_mut()) {
+        flaw.what = format!("{}, and it cannot be written: {error}", flaw.what);
+    }
+    Ok(checked)
+}
+
+impl Write {
+    /// A bad block may reach beyond the end. Its rest is given up only where other copies exist.
+    fn to(mut self, store: &mut dyn Store, has_copies: bool) -> Result<(), String> {
+        let (written, rest) = (store.write(self.at, &self.parts), rest_of_block(self.end.1));
+        if written.is_ok() || !has_copies || store.read(self.end, rest.len()).is_ok() {
+            return written;
+        }
+        self.parts.push(rest);
+        store.write(self.at, &self.parts)
+    }
+}
+
+impl Patch<'_> {
+    fn entry(&mut self, row: &Row, spares: &[Spare]) {
+        let old = self.pages.header_of(row).ok();
+        let own = old.and_then(|old| self.pages.body(&old).ok());
+        let previous = std::mem::replace(&mut self.previous, old.map(|old| old.crc()));
+        let chained = old.filter(|old| previous.is_none_or(|crc| crc == old.previous));
+        if chained.is_some() && own.is_some() {
+            return;
+        }
+        let Some(body) = own.or_else(|| proved(row, old, spares)) else {
+            return;
+        };
+        let entry_type = match row.content {
+            Content::Members if !planted(Bug::PatchForgetsType) => EntryType::EntryConfChangeV2,
+            Content::Members | Content::Empty | Content::Command | Content::Chunk(_) => {
+                EntryType::EntryNormal
+            }
+        };
+        let new = RecordHeader {
+            kind: Kind::Entry,
+            entry_type: entry_type as u8,
+            term: row.term,
+            index: row.index,
+            ..padding(record_start(row.span), row.index, previous, &body)
+        };
+        let header = chained.unwrap_or_else(|| self.leading_to(new, record_end(row.span)));
+        self.record(&header, body);
+    }
+
+    fn gap(&mut self, gap: &Gap) {
+        if let Ok(crc) = gap.check(self.log, &mut self.pages, self.previous) {
+            self.previous = crc;
+            return;
+        }
+        let ((segment, mut offset), commit) = (gap.from, Index(gap.before.0 - 1));
+        if offset == 0 {
+            let Settled { cluster, disk, .. } = *self.log;
+            let head = SegmentHeader {
+                cluster,
+                segment,
+                first_index: gap.before,
+                disk,
+            }
+            .encode();
+            (offset, self.previous) = (SEGMENT_HEADER_LEN, Some(header_crc(&head)));
+            self.add(gap.from, [head]);
+        }
+        let Some(to) = gap.to else {
+            let seal = RecordHeader {
+                kind: Kind::Seal,
+                ..padding((segment, offset), commit, self.previous, &[])
+            };
+            self.record(&seal, Bytes::new());
+            offset += RECORD_HEADER_LEN;
+            return self.add((segment, offset), [rest_of_block(offset)]);
+        };
+        while offset < to {
+            let room = to - offset - RECORD_HEADER_LEN;
+            let is_last = room <= ZEROS.len() as u64;
+            let body = zeros(if is_last {
+                room
+            } else {
+                ZEROS.len() as u64 - RECORD_HEADER_LEN
+            });
+            let header = padding((segment, offset), commit, self.previous, &body);
+            let header = if is_last {
+                self.leading_to(header, (segment, to))
+            } else {
+                header
+            };
+            offset += header.record_len();
+            self.record(&header, body);
+        }
+    }
+
+    /// The header with the checksum that the next one names. If that is damaged, it follows this one later.
+    fn leading_to(&mut self, header: RecordHeader, next: Place) -> RecordHeader {
+        match self.pages.header(next) {
+            Ok(next) if !planted(Bug::PatchBreaksChain) => header.with_crc(next.previous),
+            Ok(_) | Err(_) => header,
+        }
+    }
+
+    fn record(&mut self, header: &RecordHeader, body: Bytes) {
+        let aligned = zeros(header.record_len() - RECORD_HEADER_LEN - u64::from(header.len));
+        self.previous = Some(header.crc());
+        self.add(
+            (header.segment, header.offset),
+            [Bytes::copy_from_slice(&header.encode()), body, aligned],
+        );
+    }
+
+    fn add(&mut self, at: Place, parts: impl IntoIterator<Item = Bytes>) {
+        if self.writes.last().is_none_or(|last| last.end != at) {
+            self.writes.push(Write {
+                at,
+                end: at,
+                parts: Vec::new(),
+            });
+        }
+        let write = self.writes.last_mut().expect("there is one");
+        for part in parts {
+            write.end.1 += part.len() as u64;
+            write.parts.push(part);
+        }
+    }
+}
+
+/// The body of an entry, if a spare matches all that is left of it: its row, and perhaps its header.
+fn proved(row: &Row, old: Option<RecordHeader>, spares: &[Spare]) -> Option<Bytes> {
+    if row.span.len == 0 {
+        return Some(Bytes::new());
+    }
+    let is_right = |spare: &&Spare| {
+        spare.fits(row)
+            && old.is_none_or(|old| old.body_crc == spare.crc)
+            && crc32c(&spare.body) == spare.crc
+    };
+    spares.iter().find(is_right).map(|spare| spare.body.clone())
+}
+
+impl Spare {
+    /// Whether it is meant for this entry.
+    pub fn fits(&self, row: &Row) -> bool {
+        (self.index, self.term, self.body.len()) == (row.index, row.term, row.span.len as usize)
+    }
+}
+
+fn padding(
+    (segment, offset): Place,
+    commit: Index,
+    previous: Option<u32>,
+    body: &[u8],
+) -> RecordHeader {
+    RecordHeader {
+        len: body.len() as u32,
+        kind: Kind::Padding,
+        entry_type: PATCHED,
+        segment,
+        term: Term(0),
+        index: Index(0),
+        commit,
+        durable: offset,
+        opening: 0,
+        body_crc: crc32c(body),
+        previous: previous.unwrap_or(0),
+        offset,
+    }
+}
+
+fn rest_of_block(offset: u64) -> Bytes {
+    zeros(offset.next_multiple_of(BLOCK_BYTES) - offset)
+}
+
+fn zeros(len: u64) -> Bytes {
+    Bytes::from_static(&ZEROS[..len as usize])
+}

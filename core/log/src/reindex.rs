@@ -1,0 +1,128 @@
+//! Makes the index anew while the log grows: a recovery, a few segments at a time. Each part goes on from the
+//! last checkpoint of the part before it.
+
+use std::cell::RefCell;
+
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Index, SegmentId};
+use kingbus_base::version::Version;
+use serde::{Deserialize, Serialize};
+
+use super::beginning::beginning;
+use super::chore::{CHORE_ROWS_MAX, Done, Place, Settled, Store};
+use super::recovery::Recovery;
+use crate::state::base::Base;
+use crate::state::index::IndexOp;
+
+/// Segments that one part reads for the first time. The node's puts wait meanwhile.
+const SEGMENTS_MAX: u64 = 4;
+
+/// How far a new index is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reindexed {
+    /// The last segment that was read.
+    pub last: SegmentId,
+    /// Those before this one have only purged entries. They give no checkpoint to go on from, and are not
+    /// deleted before there is an index.
+    pub needed: SegmentId,
+}
+
+/// Makes the next part. Error: the new index fails, too.
+pub(super) fn reindex(
+    log: &Settled,
+    store: &mut dyn Store,
+    before: Option<Reindexed>,
+    durable: Place,
+    checkpoint_bytes: u64,
+) -> Result<Done, String> {
+    if before.is_none() {
+        store.clear_index()?;
+    }
+    let (mut ids, checkpoint) = (store.segments()?, store.checkpoint(Index(u64::MAX))?);
+    // The segment that tells of the last purge may lie behind entries that are not applied.
+    let durable = if planted(Bug::NewIndexMissesPurge) {
+        log.end
+    } else {
+        durable
+    };
+    ids.retain(|id| (*id, 0) < durable);
+    let begins = beginning(log.cluster, &ids, &mut |id, offset, len| {
+        store.read((id, offset), len)
+    });
+    ids.retain(|id| (*id, 0) < log.end);
+    let base = begins.as_ref().and_then(|begins| begins.base.as_ref());
+    let first = base.map(Base::first);
+    let store = RefCell::new(store);
+    let read = |id, offset, len: usize| {
+        let len = if id == log.end.0 {
+            len.min(log.end.1.saturating_sub(offset) as usize)
+        } else {
+            len
+        };
+        store.borrow_mut().read((id, offset), len)
+    };
+    let indexed = checkpoint
+        .as_ref()
+        .map_or(SegmentId(0), |checkpoint| checkpoint.segment);
+    let mut recovery = Recovery::new(
+        log.cluster,
+        checkpoint_bytes,
+        begins,
+        checkpoint,
+        Version::LAST,
+    );
+    let mut needed = before.map_or(SegmentId(0), |before| before.needed);
+    if recovery.makes_index() {
+        // A purge may have overtaken the index.
+        needed = needed.max(indexed).max(recovery.from_segment());
+    }
+    let from = if recovery.makes_index() {
+        needed
+    } else {
+        recovery.from_segment()
+    };
+    let to = SegmentId(before.map_or(from, |before| before.last.max(from)).0 + SEGMENTS_MAX);
+    let (mut ops, mut taken) = (Vec::new(), Ok(()));
+    let mut put = |more| {
+        ops.extend(more);
+        if ops.len() >= CHORE_ROWS_MAX {
+            let ops = std::mem::take(&mut ops);
+            taken = taken.clone().and_then(|()| store.borrow_mut().put(ops));
+        }
+    };
+    for &id in ids.iter().filter(|id| (from..=to).contains(id)) {
+        let mut read = |offset, len| read(id, offset, len);
+        if let Err(damage) = recovery.segment(id, 0, id == log.end.0, &mut read, &mut put) {
+            return Ok(Done::Stuck(id, damage.to_string()));
+        }
+        // A lost write looks like a torn tail. An entry that it replaced must not be taken for applied.
+        if id == log.end.0 && !recovery.reaches(log.end) && !planted(Bug::NewIndexMissesLostWrite) {
+            let what = format!("segment {id} ends before offset {}", log.end.1);
+            return Ok(Done::Stuck(id, what));
+        }
+        if recovery.makes_index() && first.is_some_and(|first| recovery.last() < first) {
+            needed = SegmentId(id.0 + 1);
+        }
+    }
+    let is_last = to >= log.end.0;
+    if is_last && !planted(Bug::NewIndexEndsEarly) && !recovery.commit(log.applied, &mut put) {
+        return Ok(Done::Stuck(
+            log.end.0,
+            format!("the segments end before entry {}", log.applied),
+        ));
+    }
+    // The index has missed the node's word of a purge or a snapshot, if one came meanwhile.
+    ops.extend(
+        first
+            .filter(|_| is_last && !planted(Bug::NewIndexKeepsPurged))
+            .map(IndexOp::Forget),
+    );
+    let store = store.into_inner();
+    taken.and_then(|()| store.put(ops))?;
+    if is_last {
+        store.resume_index();
+    }
+    Ok(Done::Reindexed(
+        (!is_last).then_some(Reindexed { last: to, needed }),
+    ))
+}

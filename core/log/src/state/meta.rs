@@ -1,0 +1,196 @@
+//! What a node keeps in memory of an entry: everything but its payload.
+
+use kingbus_base::types::{Index, Span, Term};
+use kingbus_base::version::{Unreadable, Version};
+use kingbus_binlog::event::{self, FileMark, Header};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use raft_proto::eraftpb::{Entry, EntryType};
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{self, Command};
+use super::index::{ChunkRow, Content, Row};
+use crate::chunk::{self, Chunk, Transaction};
+use crate::members::Reconfiguration;
+
+/// The last transaction of a store, by which a source shows that it still has the history that it had. One
+/// that lost its end may give the number to another transaction, but not in the same microsecond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastTransaction {
+    /// Its GTID.
+    pub gtid: Gtid,
+    /// When the source committed it: microseconds since 1970.
+    pub committed_us: u64,
+}
+
+/// An entry without its payload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Meta {
+    /// What the index will say of it.
+    pub row: Row,
+    /// What it changes when it is applied, besides the executed set.
+    pub change: Change,
+    /// Its last transaction, where the source said when it was committed.
+    pub last: Option<LastTransaction>,
+}
+
+/// What an entry changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Nothing more.
+    None,
+    /// The catalog.
+    Command(Box<Command>),
+    /// The members.
+    Members(Box<Reconfiguration>),
+    /// It begins a binlog file.
+    File {
+        /// The file's name.
+        name: String,
+        /// How far the number in it is above the source's.
+        raise: u64,
+        /// Length of the format description event.
+        format_len: u32,
+        /// Length of format description and PREVIOUS_GTIDS.
+        header_len: u32,
+        /// What tells it from another one of the same name.
+        mark: FileMark,
+        /// Whether its events carry a CRC32.
+        checksum: bool,
+    },
+}
+
+impl Meta {
+    /// Whether a program that knows so many versions understands an entry.
+    pub fn check(entry: &Entry, knows: Version) -> Result<(), Unreadable> {
+        read_entry(entry, knows).map(|_| ())
+    }
+
+    /// Reads an entry. The error is that of [`check`](Self::check).
+    pub fn of(entry: &Entry, span: Span, knows: Version) -> Result<Meta, Unreadable> {
+        let (content, change, last) = read_entry(entry, knows)?;
+        let (index, term) = (Index(entry.index), Term(entry.term));
+        Ok(Meta {
+            row: Row {
+                index,
+                term,
+                span,
+                content,
+            },
+            change,
+            last,
+        })
+    }
+}
+
+/// What the index says of an entry, what it changes, and its last transaction.
+type Read = (Content, Change, Option<LastTransaction>);
+
+fn read_entry(entry: &Entry, knows: Version) -> Result<Read, Unreadable> {
+    match entry.entry_type {
+        EntryType::EntryNormal => read_body(&entry.data, knows),
+        EntryType::EntryConfChangeV2 => Reconfiguration::decode(&entry.data, knows)
+            .map(|entry| (Content::Members, Change::Members(Box::new(entry)), None)),
+        EntryType::EntryConfChange => Err(Unreadable::Later(
+            "a change of the configuration in a form that this program does not know".to_owned(),
+        )),
+    }
+}
+
+fn read_body(body: &[u8], knows: Version) -> Result<Read, Unreadable> {
+    let Some(kind) = body.first() else {
+        return Ok((Content::Empty, Change::None, None));
+    };
+    if *kind == catalog::KIND {
+        let mut command = Command::decode(body, knows)?;
+        if let Command::Schemas { new: Some(new), .. } = &mut command {
+            // It is payload, and is read from the log.
+            new.history = Vec::new();
+        }
+        return Ok((Content::Command, Change::Command(Box::new(command)), None));
+    }
+    if !chunk::is_chunk(body) {
+        let what = format!("an entry of kind {kind}, which this program does not know");
+        return Err(Unreadable::Later(what));
+    }
+    let chunk = Chunk::parse(body)?;
+    let events = &body[chunk.events_from as usize..chunk.events_to as usize];
+    let change = match file_header(&chunk, events) {
+        Some((format_len, header_len)) => Change::File {
+            name: chunk.file.clone(),
+            raise: chunk.raise,
+            format_len,
+            header_len,
+            mark: file_mark(events, format_len as usize, header_len as usize),
+            checksum: chunk.checksum,
+        },
+        None if chunk.begins_file => return Err("a chunk without the file header it names".into()),
+        None => Change::None,
+    };
+    let last = chunk.transactions.last().map(|last| LastTransaction {
+        gtid: last.gtid,
+        committed_us: last.commit_timestamp,
+    });
+    let last = last.filter(|last| last.committed_us > 0);
+    Ok((Content::Chunk(chunk_row(&chunk, events)), change, last))
+}
+
+/// Whether a ROTATE is the last of the events behind the last transaction.
+fn rotates(chunk: &Chunk, events: &[u8]) -> bool {
+    let last = chunk.transactions.last();
+    let mut at = last.map_or(0, |last| (last.offset + last.len) as usize);
+    let mut kind = None;
+    while let Some(head) = events.get(at..).and_then(Header::parse) {
+        kind = Some(head.kind);
+        at += head.len as usize;
+    }
+    kind == Some(event::kind::ROTATE)
+}
+
+/// Lengths of the format description, and of it with PREVIOUS_GTIDS, at the head of a file's first chunk.
+fn file_header(chunk: &Chunk, events: &[u8]) -> Option<(u32, u32)> {
+    if !chunk.begins_file {
+        return None;
+    }
+    let format = Header::parse(events)?;
+    if format.kind != event::kind::FORMAT_DESCRIPTION {
+        return None;
+    }
+    let rest = events.get(format.len as usize..)?;
+    let previous = Header::parse(rest).filter(|h| h.kind == event::kind::PREVIOUS_GTIDS);
+    let previous_len = previous.map_or(0, |h| h.len);
+    (previous_len as usize <= rest.len()).then_some((format.len, format.len + previous_len))
+}
+
+fn file_mark(events: &[u8], format_len: usize, header_len: usize) -> FileMark {
+    FileMark::of_format(&events[..format_len]).and_previous(&events[format_len..header_len])
+}
+
+fn chunk_row(chunk: &Chunk, events: &[u8]) -> ChunkRow {
+    ChunkRow {
+        part: chunk.part,
+        void: false,
+        begins_file: chunk.begins_file,
+        epoch: chunk.epoch,
+        file_ordinal: chunk.file_ordinal,
+        start_position: chunk.start_position,
+        end_position: chunk.end_position,
+        events_from: chunk.events_from,
+        events_to: chunk.events_to,
+        gtids: gtids(&chunk.transactions),
+        commits: chunk.commits,
+        rotates: rotates(chunk, events),
+    }
+}
+
+/// The GTIDs of a chunk's transactions: nearly always one run, or a few.
+fn gtids(transactions: &[Transaction]) -> GtidSet {
+    let follows = |a: &Transaction, b: &Transaction| {
+        a.gtid.tsid == b.gtid.tsid && a.gtid.gno + 1 == b.gtid.gno
+    };
+    let mut gtids = GtidSet::new();
+    for run in transactions.chunk_by(follows) {
+        let (first, last) = (run[0].gtid, run[run.len() - 1].gtid);
+        gtids.add_range(first.tsid, first.gno, last.gno);
+    }
+    gtids
+}

@@ -1,0 +1,405 @@
+//! What operators ask of a node.
+
+use std::collections::BTreeMap;
+
+use kingbus_api::limits::Limits;
+use kingbus_api::status::{ConsumerStatus, DiskStatus, MemberStatus, SourceStatus, Status};
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Coordinate, TICK_MS, Tick};
+use kingbus_base::version::Version;
+use kingbus_log::members::Role;
+use kingbus_log::state::catalog::{Command, SourceDefinition};
+use kingbus_log::state::consumers::ConsumerChange;
+use kingbus_protocol::encryption::Encryption;
+use serde::Serialize;
+
+use super::Node;
+use super::config::{REQUEST_MS_MAX, REQUESTS_MAX, SEGMENTS_FREE_MIN, STEADY_MS};
+use super::ingest::State;
+use super::port::{AdminEffect, AdminInput, Effect};
+use super::words::ForLeader;
+
+/// The role of a node that belongs to no cluster, not yet or no more.
+pub(super) const OUTSIDE: &str = "outside";
+
+/// Requests that wait for their entry: by number, the shell's token and when to give up.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Requests {
+    last: u64,
+    waiting: BTreeMap<u64, (u64, Tick)>,
+}
+
+impl Requests {
+    /// How many wait.
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+}
+
+impl Node {
+    pub(super) fn admin_input(&mut self, input: AdminInput) {
+        match input {
+            AdminInput::Status { token } => {
+                let status = Box::new(self.status());
+                self.out
+                    .push_back(Effect::Admin(AdminEffect::Status { token, status }));
+            }
+            AdminInput::SetSource { token, definition } => self.set_source(token, definition),
+            AdminInput::Follow { token, follow } => self.follow_asked(token, follow),
+            AdminInput::ChangeAccount { token, change } => self.change_account(token, change),
+            AdminInput::Files { token, from } => self.list_files(token, from),
+            AdminInput::Find { token, sought } => self.find(token, sought),
+            AdminInput::ChangeMembers { token, changes } => {
+                self.for_leader(token, ForLeader::ChangeMembers(changes));
+            }
+            AdminInput::Purge { token, to } => self.for_leader(token, ForLeader::Purge(to)),
+            AdminInput::HandOver { token } => self.for_leader(token, ForLeader::HandOver),
+            AdminInput::StepDown { token } => {
+                // The next start passes over damage before a checkpoint and a hard state.
+                self.checkpoint_now();
+                self.note_commit_when_idle();
+                self.hand_over_asked(token);
+            }
+            AdminInput::Spares { first, spares } => self.spares_came(None, first, spares),
+            AdminInput::Rejoin { token } => self.rejoin_asked(token),
+            AdminInput::Configured { limits, conduct } => {
+                (self.config.limits, self.config.conduct) = (limits, conduct);
+            }
+            AdminInput::Archive { trouble } => self.archive_trouble = trouble,
+            AdminInput::PurgeBefore { token, unix_s } => {
+                self.for_leader(token, ForLeader::PurgeBefore(unix_s));
+            }
+            AdminInput::SetLimits { token, limits } => self.set_limits(token, limits),
+            AdminInput::Consume { token, change } => self.consume(token, change),
+            AdminInput::Schemas { token } => self.tell_schemas(token),
+            AdminInput::SetSchemas { token, new } => self.set_schemas(token, new),
+            AdminInput::ChangeSuccession { token, change } => {
+                self.change_succession(token, change);
+            }
+            AdminInput::SwitchSource { token, to } => {
+                self.for_leader(token, ForLeader::SwitchSource(to));
+            }
+        }
+    }
+
+    /// Does what only the leader can, or says why not.
+    pub(super) fn lead_request(&mut self, token: u64, request: ForLeader) {
+        match request {
+            ForLeader::ChangeMembers(changes) => self.change_members(token, &changes),
+            ForLeader::Purge(to) => self.purge_asked(token, to),
+            ForLeader::PurgeBefore(unix_s) => self.purge_before_asked(token, unix_s),
+            ForLeader::SwitchSource(to) => self.switch_asked(token, to),
+            ForLeader::HandOver => self.hand_over_asked(token),
+        }
+    }
+
+    fn set_source(&mut self, token: u64, mut definition: Option<SourceDefinition>) {
+        if let Some(definition) = &mut definition
+            && self.applied.speaks == Version::FIRST
+            && definition.encryption == Encryption::default()
+        {
+            // Nothing else can be written yet.
+            definition.encryption = Encryption::of_first();
+        }
+        if definition.as_ref().map(SourceDefinition::version) > Some(self.applied.speaks) {
+            let text = "a compressed connection to the source needs that all members run this version of \
+                        kingbus: upgrade those that `kingbus status` names, or try again in a moment";
+            return self.refuse_request(token, text);
+        }
+        let (by, number) = (self.config.id.0, self.next_request());
+        let command = Command::SetSource {
+            by,
+            number,
+            definition,
+        };
+        self.request_command(token, number, &command);
+    }
+
+    fn follow_asked(&mut self, token: u64, follow: bool) {
+        if self.applied.speaks < Version::SECOND {
+            let text =
+                "a node of the cluster runs an older version, which cannot pause: upgrade it first";
+            return self.refuse_request(token, text);
+        }
+        if self.applied.catalog.source.is_none() {
+            let text = "no source is named: kingbus source set names one";
+            return self.refuse_request(token, text);
+        }
+        let (by, number) = (self.config.id.0, self.next_request());
+        self.request_command(token, number, &Command::Follow { by, number, follow });
+    }
+
+    fn set_limits(&mut self, token: u64, limits: Option<Limits>) {
+        if self.applied.speaks < Version::SECOND {
+            let text = "a node of the cluster runs an older version, which keeps binlog as its own \
+                        configuration says: upgrade it first";
+            return self.refuse_request(token, text);
+        }
+        let (by, number) = (self.config.id.0, self.next_request());
+        let command = Command::Keep { by, number, limits };
+        self.request_command(token, number, &command);
+    }
+
+    fn consume(&mut self, token: u64, change: ConsumerChange) {
+        let consumers = &self.applied.catalog.consumers;
+        let text = match &change {
+            _ if self.applied.speaks < Version::SECOND => {
+                "a node of the cluster runs an older version, which knows no consumers: upgrade it first"
+            }
+            ConsumerChange::Is(one) if !consumers.has_place_for(&one.name) => {
+                "there are 256 consumers, and no more can be: remove those that are gone"
+            }
+            ConsumerChange::Remove(name) if consumers.get(name).is_none() => {
+                "there is no consumer of this name"
+            }
+            ConsumerChange::Is(_) | ConsumerChange::Remove(_) => {
+                let (by, number) = (self.config.id.0, self.next_request());
+                let command = Command::Consume { by, number, change };
+                return self.request_command(token, number, &command);
+            }
+        };
+        self.refuse_request(token, text);
+    }
+
+    fn consumer_status(&self) -> Vec<ConsumerStatus> {
+        let last = self.applied.transactions();
+        let consumers = self.applied.catalog.consumers.iter();
+        let status = consumers.map(|consumer| ConsumerStatus {
+            name: consumer.name.clone(),
+            scn: consumer.scn,
+            behind: last.saturating_sub(consumer.scn.number()),
+            silent_s: self
+                .own_unix_s()
+                .map(|now| now.saturating_sub(consumer.said_s)),
+        });
+        status.collect()
+    }
+
+    /// Has a command carried out for an operator, who is answered then.
+    pub(super) fn request_command(&mut self, token: u64, number: u64, command: &Command) {
+        if self.requests.waiting.len() >= REQUESTS_MAX {
+            return self.refuse_request(token, "too many requests are waiting; try again later");
+        }
+        if !command.fits() {
+            let text = "too long for an entry of the log: names, password and GTID set together";
+            return self.refuse_request(token, text);
+        }
+        if self.propose_command(command) {
+            self.await_request(number, token);
+        } else {
+            self.refuse_request(
+                token,
+                "no leader is known to this node; try again, or ask another node",
+            );
+        }
+    }
+
+    /// A number for a request. Those of an earlier life of this node do not come again: what it drew at
+    /// random when it was opened is part of them.
+    pub(super) fn next_request(&mut self) -> u64 {
+        self.requests.last += 1;
+        (u64::from(self.config.opening) << 32) | self.requests.last
+    }
+
+    /// The request is answered when its entry is applied, or not in time.
+    pub(super) fn await_request(&mut self, number: u64, token: u64) {
+        let deadline = self.now.after_ms(REQUEST_MS_MAX);
+        self.requests.waiting.insert(number, (token, deadline));
+    }
+
+    pub(super) fn refuse_request(&mut self, token: u64, text: &str) {
+        self.answer(token, Some(text.to_owned()));
+    }
+
+    pub(super) fn request_done(&mut self, by: u64, number: u64) {
+        if let Some(token) = self.take_request(by, number) {
+            self.answer_done(token);
+        }
+    }
+
+    /// The operator's question, if this node was asked and it still waits.
+    pub(super) fn take_request(&mut self, by: u64, number: u64) -> Option<u64> {
+        let asked = (by == self.config.id.0).then(|| self.requests.waiting.remove(&number));
+        asked.flatten().map(|(token, _)| token)
+    }
+
+    pub(super) fn answer_done(&mut self, token: u64) {
+        self.answer(token, None);
+    }
+
+    pub(super) fn expire_requests(&mut self) {
+        let now = self.now;
+        let late = self.requests.waiting.extract_if(.., |_, (_, deadline)| {
+            *deadline < now && !planted(Bug::RequestKept)
+        });
+        let late: Vec<u64> = late.map(|(_, (token, _))| token).collect();
+        for token in late {
+            self.refuse_request(
+                token,
+                "a majority did not confirm it in time; it may still take effect: look at the status",
+            );
+        }
+    }
+
+    pub(super) fn role(&self) -> &'static str {
+        match self.raft.raft.state {
+            // It neither votes nor leads, whatever it was before.
+            _ if self.disk.damaged.is_some() => "damaged",
+            _ if self.reconfiguring.gone => OUTSIDE,
+            raft::StateRole::Leader => "leader",
+            raft::StateRole::Follower => match self.members().get(self.config.id) {
+                None => OUTSIDE,
+                Some(member) if member.role == Role::Learner && !member.outgoing => "learner",
+                Some(_) => "follower",
+            },
+            raft::StateRole::Candidate | raft::StateRole::PreCandidate => "candidate",
+        }
+    }
+
+    fn status(&self) -> Status {
+        let raft = &self.raft.raft;
+        Status {
+            node: self.config.id.0,
+            role: self.role().to_owned(),
+            leader: Some(raft.leader_id).filter(|id| *id != 0 && self.disk.damaged.is_none()),
+            term: raft.term,
+            commit: raft.raft_log.committed,
+            applied: self.applied.index.0,
+            last: raft.raft_log.last_index(),
+            serving: self.currency.serves(),
+            not_serving_because: self.currency.refusal().map(str::to_owned),
+            executed: self.applied.executed.clone(),
+            purged: self.applied.purged.clone(),
+            scn: self.applied.scn(),
+            first_scn: self.applied.first_scn(),
+            first: self.applied.first().0,
+            first_file: self.applied.first_file.clone(),
+            binlog: Coordinate {
+                file: self
+                    .applied
+                    .file
+                    .as_ref()
+                    .map(|f| f.name.clone())
+                    .unwrap_or_default(),
+                position: self.applied.complete_position(),
+            },
+            last_commit_us: self
+                .ingest
+                .last_commit
+                .map(|(committed_us, _)| committed_us),
+            quiet_ms: self
+                .ingest
+                .last_commit
+                .map_or(0, |(_, at)| (self.now.0 - at.0) * TICK_MS),
+            source: self.source_status(),
+            stranger: self.stranger().map(|(_, text)| text),
+            impostor: self.impostor(),
+            members: self.member_status(),
+            replicas: self.replica_status(),
+            consumers: self.consumer_status(),
+            disk: self.disk_status(),
+            retention: self.limits(),
+            retention_agreed: self.applied.catalog.limits.is_some(),
+            findings: self.findings(),
+            nodes: self.node_reports(),
+            speaks: self.applied.speaks.0,
+            knows: self.config.knows.0,
+        }
+    }
+
+    fn member_status(&self) -> Vec<MemberStatus> {
+        let leads = self.is_leader() && self.disk.damaged.is_none();
+        let last = self.log().last().0;
+        let lacks = |id: u64| {
+            let progress = self.raft.raft.prs().get(id).filter(|_| leads)?;
+            Some(last.saturating_sub(progress.matched))
+        };
+        let members = self.members().iter();
+        members
+            .map(|member| MemberStatus {
+                node: member.id.0,
+                address: member.address.clone(),
+                role: member.role.name().to_owned(),
+                outgoing: member.outgoing,
+                becomes_voter: member.becomes_voter,
+                lacks: lacks(member.id.0),
+                knows: self.version_known_by(member.id).map(|knows| knows.0),
+            })
+            .collect()
+    }
+
+    pub(super) fn source_status(&self) -> SourceStatus {
+        let catalog = &self.applied.catalog;
+        let source = catalog.source.as_ref();
+        let leads = self.is_leader() && self.disk.damaged.is_none();
+        let state = match (&self.ingest.state, source) {
+            (_, None) => "none",
+            (_, Some(_)) if catalog.paused => "paused",
+            (_, Some(_)) if !leads => "followed by the leader",
+            (State::None | State::Confirming(_) | State::Confirmed(_), Some(_))
+            | (State::Connecting | State::Settling(_), Some(_))
+            | (State::Agreeing { .. }, Some(_)) => "connecting",
+            (State::Waiting(_) | State::Refused, Some(_)) => "failed",
+            (State::Streaming(_), Some(_)) if !self.ingest.begun => "connecting",
+            (State::Streaming(_), Some(_)) => "streaming",
+        };
+        SourceStatus {
+            state: state.to_owned(),
+            host: source.map(|s| s.host.clone()),
+            port: source.map(|s| s.port),
+            user: source.map(|s| s.user.clone()),
+            version: catalog.identity.as_ref().map(|i| i.version.clone()),
+            error: self
+                .refused_text()
+                .or_else(|| self.ingest.error.clone().filter(|_| leads))
+                .or_else(|| self.waits_for_source()),
+            refused: self.refused().is_some(),
+            semi_sync: self.ingest.semi_sync,
+            encrypted: self.ingest.encrypted,
+            waits: self.ingest.waits,
+            behind_ms: self.behind_source(),
+            succession: leads.then(|| self.succession_status()),
+        }
+    }
+
+    /// What is waited for while a source that was asked for its binlog does not begin to send.
+    fn waits_for_source(&self) -> Option<String> {
+        let State::Streaming(since) = self.ingest.state else {
+            return None;
+        };
+        let text = "the source was asked for its binlog and looks for the place to begin at: with many or \
+                    large binlog files that takes it up to a minute";
+        let waits = !self.ingest.begun && since.after_ms(STEADY_MS) <= self.now;
+        waits.then(|| self.with_place(text))
+    }
+
+    pub(super) fn nearly_full(&self) -> String {
+        let mib = (SEGMENTS_FREE_MIN * self.config.segment_bytes) >> 20;
+        let waits = match self.is_short_of_space() {
+            true => "binlog waits at the source",
+            false => "where a majority has no more, binlog waits at the source",
+        };
+        format!("less than {mib} MiB of space are left, and {waits}: purge, or make room")
+    }
+
+    pub(super) fn disk_status(&self) -> DiskStatus {
+        let (state, error) = match (&self.disk.damaged, self.disk.full) {
+            (Some(text), _) => ("damaged", Some(text.clone())),
+            (None, true) => (
+                "full",
+                Some("no space: make room, writing goes on by itself".to_owned()),
+            ),
+            (None, false) if self.is_nearly_full() => ("nearly full", Some(self.nearly_full())),
+            (None, false) => ("ok", self.kept_beyond_limits()),
+        };
+        DiskStatus {
+            state: state.to_owned(),
+            error,
+            segment: self.writer.segment().0,
+            damage: self.upkeep.flaws.status(),
+            repaired: self.upkeep.flaws.repaired,
+            last_repaired: self.upkeep.flaws.last_repaired.clone(),
+            scrub: self.scrub_status(),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! A leader whose disk is slower than those of a majority acknowledges to the source without it.
+//!
+//! A node applies only what its own disk has, since index and readers name places in its log. The source
+//! needs less: that an entry is committed, and that its chunk counts. The second is found out on a copy of
+//! the state, which runs ahead of the applied one.
+
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Index, SegmentId, Span};
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::index::Content;
+use kingbus_log::state::meta::{Change, Meta};
+
+use super::Node;
+use super::config::AHEAD_BYTES_MAX;
+use super::port::{Effect, SourceEffect};
+
+impl Node {
+    /// Acknowledges the chunks that are committed and not applied, up to the first entry that needs more.
+    pub(super) fn acknowledge_ahead(&mut self) {
+        let applied = self.applied.index;
+        self.ingest.ahead.take_if(|ahead| ahead.index <= applied);
+        let commit = match planted(Bug::UncommittedAcknowledgedAhead) {
+            true => Index(u64::MAX),
+            false => self.commit(),
+        };
+        // The steps to another source wait until all is applied, so the source must wait for that, too.
+        if self.applied.catalog.succession.switch.is_some() || planted(Bug::OwnDiskAwaited) {
+            return;
+        }
+        while let Some(&(index, _, seq)) = self.ingest.proposed.front() {
+            assert!(self.is_leader(), "proposals are forgotten with the lead");
+            if index > commit || !self.count_ahead(index) {
+                break;
+            }
+            self.ingest.proposed.pop_front();
+            let epoch = self.ingest.epoch;
+            self.out
+                .push_back(Effect::Source(SourceEffect::Committed { epoch, seq }));
+        }
+    }
+
+    /// Bytes of the entries that were counted ahead, and wait for the disk.
+    pub(super) fn ahead_bytes(&self) -> u64 {
+        let ahead = self.ingest.ahead.as_ref();
+        ahead.map_or(0, |ahead| {
+            ahead.log_bytes.saturating_sub(self.applied.log_bytes)
+        })
+    }
+
+    /// Whether the copy gets up to this entry.
+    fn count_ahead(&mut self, last: Index) -> bool {
+        loop {
+            let ahead = self.ingest.ahead.as_ref();
+            let next = ahead.map_or(self.applied.index, |ahead| ahead.index).next();
+            if next > last {
+                return true;
+            }
+            if self.ahead_bytes() >= AHEAD_BYTES_MAX {
+                return false;
+            }
+            let mut meta = self.unapplied_meta(next);
+            let ahead = &mut self.ingest.ahead;
+            let ahead = ahead.get_or_insert_with(|| self.applied.for_chunks());
+            match (&meta.row.content, &meta.change) {
+                (Content::Chunk(chunk), _) if !ahead.accepts(chunk) => return false,
+                (_, Change::Members(_)) => return false,
+                (_, Change::Command(command)) if concerns_the_source(command) => return false,
+                (_, Change::Command(_)) => meta.change = Change::None,
+                (_, Change::None | Change::File { .. }) => {}
+            }
+            ahead.apply(&mut meta);
+        }
+    }
+
+    /// An entry that has no place in a segment yet gets a span that says only its length.
+    fn unapplied_meta(&self, index: Index) -> Meta {
+        let unstable = &self.raft.raft.raft_log.unstable;
+        let Some(at) = index.0.checked_sub(unstable.offset) else {
+            let meta = self.log().meta(index);
+            return meta.expect("what is not applied stays in memory").clone();
+        };
+        let entry = &unstable.entries[at as usize];
+        let span = Span {
+            segment: SegmentId(0),
+            offset: 0,
+            len: entry.data.len() as u32,
+        };
+        Meta::of(entry, span, self.config.knows).expect("an entry is checked before Raft sees it")
+    }
+}
+
+/// Whether a command may end the connection, or change which chunks count.
+fn concerns_the_source(command: &Command) -> bool {
+    match command {
+        Command::SetSource { .. }
+        | Command::Begin { .. }
+        | Command::Follow { .. }
+        | Command::Succeed { .. }
+        | Command::Refuse(_)
+        | Command::Skip(_) => true,
+        Command::Identify(_)
+        | Command::Purge { .. }
+        | Command::Speak(_)
+        | Command::Account { .. }
+        | Command::Consume { .. }
+        | Command::Schemas { .. }
+        | Command::Keep { .. } => false,
+    }
+}

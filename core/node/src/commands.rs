@@ -1,0 +1,78 @@
+//! Commands of the catalog: proposed on any node, carried out on every one that applies them.
+
+use bytes::Bytes;
+use kingbus_log::state::catalog::Command;
+use raft::eraftpb::{Entry, Message, MessageType};
+
+use super::Node;
+use super::config::RETRY_MS_MIN;
+use super::ingest::State;
+use super::raft::peer::set_entry_crc;
+
+impl Node {
+    /// Proposes a command, on any node; false when it is not taken now.
+    pub(super) fn propose_command(&mut self, command: &Command) -> bool {
+        if self.log_is_full() {
+            return false;
+        }
+        assert!(command.fits(), "who makes a command has asked");
+        let message = proposal(self.config.id.0, command.encode().into());
+        self.raft.raft.step(message).is_ok()
+    }
+
+    /// What a command changes beside the state.
+    pub(super) fn command_applied(&mut self, command: &Command) {
+        match command {
+            Command::SetSource { by, number, .. } => {
+                self.request_done(*by, *number);
+                self.ingest.error = None;
+                self.ingest.refusal = None;
+                self.ingest.retry_ms = RETRY_MS_MIN;
+                self.let_go(State::None);
+            }
+            Command::Purge { by, number, .. } => {
+                self.request_done(*by, *number);
+                self.purge_applied();
+            }
+            Command::Refuse(_) => {
+                self.ingest.refusal = None;
+                self.let_go(State::None);
+            }
+            Command::Follow { by, number, .. } => {
+                self.request_done(*by, *number);
+                self.ingest.retry_ms = RETRY_MS_MIN;
+                self.let_go(State::None);
+            }
+            Command::Account { by, number, change } => {
+                self.account_changed(*by, *number, change);
+            }
+            Command::Schemas { by, number, .. }
+            | Command::Keep { by, number, .. }
+            | Command::Consume { by, number, .. } => {
+                self.request_done(*by, *number);
+            }
+            Command::Succeed { by, number, .. } => {
+                self.request_done(*by, *number);
+                self.ingest.retry_ms = RETRY_MS_MIN;
+            }
+            Command::Speak(_) => self.version_raised(),
+            Command::Begin { .. } | Command::Identify(_) | Command::Skip(_) => {}
+        }
+    }
+}
+
+/// A message that asks Raft to take this into the log.
+pub(super) fn proposal(from: u64, data: Bytes) -> Message {
+    let mut message = Message {
+        msg_type: MessageType::MsgPropose,
+        from,
+        ..Message::default()
+    };
+    let mut entry = Entry {
+        data,
+        ..Entry::default()
+    };
+    set_entry_crc(&mut entry);
+    message.set_entries(vec![entry].into());
+    message
+}

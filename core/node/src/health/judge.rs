@@ -1,0 +1,242 @@
+//! What is wrong with this node, and what it says of itself.
+
+use kingbus_api::finding::{Finding, Kind};
+use kingbus_api::report::Report;
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::Tick;
+
+use crate::Node;
+use crate::admin::OUTSIDE;
+
+/// What passes sooner is not told: an election, a new connection to the source.
+const HOLDS_MS: u64 = 2_000;
+
+/// Replicas that are told of, and findings about replicas.
+const REPLICAS_REPORTED_MAX: usize = 256;
+const REPLICAS_FOUND_MAX: usize = 8;
+
+/// Characters of a GTID set in a finding.
+const SET_CHARS_MAX: usize = 200;
+
+impl Node {
+    /// Notes since when something is wrong.
+    pub(super) fn judge_health(&mut self) {
+        let now = self.now;
+        let mut before = std::mem::take(&mut self.health.found);
+        let found = self.wrong().into_iter().map(|(kind, about, text)| {
+            let key = (kind, about);
+            let since = before.remove(&key).map_or(now, |(since, _)| since);
+            (key, (since, text))
+        });
+        self.health.found = found.collect();
+    }
+
+    /// What has been wrong with this node for a while.
+    pub(super) fn own_findings(&self) -> Vec<Finding> {
+        let found = self.health.found.iter();
+        let holds =
+            |since: Tick| since.after_ms(HOLDS_MS) <= self.now || planted(Bug::FindingToldAtOnce);
+        let told = found.filter(|(_, (since, _))| holds(*since));
+        let findings = told.map(|((kind, _), (since, text))| Finding {
+            kind: *kind,
+            node: match kind.is_of_cluster() {
+                true => 0,
+                false => self.config.id.0,
+            },
+            for_ms: self.ms_since(*since),
+            text: text.clone(),
+        });
+        findings.collect()
+    }
+
+    /// What is wrong just now: of which kind, with which replica if it is one, and in words.
+    fn wrong(&self) -> Vec<(Kind, String, String)> {
+        let mut all = Vec::new();
+        let mut add = |kind, text: String| all.push((kind, String::new(), text));
+        let id = self.config.id;
+        let damaged = self.disk.damaged.as_ref();
+        let has_leader = self.raft.raft.leader_id != 0;
+        if let Some(text) = damaged {
+            add(Kind::DiskDamaged, format!("node {id}: {text}"));
+        } else if self.disk.full {
+            add(Kind::DiskFull, format!("the disk of node {id} is full"));
+        } else if self.is_nearly_full() {
+            add(
+                Kind::DiskNearlyFull,
+                format!("node {id}: {}", self.nearly_full()),
+            );
+        }
+        for (kind, is_lost) in [(Kind::DataDamaged, false), (Kind::DataLost, true)] {
+            if let Some(text) = self.damage(is_lost).filter(|_| damaged.is_none()) {
+                add(kind, format!("node {id}: {text}"));
+            }
+        }
+        let outside = self.role() == OUTSIDE;
+        if damaged.is_none() && outside {
+            let text = format!("node {id} is not a member of the cluster");
+            add(Kind::Outside, text);
+        }
+        if damaged.is_none() && !has_leader && !outside {
+            add(
+                Kind::NoLeader,
+                format!("no node leads, as far as node {id} knows"),
+            );
+        }
+        if damaged.is_none() && has_leader && !outside {
+            let has_binlog = self.applied.catalog.identity.is_some();
+            if let Some(text) = self.currency.refusal().filter(|_| has_binlog) {
+                add(
+                    Kind::NotServing,
+                    format!("node {id} serves no replicas: {text}"),
+                );
+            }
+        }
+        if let Some(text) = self.kept_beyond_limits() {
+            add(Kind::PurgeHindered, text);
+        }
+        if let Some((_, text)) = self.stranger() {
+            add(Kind::Stranger, text);
+        }
+        if let Some(text) = self.impostor() {
+            add(Kind::Impostor, text);
+        }
+        if damaged.is_none() && self.leads_with_all_applied() {
+            for (kind, text) in self.wrong_with_source() {
+                add(kind, text);
+            }
+            if let Some(text) = self.older_members() {
+                add(Kind::OlderProgram, text);
+            }
+            if let Some(text) = &self.archive_trouble {
+                add(Kind::NotArchived, format!("the archive is behind: {text}"));
+            }
+            if let Some(text) = self.lacks_successor() {
+                add(Kind::NoSuccessor, text);
+            }
+            all.extend(self.candidates_diverged());
+        }
+        all.extend(self.replicas_ahead());
+        all
+    }
+
+    /// The damage of which no copy is left, or the rest.
+    fn damage(&self, is_lost: bool) -> Option<String> {
+        let mut all = self.upkeep.flaws.status();
+        all.retain(|damage| damage.lost == is_lost);
+        let (first, others) = all.split_first()?;
+        let (mut text, mut gtids) = (first.to_string(), first.gtids.clone());
+        others.iter().for_each(|other| gtids.union(&other.gtids));
+        if !others.is_empty() {
+            text += &format!(", and {} more", others.len());
+        }
+        if !gtids.is_empty() {
+            text += &format!(
+                ". These transactions cannot be read: {}",
+                shortened(gtids.to_string())
+            );
+        }
+        Some(text)
+    }
+
+    fn wrong_with_source(&self) -> Vec<(Kind, String)> {
+        let status = self.source_status();
+        let place = match (&status.host, status.port) {
+            (Some(host), Some(port)) => format!("{host}:{port}"),
+            _ => return vec![(Kind::NoSource, "the cluster follows no source".to_owned())],
+        };
+        let error = status.error.as_deref().unwrap_or("it does not answer yet");
+        // What a connection says of itself begins with the place.
+        let own = error
+            .strip_prefix(&place)
+            .and_then(|rest| rest.strip_prefix(": "));
+        let error = own.unwrap_or(error);
+        let kind = match status.state.as_str() {
+            "streaming" => return self.wrong_with_stream(&place),
+            "paused" => {
+                let text = format!("the source {place} is not followed: an operator paused");
+                return vec![(Kind::SourcePaused, text)];
+            }
+            _ if status.refused => Kind::SourceRefused,
+            _ => Kind::SourceLost,
+        };
+        let text = format!("the source {place} is not followed: {error}");
+        vec![(kind, text)]
+    }
+
+    fn older_members(&self) -> Option<String> {
+        let knows = self.config.knows;
+        let older = self.members().iter().filter(|member| {
+            let known = self.version_known_by(member.id);
+            known.is_some_and(|known| known < knows)
+        });
+        let older: Vec<String> = older.map(|member| member.id.to_string()).collect();
+        (!older.is_empty()).then(|| format!("an older program runs on node {}", older.join(", ")))
+    }
+
+    fn candidates_diverged(&self) -> Vec<(Kind, String, String)> {
+        let found = self.diverged_candidates().map(|(server, gtids)| {
+            let gtids = shortened(gtids);
+            let text = format!(
+                "{server} has transactions that the store lacks, and lacks others: {gtids}"
+            );
+            (Kind::CandidateDiverged, server.to_string(), text)
+        });
+        found.collect()
+    }
+
+    /// Replicas that were sent everything and have more.
+    fn replicas_ahead(&self) -> Vec<(Kind, String, String)> {
+        let ahead = self.replicas_with_more().take(REPLICAS_FOUND_MAX);
+        let found = ahead.map(|(client, gtids)| {
+            let gtids = shortened(gtids.to_string());
+            let text =
+                format!("the replica {client} has transactions that the store lacks: {gtids}");
+            (Kind::ReplicaAhead, client, text)
+        });
+        found.collect()
+    }
+
+    /// What the others are told.
+    pub(super) fn report(&self) -> Report {
+        let (now, log_bytes) = (self.now, self.applied.log_bytes);
+        let damaged = self.disk.damaged.is_some();
+        let kept_bytes = self.kept_bytes();
+        let free_bytes = self.disk.free_bytes;
+        let retain_bytes = self.limits().bytes.unwrap_or(u64::MAX);
+        let full_in_s = free_bytes
+            .filter(|free| retain_bytes.saturating_sub(kept_bytes) > *free)
+            .and_then(|free| self.health.growth.lasts_s(now, log_bytes, free));
+        let leads = !damaged && self.is_leader();
+        Report {
+            role: self.role().to_owned(),
+            serving: self.currency.serves(),
+            term: self.term(),
+            applied: self.applied.index.0,
+            log_bytes,
+            transactions: self.applied.executed.count(),
+            behind_ms: match leads {
+                true => 0,
+                false => self.ms_since(self.currency.caught_up().unwrap_or(Tick(0))),
+            },
+            disk: self.disk_status().state,
+            checked: !damaged && self.is_checked(),
+            kept_bytes,
+            free_bytes,
+            full_in_s,
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            unix_s: self.own_unix_s(),
+            source: leads.then(|| self.source_status()),
+            replicas: self.replica_reports(REPLICAS_REPORTED_MAX),
+            findings: self.own_findings(),
+        }
+    }
+}
+
+/// A GTID set that fits into a finding.
+fn shortened(mut gtids: String) -> String {
+    if gtids.len() > SET_CHARS_MAX {
+        gtids.truncate(SET_CHARS_MAX);
+        gtids.push_str(" ... and more");
+    }
+    gtids
+}

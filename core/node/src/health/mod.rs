@@ -1,0 +1,179 @@
+//! How the whole cluster is, as each node knows it.
+//!
+//! ```text
+//! each second   node 1 ──Report──> nodes 2, 3       what it has, and what is wrong with it
+//!               node 1 <──Report── nodes 2, 3
+//! asked         Status: all reports, and all findings, the most urgent first
+//! ```
+//!
+//! A node finds out for itself what is wrong with it, and tells the others. Only that it says nothing they
+//! have to find.
+
+mod growth;
+mod judge;
+pub mod pulse;
+mod upstream;
+
+use std::collections::BTreeMap;
+
+use kingbus_api::finding::{Finding, FindingStatus, Kind};
+use kingbus_api::report::{NodeReport, Report};
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{NodeId, TICK_MS, Tick};
+use kingbus_base::version::Version;
+use serde::Serialize;
+
+use self::growth::Growth;
+use self::pulse::{Pulse, Pulses};
+use super::Node;
+use super::admin::OUTSIDE;
+use super::words::Word;
+
+/// Time between two reports, and between two looks at what is wrong.
+const REPORT_TICKS: u64 = 1_000 / TICK_MS;
+
+/// A member of which nothing was heard for so long cannot be reached.
+const SILENT_MS_MAX: u64 = 4_000;
+
+/// What this node knows of itself and of the others.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Health {
+    /// When members were heard of last, or became members, and what they said.
+    heard: BTreeMap<NodeId, (Tick, Option<Report>)>,
+    /// What is wrong with this node: since when, and in words.
+    found: BTreeMap<(Kind, String), (Tick, String)>,
+    growth: Growth,
+    pub(super) pulses: Pulses,
+}
+
+impl Node {
+    /// Looks what is wrong, and tells the others.
+    pub(super) fn health_tick(&mut self) {
+        if !self.now.0.is_multiple_of(REPORT_TICKS) {
+            return;
+        }
+        self.compare_with_source();
+        self.judge_health();
+        self.health.growth.note(self.now, self.applied.log_bytes);
+        // Before that there are no reports.
+        if self.applied.speaks < Version::SECOND {
+            return self.health.heard.clear();
+        }
+        let own = self.config.id;
+        let members = self.members().iter().map(|member| member.id);
+        let members: Vec<NodeId> = members.collect();
+        // Whoever is outside is told nothing.
+        if self.role() == OUTSIDE {
+            return self.health.heard.clear();
+        }
+        self.health.pulses.keep(&members);
+        self.judge_distance();
+        let (heard, now) = (&mut self.health.heard, self.now);
+        heard.retain(|id, _| members.contains(id));
+        let others = members.iter().filter(|id| **id != own);
+        for id in others.clone() {
+            heard.entry(*id).or_insert((now, None));
+        }
+        let report = Word::Report(Box::new(self.report()), self.pulse());
+        self.say(&report, others.copied());
+        self.call_the_missed();
+        self.promote_caught_up();
+    }
+
+    /// A member says how it is.
+    pub(super) fn hear_report(&mut self, from: NodeId, report: Report, pulse: &Pulse) {
+        if let Some(heard) = self.health.heard.get_mut(&from) {
+            let is_short = report.disk != "ok";
+            *heard = (self.now, Some(report));
+            self.note_space(from, is_short);
+            self.hear_pulse(from, pulse);
+        }
+    }
+
+    /// Whether a member, or this node, said lately how it is.
+    pub(super) fn is_heard(&self, id: NodeId) -> bool {
+        let heard = self.health.heard.get(&id);
+        let lately = |at: Tick| self.ms_since(at) <= SILENT_MS_MAX;
+        id == self.config.id || heard.is_some_and(|(at, report)| report.is_some() && lately(*at))
+    }
+
+    /// What a member said last.
+    pub(super) fn report_of(&self, id: NodeId) -> Option<&Report> {
+        self.health.heard.get(&id)?.1.as_ref()
+    }
+
+    /// What the others said lately, and when.
+    pub(super) fn reports_of_others(&self) -> impl Iterator<Item = (Tick, &Report)> {
+        let heard = self.health.heard.values();
+        let lately = heard.filter(|(at, _)| self.ms_since(*at) <= SILENT_MS_MAX);
+        lately.filter_map(|(at, report)| Some((*at, report.as_ref()?)))
+    }
+
+    /// Whether another member has said lately that it serves.
+    pub(super) fn is_serving(&self, member: NodeId) -> bool {
+        self.health.heard.get(&member).is_some_and(|(at, report)| {
+            self.ms_since(*at) <= SILENT_MS_MAX
+                && report.as_ref().is_some_and(|report| report.serving)
+        })
+    }
+
+    /// All members, this node among them.
+    pub(super) fn node_reports(&self) -> Vec<NodeReport> {
+        let reports = self.members().iter().map(|member| {
+            let (silent_ms, report) = match member.id == self.config.id {
+                true => (0, Some(self.report())),
+                false => match self.health.heard.get(&member.id) {
+                    Some((at, report)) => (self.ms_since(*at), report.clone()),
+                    None => (0, None),
+                },
+            };
+            // What is wrong is told of all nodes together.
+            let report = report.map(|report| Report {
+                findings: Vec::new(),
+                ..report
+            });
+            NodeReport {
+                node: member.id.0,
+                address: member.address.clone(),
+                silent_ms,
+                round_trip_ms: self.round_trip_ms(member.id),
+                report,
+            }
+        });
+        reports.collect()
+    }
+
+    /// All that is wrong with the cluster, the most urgent first.
+    pub(super) fn findings(&self) -> Vec<FindingStatus> {
+        let mut all = self.own_findings();
+        for (id, (at, report)) in &self.health.heard {
+            let for_ms = self.ms_since(*at);
+            if for_ms <= SILENT_MS_MAX || planted(Bug::SilenceNotFound) {
+                all.extend(report.iter().flat_map(|report| report.findings.clone()));
+                continue;
+            }
+            let address = self.members().get(*id).map(|member| &member.address);
+            let address = address.map_or("", String::as_str);
+            all.push(Finding {
+                kind: Kind::NodeUnreachable,
+                node: id.0,
+                for_ms,
+                text: format!("node {id} ({address}) is not heard of"),
+            });
+        }
+        all.extend(self.doubled());
+        all.sort_by_key(|finding| (finding.kind.urgency(), finding.kind, finding.node));
+        // A cluster without a leader is told by each of its nodes.
+        all.dedup_by(|a, b| a.kind == Kind::NoLeader && b.kind == Kind::NoLeader);
+        all.into_iter().map(FindingStatus::from).collect()
+    }
+
+    /// How full the memory for members is.
+    pub(super) fn reports_heard(&self) -> usize {
+        self.health.heard.len()
+    }
+
+    fn ms_since(&self, at: Tick) -> u64 {
+        self.now.0.saturating_sub(at.0) * TICK_MS
+    }
+}

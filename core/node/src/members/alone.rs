@@ -1,0 +1,84 @@
+//! After most voters are lost for good: one node goes on alone with what it has, as another cluster.
+//!
+//! While the node is stopped, its log gets an entry that makes it the only member, with another founder. The
+//! record of that entry says that it is committed, and so is all before it. After a crash the log has either
+//! that record or its old members. The lost nodes know the old founder, and stay apart if they come back.
+
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{DiskId, Index, SegmentId};
+use kingbus_base::version::Version;
+use kingbus_log::members::{Member, Members, Role};
+use kingbus_log::state::catalog::Command;
+use kingbus_log::{HardState, Recovered, SegmentStart, Writer};
+use raft::eraftpb::{Entry, EntryType};
+
+use crate::Config;
+use crate::port::DiskEffect;
+
+/// The others may go on, too, and come to the next terms. No entry of theirs is to have a term of this
+/// node's.
+const TERMS_APART: u64 = 1 << 20;
+
+/// What makes a stopped node the only member of a new cluster. Each write must be durable before the next
+/// effect is carried out. `founder` is drawn at random.
+pub fn go_on_alone(config: &Config, recovered: &Recovered, founder: DiskId) -> Vec<DiskEffect> {
+    let applied = &recovered.applied;
+    let last = match planted(Bug::RecoveryDropsTail) {
+        true => applied.index.0,
+        false => applied.index.0 + recovered.metas.len() as u64,
+    };
+    let hard = HardState {
+        term: recovered.hard.term + TERMS_APART,
+        vote: config.id.0,
+    };
+    let entry = |behind: u64, entry_type, data: Vec<u8>| Entry {
+        entry_type,
+        term: hard.term,
+        index: last + behind,
+        data: data.into(),
+        ..Entry::default()
+    };
+    // The first version has no place for the founders of before.
+    let speak = Command::Speak(Version::SECOND).encode();
+    let members = only_member(config, recovered, founder).found().encode();
+    let entries = [
+        entry(1, EntryType::EntryNormal, speak),
+        entry(2, EntryType::EntryConfChangeV2, members),
+    ];
+    let layout = config.layout();
+    let lens = entries
+        .iter()
+        .map(|entry| layout.entry_len_max(entry.data.len()));
+    let start = SegmentStart {
+        hard: recovered.hard,
+        commit: applied.index,
+        first_index: Index(last + 1),
+        entries_len: lens.sum(),
+    };
+    let mut writer = Writer::new(layout, config.opening, recovered);
+    let mut effects = Vec::new();
+    if !writer.make_room(start.entries_len, &mut effects) {
+        writer.written(writer.last_seq());
+    }
+    let first = writer.first_segment().max(SegmentId(1));
+    writer.begin_segment(start, first, applied.base.as_deref().cloned(), &mut effects);
+    writer.append(Some(hard), &entries[..1], applied.index, true, &mut effects);
+    writer.append(None, &entries[1..], Index(last + 2), true, &mut effects);
+    effects
+}
+
+fn only_member(config: &Config, recovered: &Recovered, founder: DiskId) -> Members {
+    let before = &recovered.applied.members;
+    let own = before.get(config.id).or(config.members.get(config.id));
+    let own = Member {
+        role: Role::Voter,
+        outgoing: false,
+        disk: recovered.disk,
+        becomes_voter: false,
+        ..own.cloned().unwrap_or_else(|| Member::voter(config.id, ""))
+    };
+    let kept = before
+        .founder()
+        .filter(|_| planted(Bug::RecoveryKeepsFounder));
+    Members::founded_by(kept.or(Some(founder)), vec![own])
+}

@@ -1,0 +1,125 @@
+//! A leader hands over when an operator asks for that, and when its disk does not answer: it applies only
+//! what that disk has and acknowledges only a little more, so the whole cluster would soon wait for one full
+//! or stuck disk.
+
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{NodeId, Tick};
+use serde::Serialize;
+
+use crate::Node;
+use crate::config::{DISK_STUCK_MS, HAND_OVER_MS_MAX};
+
+/// An operator's request.
+#[derive(Debug, Serialize)]
+pub(crate) struct HandOver {
+    token: u64,
+    deadline: Tick,
+}
+
+impl Node {
+    pub(crate) fn hand_over_asked(&mut self, token: u64) {
+        if self.handover.is_some() {
+            return self.refuse_request(token, "this node is handing over already");
+        }
+        if !self.is_leader() {
+            return self.refuse_request(token, &self.who_leads());
+        }
+        let own = self.config.id;
+        if self.members().voters().all(|voter| voter == own) {
+            return self.refuse_request(token, "this node is the only voter; nobody else can lead");
+        }
+        let deadline = self.now.after_ms(HAND_OVER_MS_MAX);
+        self.handover = Some(HandOver { token, deadline });
+        self.hand_over();
+    }
+
+    /// The request is done when this node knows of another leader.
+    pub(crate) fn answer_hand_over(&mut self) {
+        let Some(asked) = &self.handover else { return };
+        let (token, leads) = (asked.token, self.is_leader());
+        if !leads && (self.raft.raft.leader_id != 0 || planted(Bug::HandedOverToNobody)) {
+            self.handover = None;
+            self.answer_done(token);
+        } else if asked.deadline < self.now {
+            self.handover = None;
+            self.refuse_request(
+                token,
+                "no other voter took the lead in time; look at the status of the others",
+            );
+        }
+    }
+
+    /// Asks again, if what was asked came to nothing.
+    fn hand_over_if_asked(&mut self) {
+        if self.handover.is_some() && self.is_leader() {
+            self.hand_over();
+        }
+    }
+
+    /// Whom to ask instead of this node.
+    pub(crate) fn who_leads(&self) -> String {
+        match self.raft.raft.leader_id {
+            leader if leader != 0 && leader != self.config.id.0 => {
+                format!("node {leader} leads; ask it")
+            }
+            _ => "no leader is ready now; try again".to_owned(),
+        }
+    }
+
+    /// What time brings: see the head of this file.
+    pub(crate) fn hand_over_tick(&mut self) {
+        self.hand_over_if_asked();
+        self.hand_over_if_stuck();
+    }
+
+    fn is_disk_stuck(&self) -> bool {
+        let since = self.pending.front().map(|oldest| oldest.since);
+        let since = since.or(self.stall.as_ref().map(|stall| stall.since));
+        since.is_some_and(|since| since.after_ms(DISK_STUCK_MS) < self.now)
+    }
+
+    /// Whether the log is to stay as it is between two tries, too. A follower takes the lead only when it has
+    /// all entries, and over a busy link it would never get there.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.handover.is_some() || self.is_disk_stuck()
+    }
+
+    /// Asks the follower that has most to lead, and asks again if that came to nothing.
+    fn hand_over_if_stuck(&mut self) {
+        let stuck = self.is_disk_stuck() || self.waits_for_index();
+        let stuck = stuck && !planted(Bug::StuckLeaderStays);
+        if self.is_leader() && (stuck || self.leaves_for_space()) {
+            self.hand_over();
+        }
+    }
+
+    /// Asks the follower that has most to lead, unless one was asked just now.
+    pub(crate) fn hand_over(&mut self) {
+        self.hand_over_to(|_, _| true);
+    }
+
+    /// The same, of the followers that are fit. Returns whether one was asked now.
+    pub(crate) fn hand_over_to(&mut self, is_fit: fn(&Node, NodeId) -> bool) -> bool {
+        if self.raft.raft.lead_transferee.is_some() {
+            return false;
+        }
+        let follower = self.best_follower(is_fit);
+        follower
+            .inspect(|follower| self.raft.transfer_leader(follower.0))
+            .is_some()
+    }
+
+    /// Of the followers that were heard of lately and stay voters, the one with space and the longest log.
+    fn best_follower(&self, is_fit: fn(&Node, NodeId) -> bool) -> Option<NodeId> {
+        let own = self.config.id.0;
+        let progress = self.raft.raft.prs().iter();
+        let active = progress.filter(|(id, progress)| {
+            let voter = self.members().is_voter(NodeId(**id));
+            **id != own && voter && progress.recent_active && is_fit(self, NodeId(**id))
+        });
+        let best = active.max_by_key(|(id, progress)| {
+            (!self.does_without(NodeId(**id)), progress.matched, **id)
+        });
+        best.map(|(id, _)| NodeId(*id))
+    }
+}

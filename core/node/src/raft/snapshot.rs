@@ -1,0 +1,112 @@
+//! Raft snapshots: a follower that needs purged entries gets the state before the log's first entry. A
+//! few kilobytes; all that follows comes by ordinary appends.
+
+use std::collections::BTreeMap;
+
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Index, Tick};
+use kingbus_base::version::{Unreadable, Version};
+use kingbus_log::SegmentStart;
+use kingbus_log::state::base::Base;
+use raft::eraftpb::Snapshot;
+use raft::{ProgressState, SnapshotStatus};
+use serde::Serialize;
+
+use crate::Node;
+use crate::config::SNAPSHOT_MS_MAX;
+use crate::port::Effect;
+
+/// The leader's side: since when a follower owes the answer to a snapshot.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Snapshots(BTreeMap<u64, Tick>);
+
+/// The snapshot that brings a follower to the beginning of the log.
+pub(crate) fn snapshot_of(base: &Base) -> Snapshot {
+    let mut snapshot = Snapshot {
+        data: base.encode().into(),
+        ..Snapshot::default()
+    };
+    let metadata = snapshot.mut_metadata();
+    metadata.index = base.applied.index.0;
+    metadata.term = base.term.0;
+    metadata.set_conf_state(base.applied.members.conf_state());
+    snapshot
+}
+
+/// Whether a program that knows so many versions understands a snapshot.
+pub(crate) fn check(snapshot: &Snapshot, knows: Version) -> Result<(), Unreadable> {
+    let index = snapshot.get_metadata().index;
+    match Base::decode(&snapshot.data, knows)?.applied.index {
+        Index(is) if is == index => Ok(()),
+        is => Err(format!("a snapshot at entry {is} that is said to be at {index}").into()),
+    }
+}
+
+impl Node {
+    /// Begins the log anew with a snapshot. Everything before the segment begun here is void as soon as
+    /// that is durable; until then a crash leaves the old log.
+    pub(crate) fn restore(&mut self, snapshot: &Snapshot, entries_len: u64) {
+        let base = Base::decode(&snapshot.data, self.config.knows);
+        let base = base.expect("checked before Raft saw it");
+        let start = SegmentStart {
+            hard: self.hard_state(),
+            // Only what says where the log begins may say more: where that is torn, the old log goes on.
+            commit: match planted(Bug::SnapshotCommitsTail) {
+                true => base.applied.index,
+                false => self.applied.index,
+            },
+            first_index: base.first(),
+            entries_len,
+        };
+        let first = match planted(Bug::OldLogKept) {
+            true => self.writer.first_segment(),
+            false => self.writer.next_segment(),
+        };
+        let mut effects = Vec::new();
+        self.writer
+            .begin_segment(start, first, Some(base.clone()), &mut effects);
+        self.out.extend(effects.into_iter().map(Effect::Disk));
+        self.purge.begun(self.writer.last_seq(), base.first());
+        self.commit_noted = base.applied.index.0;
+        self.applied = base.state();
+        // An operator may have named a source in the entries that are left out. If not, it is judged again.
+        self.ingest.refusal = None;
+        if planted(Bug::SnapshotForgetsFile) {
+            self.applied.file = None;
+        }
+        if planted(Bug::SnapshotForgetsPurged) {
+            self.applied.purged = kingbus_binlog::gtid::GtidSet::new();
+        }
+        self.raft.mut_store().restore(snapshot.clone());
+        self.end_purged_cursors();
+        self.caught_up_to(self.applied.index);
+    }
+
+    /// What was purged: Raft's log begins with the new base.
+    pub(crate) fn compact(&mut self) {
+        if let Some(base) = &self.applied.base {
+            let snapshot = snapshot_of(base);
+            self.raft.mut_store().compact(snapshot);
+        }
+    }
+
+    /// A snapshot may be lost on its way, and Raft sends nothing until it is answered: then it is sent
+    /// again.
+    pub(crate) fn give_up_snapshots(&mut self) {
+        if !self.is_leader() {
+            return self.snapshots.0.clear();
+        }
+        let progress = self.raft.raft.prs().iter();
+        let waits = progress.filter(|(_, progress)| progress.state == ProgressState::Snapshot);
+        let waiting: Vec<u64> = waits.map(|(id, _)| *id).collect();
+        let sent = &mut self.snapshots.0;
+        sent.retain(|id, _| waiting.contains(id));
+        for id in waiting {
+            let since = *sent.entry(id).or_insert(self.now);
+            if since.after_ms(SNAPSHOT_MS_MAX) < self.now {
+                sent.remove(&id);
+                self.raft.report_snapshot(id, SnapshotStatus::Failure);
+            }
+        }
+    }
+}

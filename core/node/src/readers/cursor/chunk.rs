@@ -1,0 +1,211 @@
+//! What of a chunk a replica is sent: all of it, nothing, or the transactions that it lacks.
+
+use bytes::Bytes;
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Slice, Span};
+use kingbus_binlog::event::make_clock;
+use kingbus_binlog::scn::Scn;
+use kingbus_log::chunk::Part;
+use kingbus_log::state::index::ChunkRow;
+
+use super::{Act, Cursor, Question, Step, View};
+
+impl Cursor {
+    /// Sends or passes over the chunk at `next`.
+    pub(super) fn chunk_step(
+        &mut self,
+        span: Span,
+        chunk: &ChunkRow,
+        view: &View<'_>,
+        acts: &mut Vec<Act>,
+    ) -> Step {
+        if let Some((ordinal, file)) = &self.begins_in
+            && *ordinal == chunk.file_ordinal
+            && !chunk.begins_file
+            && self.position < chunk.start_position
+            && !self.request.over_holes
+        {
+            let file = file.clone();
+            self.refuse_hole(&file, chunk.start_position, acts);
+            return Step::Wait;
+        }
+        let inside = self
+            .begins_inside
+            .filter(|(file, _)| *file == chunk.file_ordinal);
+        // A client that names a file gets its head and its end, whatever it has of what is between.
+        let begins_here = self.begins_in.as_ref();
+        let begins_here = begins_here.is_some_and(|(file, _)| *file == chunk.file_ordinal);
+        let nothing_new = if begins_here && (chunk.begins_file || chunk.rotates) {
+            false
+        } else if chunk.gtids.is_empty() {
+            self.announced.is_none() && self.begins_in.is_none()
+        } else {
+            self.remaining.contains_set(&chunk.gtids)
+        };
+        let new_file = chunk.begins_file && self.announced.is_some();
+        if nothing_new && !new_file {
+            return self.pass_chunk(chunk, view, acts);
+        }
+        let some_known = chunk.part == Part::Whole
+            && self.remaining.intersects(&chunk.gtids)
+            && !planted(Bug::KnownSentInChunk);
+        if some_known && self.table.is_none() {
+            return self.ask(Question::Table(span), acts);
+        }
+        let start = chunk.start_position;
+        let Some(announcement) = self.announce(chunk.file_ordinal, start, view, acts) else {
+            return Step::Wait;
+        };
+        let before = inside.map_or(0, |(_, position)| position - start) as u32;
+        let mut head = announcement.head;
+        // In a file that begins here nothing was passed over.
+        self.skipped &= !chunk.begins_file;
+        self.position = chunk.end_position;
+        self.undrained.at(self.next);
+        for slice in self.slices(span, chunk) {
+            self.skipped |= slice.from > chunk.events_from && !planted(Bug::SkipInChunkUntold);
+            // The file's header may be in the announcement already.
+            let from = slice
+                .from
+                .max(chunk.events_from + announcement.header_len.max(before));
+            if from < slice.to {
+                // A replica counts its position by the lengths of events, and by heartbeats.
+                if std::mem::take(&mut self.skipped) {
+                    let heartbeat =
+                        self.heartbeat(start + u64::from(from - chunk.events_from), view);
+                    head = [head, heartbeat].concat().into();
+                }
+                let clock = match chunk.part {
+                    Part::Whole | Part::First => {
+                        let passed = self.passed_before(from, chunk);
+                        self.clock(chunk.file_ordinal, passed, view)
+                    }
+                    Part::Middle | Part::Last => Bytes::new(),
+                };
+                if !clock.is_empty() {
+                    head = [head, clock].concat().into();
+                }
+                self.send(
+                    std::mem::take(&mut head),
+                    Some(Slice { from, ..slice }),
+                    view,
+                    acts,
+                );
+            }
+        }
+        self.send(head, None, view, acts);
+        self.rotated = chunk.rotates;
+        let is_all = self.table.take().is_none();
+        self.count(chunk);
+        if self.request.clock {
+            // The client counts what it is sent.
+            let scn = Scn::new(
+                view.applied.generation(chunk.file_ordinal),
+                self.transactions,
+            );
+            self.told = is_all.then_some(scn);
+        }
+        self.next = self.next.next();
+        self.lacks = !self.at_end(view);
+        self.passed_rows = 0;
+        Step::Made
+    }
+
+    /// The replica has all of it. Where a jump ended in another file, it still learns which one.
+    fn pass_chunk(&mut self, chunk: &ChunkRow, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+        if self.announced.is_some() {
+            let start = chunk.start_position;
+            let Some(announcement) = self.announce(chunk.file_ordinal, start, view, acts) else {
+                return Step::Wait;
+            };
+            self.send(announcement.head, None, view, acts);
+        }
+        self.skipped = true;
+        self.position = chunk.end_position;
+        self.count(chunk);
+        self.pass()
+    }
+
+    /// What a chunk brings the replica has, and it is not remaining any more. Without anything remaining
+    /// nothing will be passed over, and what the replica has is of no interest.
+    fn count(&mut self, chunk: &ChunkRow) {
+        let counts = match chunk.part {
+            Part::Whole | Part::Last => true,
+            Part::First => planted(Bug::KnownDroppedAtFirstPart),
+            Part::Middle => false,
+        };
+        if counts && self.request.clock {
+            self.transactions += chunk.gtids.count();
+        }
+        if let Some(sent) = self.sent.as_mut().filter(|_| counts) {
+            sent.add(&chunk.gtids);
+        }
+        if counts && !self.remaining.is_empty() {
+            self.request.executed.union(&chunk.gtids);
+            self.remaining.subtract(&chunk.gtids);
+        }
+    }
+
+    /// The client is told which number the last transaction had, unless it follows from what it was sent. So
+    /// many of this file's chunk at `next` come before, too.
+    pub(super) fn clock(&mut self, file: u64, before: u64, view: &View<'_>) -> Bytes {
+        if !self.request.clock {
+            return Bytes::new();
+        }
+        let scn = Scn::new(view.applied.generation(file), self.transactions + before);
+        if self.told.replace(scn) == Some(scn) {
+            return Bytes::new();
+        }
+        make_clock(scn.0).into()
+    }
+
+    /// Transactions of a chunk before this place in its body.
+    fn passed_before(&self, from: u32, chunk: &ChunkRow) -> u64 {
+        let before = from - chunk.events_from;
+        let table = self.table.iter().flatten();
+        table.filter(|one| one.offset + one.len <= before).count() as u64
+    }
+
+    /// The bytes of a chunk that the replica lacks. The last slice ends with the chunk, and may be empty.
+    fn slices(&self, span: Span, chunk: &ChunkRow) -> Vec<Slice> {
+        let whole = Slice {
+            span,
+            from: chunk.events_from,
+            to: chunk.events_to,
+        };
+        let Some(table) = &self.table else {
+            return vec![whole];
+        };
+        let mut slices = Vec::new();
+        let mut from = whole.from;
+        for transaction in table.iter().filter(|t| self.remaining.contains(&t.gtid)) {
+            let begin = whole.from + transaction.offset;
+            if from < begin {
+                slices.push(Slice {
+                    span,
+                    from,
+                    to: begin,
+                });
+            }
+            from = begin + transaction.len;
+        }
+        slices.push(Slice { from, ..whole });
+        slices
+    }
+
+    pub(super) fn send(
+        &mut self,
+        head: Bytes,
+        body: Option<Slice>,
+        view: &View<'_>,
+        acts: &mut Vec<Act>,
+    ) {
+        let len = head.len() as i64 + body.map_or(0, |body| i64::from(body.len()));
+        if len > 0 {
+            self.credit -= len;
+            self.undrained.sent(len as u64);
+            self.last_sent = view.now;
+            acts.push(Act::Send { head, body });
+        }
+    }
+}

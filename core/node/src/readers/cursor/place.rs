@@ -1,0 +1,386 @@
+//! The search for the place that a client names by file and position.
+//!
+//! Between two places in the log a binary search finds the last entry that begins a transaction before the
+//! position. From there the events are gone through, one by one: the position must be where one begins.
+
+use bytes::Bytes;
+use kingbus_api::dump_errors::{BEYOND_THE_FILE, NO_SUCH_FILE, hole_text, inside_of_event_text};
+use kingbus_base::types::{Coordinate, Index, Span, Tick};
+use kingbus_binlog::event::event_len;
+use kingbus_log::chunk::Part;
+use kingbus_log::state::index::{BinlogFile, ChunkRow, Content};
+use kingbus_source::number;
+use serde::Serialize;
+
+use super::{Act, Cursor, Question, Step, View};
+use crate::config::{CURSOR_ROWS_MAX, FILES_READ_MAX, PLACE_AWAITED_MS, PLACE_RETRY_MS};
+
+/// Position of the first event in a binlog file.
+pub(crate) const FIRST_POSITION: u64 = 4;
+
+/// Where a dump begins.
+#[derive(Debug, Default, Serialize)]
+pub(super) enum Start {
+    /// At `next`.
+    #[default]
+    Found,
+    /// With a file of this name, which is looked for from an entry on.
+    Named { place: Coordinate, from: Index },
+    /// In a file that was found.
+    Inside(Box<Inside>),
+    /// The client has transactions of the source that the store does not have. It is looked into again then.
+    Ahead { again: Tick },
+    /// There is no such file.
+    Nowhere { place: Coordinate },
+    /// The place is not there. This node may be behind, and looks again then.
+    Later { place: Coordinate, again: Tick },
+}
+
+/// The search inside of a file.
+#[derive(Debug, Serialize)]
+pub(super) struct Inside {
+    place: Coordinate,
+    ordinal: u64,
+    /// What begins at this entry begins at or before the position ...
+    low: Index,
+    /// ... and what begins at this one or later, behind it.
+    high: Index,
+    /// The entry that is looked at, while a step of the search needs more of them.
+    probe: Option<Index>,
+    /// Where an event begins, once events are gone through.
+    at: Option<u64>,
+    /// An entry with its events.
+    body: Option<(Span, Bytes)>,
+}
+
+impl Start {
+    pub(super) fn held_bytes(&self) -> usize {
+        match self {
+            Start::Inside(inside) => inside.body.as_ref().map_or(0, |(_, body)| body.len()),
+            Start::Found
+            | Start::Named { .. }
+            | Start::Ahead { .. }
+            | Start::Nowhere { .. }
+            | Start::Later { .. } => 0,
+        }
+    }
+}
+
+impl Cursor {
+    /// Goes on with the search, until the dump's start is found.
+    pub(super) fn find_start(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+        match std::mem::take(&mut self.start) {
+            Start::Found => Step::Made,
+            Start::Named { place, from } => {
+                // The index may not have the last one yet.
+                let last = view.applied.file.as_ref();
+                if let Some(last) = last.filter(|last| is_meant(last, &place, view)) {
+                    self.found_file(place, last, view);
+                    return Step::Made;
+                }
+                self.start = Start::Named { place, from };
+                self.ask(Question::Files(from), acts)
+            }
+            Start::Inside(inside) => self.find_inside(inside, view, acts),
+            Start::Ahead { again } if again > view.now => {
+                self.start = Start::Ahead { again };
+                Step::Wait
+            }
+            Start::Ahead { .. } => self.ahead_step(view, acts),
+            Start::Nowhere { place } => {
+                self.not_there(place, NO_SUCH_FILE, view, acts);
+                Step::Made
+            }
+            Start::Later { place, again } if again > view.now => {
+                self.start = Start::Later { place, again };
+                Step::Wait
+            }
+            Start::Later { place, .. } => {
+                let from = view.applied.first();
+                self.start = Start::Named { place, from };
+                Step::Made
+            }
+        }
+    }
+
+    /// A client that has been further at another node, or at the source, waits until this node gets there.
+    /// One that has what the source never had would miss what gets the same number there.
+    fn ahead_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+        // Another server may be the source by now.
+        let gtids = view.ahead(&self.request.executed);
+        if gtids.is_empty() {
+            self.begin(view);
+            return Step::Made;
+        }
+        let source_lacks = view
+            .source_has
+            .is_some_and(|(has, asked)| asked > self.asked_at && !has.contains_set(&gtids));
+        if source_lacks {
+            self.ended = true;
+            acts.push(Act::Refuse(format!(
+                "Replica has more GTIDs than the source has, using the source's SERVER_UUID: {gtids}. The \
+                 source will give these numbers to other transactions. Commit empty transactions with these \
+                 GTIDs on the source, or give the replica a new copy of the data"
+            )));
+        } else if !view.leads && self.asked_at.after_ms(PLACE_AWAITED_MS) <= view.now {
+            // The leader can ask the source.
+            self.ended = true;
+            acts.push(Act::Close);
+        } else {
+            let again = Tick(view.now.0 + 1);
+            self.start = Start::Ahead { again };
+            return Step::Wait;
+        }
+        Step::Wait
+    }
+
+    pub(crate) fn files_read(&mut self, files: Vec<BinlogFile>, view: &View<'_>) {
+        let (Some(Question::Files(_)), Start::Named { place, from }) =
+            (self.answered(), std::mem::take(&mut self.start))
+        else {
+            return;
+        };
+        let found = files.iter().find(|file| is_meant(file, &place, view));
+        match (found, files.last()) {
+            // What was purged meanwhile is not there any more.
+            (Some(file), _) if file.first >= view.applied.first() => {
+                self.found_file(place, file, view);
+            }
+            (None, Some(last)) if files.len() == FILES_READ_MAX => {
+                let from = from.max(last.first.next());
+                self.start = Start::Named { place, from };
+            }
+            (Some(_) | None, _) => self.start = Start::Nowhere { place },
+        }
+    }
+
+    fn found_file(&mut self, place: Coordinate, file: &BinlogFile, view: &View<'_>) {
+        self.next = file.first;
+        self.begins_in = Some((file.ordinal, file.name.clone()));
+        if place.position == FIRST_POSITION {
+            return;
+        }
+        self.start = Start::Inside(Box::new(Inside {
+            place,
+            ordinal: file.ordinal,
+            low: file.first,
+            high: view.visible().next(),
+            probe: None,
+            at: None,
+            body: None,
+        }));
+    }
+
+    fn find_inside(
+        &mut self,
+        mut inside: Box<Inside>,
+        view: &View<'_>,
+        acts: &mut Vec<Act>,
+    ) -> Step {
+        let step = match inside.at {
+            None if inside.high.0 - inside.low.0 > CURSOR_ROWS_MAX as u64 => {
+                self.halve(&mut inside, view, acts)
+            }
+            None => {
+                self.next = inside.low;
+                inside.at = Some(0);
+                Step::Made
+            }
+            Some(at) => match self.go_through(&mut inside, at, view, acts) {
+                Ok(step) => step,
+                Err(Way::Here) => {
+                    self.position = inside.place.position;
+                    self.begins_inside = Some((inside.ordinal, self.position));
+                    return Step::Made;
+                }
+                Err(Way::InsideOfEvent(begins)) => {
+                    self.ended = true;
+                    let Coordinate { file, position } = inside.place;
+                    acts.push(Act::Refuse(inside_of_event_text(&file, position, begins)));
+                    return Step::Wait;
+                }
+                Err(Way::Hole(begins)) => {
+                    self.refuse_hole(&inside.place.file, begins, acts);
+                    return Step::Wait;
+                }
+                Err(Way::Beyond) => {
+                    self.not_there(inside.place, BEYOND_THE_FILE, view, acts);
+                    return Step::Made;
+                }
+            },
+        };
+        self.start = Start::Inside(inside);
+        step
+    }
+
+    /// One step of the binary search.
+    fn halve(&mut self, inside: &mut Inside, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+        let middle = inside.low.0.midpoint(inside.high.0);
+        let mut at = inside.probe.take().unwrap_or(Index(middle));
+        let before = (inside.ordinal, inside.place.position);
+        while at < inside.high {
+            let Some(row) = self.row(at, view) else {
+                inside.probe = Some(at);
+                return self.ask_rows(at, view, acts);
+            };
+            if let Some(chunk) = beginning(&row.content) {
+                match (chunk.file_ordinal, chunk.start_position) <= before {
+                    true => inside.low = at,
+                    false => inside.high = Index(middle),
+                }
+                return Step::Made;
+            }
+            at = at.next();
+        }
+        inside.high = Index(middle);
+        Step::Made
+    }
+
+    /// Goes on from where an event begins. Error: the search is over.
+    fn go_through(
+        &mut self,
+        inside: &mut Inside,
+        at: u64,
+        view: &View<'_>,
+        acts: &mut Vec<Act>,
+    ) -> Result<Step, Way> {
+        let position = inside.place.position;
+        let end = if position == at {
+            Way::Here
+        } else {
+            Way::Beyond
+        };
+        if self.next > view.visible() {
+            return Err(end);
+        }
+        if self.probe.is_some() {
+            return Ok(self.probe_step(view, acts));
+        }
+        let Some(row) = self.row(self.next, view) else {
+            return Ok(self.ask_rows(self.next, view, acts));
+        };
+        let (span, content) = (row.span, &row.content);
+        let Some(chunk) = live(content) else {
+            self.next = self.next.next();
+            return Ok(Step::Made);
+        };
+        if chunk.file_ordinal != inside.ordinal {
+            return Err(end);
+        }
+        let (start, end) = (chunk.start_position, chunk.end_position);
+        if at > 0 && at <= position && position < start {
+            return Err(Way::Hole(start));
+        }
+        let at = match chunk.part {
+            Part::Whole => start,
+            Part::First if self.next > self.complete_until => {
+                inside.at = Some(start);
+                return Ok(self.probe_step(view, acts));
+            }
+            Part::First => start,
+            Part::Middle | Part::Last if self.next > self.complete_until => {
+                // What is left of a transaction that was given up.
+                self.next = self.next.next();
+                return Ok(Step::Made);
+            }
+            Part::Middle | Part::Last => at,
+        };
+        inside.at = Some(at);
+        if at == position && at < end {
+            return Err(Way::Here);
+        }
+        if at > position {
+            return Err(Way::InsideOfEvent(at));
+        }
+        let is_behind = match chunk.part {
+            Part::Whole => end <= position,
+            Part::First | Part::Middle | Part::Last => at >= end,
+        };
+        if is_behind {
+            inside.at = Some(at.max(end));
+            self.next = self.next.next();
+            return Ok(Step::Made);
+        }
+        let events = chunk.events_from as usize..chunk.events_to as usize;
+        let Some((_, body)) = inside.body.take_if(|(of, _)| *of == span) else {
+            return Ok(self.ask(Question::Events(span), acts));
+        };
+        let events = &body[events];
+        let mut at = at;
+        while at < position.min(end) {
+            at += event_len(&events[(at - start) as usize..]) as u64;
+        }
+        inside.at = Some(at);
+        if at > position {
+            return Err(Way::InsideOfEvent(at));
+        }
+        if at < end {
+            return Err(Way::Here);
+        }
+        self.next = self.next.next();
+        Ok(Step::Made)
+    }
+
+    /// The store lacks what is before a position of the file in which the client begins.
+    pub(super) fn refuse_hole(&mut self, file: &str, begins: u64, acts: &mut Vec<Act>) {
+        self.ended = true;
+        acts.push(Act::Refuse(hole_text(file, begins)));
+    }
+
+    /// The events of an entry, for the search.
+    pub(super) fn events_read(&mut self, span: Span, body: Bytes) {
+        if let Start::Inside(inside) = &mut self.start {
+            inside.body = Some((span, body));
+        }
+    }
+
+    /// A client may have been further at another node, or at the source. It is told that a place is not there
+    /// when this node had time to get there.
+    fn not_there(&mut self, place: Coordinate, text: &str, view: &View<'_>, acts: &mut Vec<Act>) {
+        let until = self.asked_at.after_ms(PLACE_AWAITED_MS);
+        let first = view.applied.first_file.as_deref().and_then(number);
+        let is_past = number(&place.file).is_some_and(|named| Some(named) < first);
+        if self.request.non_block || is_past || until <= view.now {
+            self.ended = true;
+            acts.push(Act::Refuse(text.to_owned()));
+        } else {
+            self.next = view.applied.first();
+            let again = view.now.after_ms(PLACE_RETRY_MS);
+            self.start = Start::Later { place, again };
+        }
+    }
+}
+
+/// How going through the events ends.
+enum Way {
+    /// An event begins at the position.
+    Here,
+    /// None does; the next one begins there.
+    InsideOfEvent(u64),
+    /// The store has the file from there on only.
+    Hole(u64),
+    /// The file ends before it.
+    Beyond,
+}
+
+/// Whether a client means this file; without a name it means the first one.
+fn is_meant(file: &BinlogFile, place: &Coordinate, view: &View<'_>) -> bool {
+    match place.file.as_str() {
+        "" => view.applied.first_file.as_ref() == Some(&file.name),
+        name => file.name == name,
+    }
+}
+
+/// A chunk that counts.
+fn live(content: &Content) -> Option<&ChunkRow> {
+    match content {
+        Content::Chunk(chunk) if !chunk.void => Some(chunk),
+        Content::Chunk(_) | Content::Command | Content::Members | Content::Empty => None,
+    }
+}
+
+/// A chunk that counts and begins with an event. The positions of all such grow with the log; that of a
+/// transaction that was given up comes again.
+fn beginning(content: &Content) -> Option<&ChunkRow> {
+    live(content).filter(|chunk| matches!(chunk.part, Part::Whole | Part::First))
+}

@@ -1,0 +1,210 @@
+//! Questions to the disk: who asked, so that the answer finds its way.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kingbus_base::types::{ReplicaId, Span};
+use kingbus_log::state::index::{BinlogFile, Checkpoint, Row};
+use serde::Serialize;
+
+use crate::config::FETCHES_MAX;
+use crate::port::{DiskEffect, Effect};
+use crate::raft::raft_log::{FETCH_ROWS_MAX, Wanted};
+use crate::{Node, fingerprint};
+
+/// Questions without an answer so far.
+#[derive(Default, Serialize)]
+pub(crate) struct Reads {
+    last: u64,
+    waiting: BTreeMap<u64, (Asker, DiskEffect)>,
+    /// Of these, for Raft.
+    for_raft: usize,
+}
+
+impl Reads {
+    /// How many there are.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    fn answered(&mut self, token: u64) -> Option<Asker> {
+        self.waiting.remove(&token).map(|(asker, _)| asker)
+    }
+
+    /// The replica is gone: nobody waits for its answer.
+    pub(crate) fn forget(&mut self, gone: ReplicaId) {
+        self.waiting
+            .retain(|_, (asker, _)| !matches!(asker, Asker::Replica(replica) if *replica == gone));
+    }
+
+    /// The search is over. The disk never answers for a body that was purged meanwhile.
+    pub(crate) fn forget_search(&mut self, over: u64) {
+        self.waiting
+            .retain(|_, (asker, _)| !matches!(asker, Asker::Search(search) if *search == over));
+    }
+
+    /// The same for the search of what can be purged.
+    pub(crate) fn forget_retention(&mut self) {
+        self.waiting
+            .retain(|_, (asker, _)| !matches!(asker, Asker::Retention));
+    }
+}
+
+/// Who asked.
+#[derive(Serialize)]
+enum Asker {
+    #[serde(serialize_with = "fingerprint::context")]
+    Raft(raft::GetEntriesContext),
+    Replica(ReplicaId),
+    Purge,
+    Retention,
+    /// A list of files, by the shell's token.
+    Listing(u64),
+    /// The search for a transaction, by the shell's token.
+    Search(u64),
+}
+
+impl Node {
+    /// Asks the disk on behalf of a replica.
+    pub(crate) fn ask_for(&mut self, replica: ReplicaId, question: impl FnOnce(u64) -> DiskEffect) {
+        self.ask_disk(Asker::Replica(replica), question);
+    }
+
+    /// Asks the disk where the log's first entry lies.
+    pub(crate) fn ask_for_purge(&mut self, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
+        self.ask_disk(Asker::Purge, question)
+    }
+
+    /// Asks the disk for a list of files.
+    pub(crate) fn ask_for_listing(
+        &mut self,
+        listing: u64,
+        question: impl FnOnce(u64) -> DiskEffect,
+    ) {
+        self.ask_disk(Asker::Listing(listing), question);
+    }
+
+    /// Asks the disk on behalf of a search.
+    pub(crate) fn ask_for_search(&mut self, search: u64, question: impl FnOnce(u64) -> DiskEffect) {
+        self.ask_disk(Asker::Search(search), question);
+    }
+
+    /// Asks the disk what can be purged.
+    pub(crate) fn ask_for_retention(&mut self, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
+        self.ask_disk(Asker::Retention, question)
+    }
+
+    fn ask_disk(&mut self, asker: Asker, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
+        self.reads.last += 1;
+        let question = question(self.reads.last);
+        self.out.push_back(Effect::Disk(question.clone()));
+        self.reads
+            .waiting
+            .insert(self.reads.last, (asker, question));
+        self.reads.last
+    }
+
+    /// An index that was being made anew has dropped its questions.
+    pub(crate) fn ask_index_again(&mut self) {
+        let questions = self.reads.waiting.values().map(|(_, question)| question);
+        let of_index =
+            questions.filter(|question| !matches!(question, DiskEffect::ReadBody { .. }));
+        self.out.extend(of_index.cloned().map(Effect::Disk));
+    }
+
+    /// Tells all who wait for a body why it does not come.
+    pub(crate) fn body_failed(&mut self, failed: Span, why: &str) {
+        let waiting = self.reads.waiting.extract_if(.., |_, (_, question)| {
+            matches!(question, DiskEffect::ReadBody { span, .. } if *span == failed)
+        });
+        for (_, (asker, _)) in waiting.collect::<Vec<_>>() {
+            match asker {
+                Asker::Replica(replica) => self.send_away(replica, failed),
+                Asker::Search(search) => self.end_search_with(search, Err(why.to_owned())),
+                Asker::Retention => self.age_unreadable(why),
+                Asker::Raft(_) | Asker::Purge | Asker::Listing(_) => {}
+            }
+        }
+    }
+
+    /// Asks for the older entries that Raft wants to send. Raft may want the same again before the answer:
+    /// beyond a bound it is left to want it later.
+    pub(crate) fn fetch_wanted(&mut self) {
+        for Wanted { from, to, context } in self.raft.mut_store().take_wanted() {
+            if self.reads.for_raft >= FETCHES_MAX {
+                continue;
+            }
+            self.reads.for_raft += 1;
+            let rows_max = FETCH_ROWS_MAX;
+            self.ask_disk(Asker::Raft(context), |token| DiskEffect::ReadRows {
+                token,
+                from,
+                to,
+                rows_max,
+            });
+        }
+    }
+
+    pub(crate) fn rows_read(&mut self, token: u64, rows: Vec<Row>) {
+        match self.reads.answered(token) {
+            Some(Asker::Raft(context)) => {
+                self.reads.for_raft -= 1;
+                // Without rows they were purged meanwhile; Raft then sends a snapshot.
+                self.raft.mut_store().offer(rows);
+                self.raft.on_entries_fetched(context);
+                self.raft.mut_store().offer(Vec::new());
+            }
+            Some(Asker::Replica(replica)) => {
+                self.with_cursor(replica, |cursor, _| cursor.rows_read(rows));
+            }
+            Some(Asker::Search(search)) => self.search_rows_read(search, &rows),
+            Some(Asker::Listing(listing)) => self.commits_found(listing, &rows),
+            Some(Asker::Purge | Asker::Retention) | None => {}
+        }
+    }
+
+    pub(crate) fn checkpoint_read(&mut self, token: u64, checkpoint: Option<Box<Checkpoint>>) {
+        match self.reads.answered(token) {
+            Some(Asker::Replica(replica)) => {
+                self.with_cursor(replica, |cursor, _| cursor.checkpoint_read(checkpoint));
+            }
+            Some(Asker::Retention) => self.state_found(token, checkpoint),
+            Some(Asker::Listing(listing)) => self.state_listed(listing, checkpoint),
+            Some(Asker::Search(search)) => self.search_checkpoint(search, checkpoint),
+            Some(Asker::Raft(_) | Asker::Purge) | None => {}
+        }
+    }
+
+    pub(crate) fn file_read(&mut self, token: u64, file: Option<BinlogFile>) {
+        match self.reads.answered(token) {
+            Some(Asker::Replica(replica)) => {
+                self.with_cursor(replica, |cursor, _| cursor.file_read(file));
+            }
+            Some(Asker::Purge) => self.purge_located(token, file),
+            Some(Asker::Raft(_) | Asker::Retention | Asker::Listing(_) | Asker::Search(_))
+            | None => {}
+        }
+    }
+
+    pub(crate) fn files_read(&mut self, token: u64, files: Vec<BinlogFile>) {
+        match self.reads.answered(token) {
+            Some(Asker::Retention) => self.files_found(token, files),
+            Some(Asker::Listing(listing)) => self.listing_found(listing, files),
+            Some(Asker::Replica(replica)) => {
+                self.with_cursor(replica, |cursor, view| cursor.files_read(files, view));
+            }
+            Some(Asker::Raft(_) | Asker::Purge | Asker::Search(_)) | None => {}
+        }
+    }
+
+    pub(crate) fn body_read(&mut self, token: u64, body: Bytes) {
+        match self.reads.answered(token) {
+            Some(Asker::Replica(replica)) => {
+                self.with_cursor(replica, |cursor, _| cursor.body_read(body));
+            }
+            Some(Asker::Search(search)) => self.search_body_read(search, &body),
+            Some(Asker::Retention) => self.age_found(token, &body),
+            Some(Asker::Raft(_) | Asker::Purge | Asker::Listing(_)) | None => {}
+        }
+    }
+}

@@ -1,0 +1,517 @@
+//! Looks for a transaction by its GTID, by its number, or by when it was committed.
+//!
+//! ```text
+//! GTID     the last checkpoint without it
+//! number   the last checkpoint with fewer transactions, by a binary search
+//! time     a binary search over the rows: commit times grow with the log, but for some that
+//!          overlap; then the last checkpoint before it
+//! all      the rows behind that, which are counted; the table of the entry in which the
+//!          transaction begins; its end, if it is in parts
+//! ```
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kingbus_api::search::{FoundTransaction, Sought};
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Index, Span, Tick};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::scn::Scn;
+use kingbus_log::chunk::{Chunk, Part, Transaction};
+use kingbus_log::state::index::{Checkpoint, ChunkRow, Content, Row};
+use serde::Serialize;
+
+use crate::Node;
+use crate::config::{CURSOR_ROWS_MAX, REQUEST_MS_MAX, REQUESTS_MAX};
+use crate::port::{AdminEffect, DiskEffect, Effect};
+
+/// Searches under way, by the shell's tokens.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Searches(BTreeMap<u64, Search>);
+
+#[derive(Debug, Serialize)]
+struct Search {
+    sought: Sought,
+    deadline: Tick,
+    /// The first entry of the log when it began. After a purge, rows are missing that it would count.
+    first: Index,
+    /// Whether nothing that is stored was committed before the time.
+    is_first: bool,
+    /// The first entry that can have it.
+    least: Index,
+    /// The transactions before the entry that is looked at next.
+    before: GtidSet,
+    /// How many they are.
+    number: u64,
+    step: Step,
+}
+
+/// What the disk was asked for.
+#[derive(Debug, Serialize)]
+enum Step {
+    /// The last checkpoint before the transaction.
+    Checkpoint,
+    /// The last checkpoint up to `middle`. One from `low` on may have fewer transactions; one from `high` on
+    /// has not.
+    Number {
+        low: Index,
+        high: Index,
+        middle: Index,
+        best: Option<Box<Checkpoint>>,
+    },
+    /// Rows from `middle` on. What is before `low` was committed before the time; what is from `high` on was
+    /// not.
+    Halve {
+        low: Index,
+        high: Index,
+        middle: Index,
+    },
+    /// The table of an entry whose row does not say when it was committed.
+    HalveAt {
+        low: Index,
+        high: Index,
+        middle: Index,
+        at: Index,
+    },
+    /// Rows, until one begins the transaction.
+    Begins,
+    /// The table of the entry in which it begins.
+    Table { at: Index, start: u64, part: Part },
+    /// Rows, until one ends the transaction, of which this is known.
+    Ends(Box<FoundTransaction>),
+}
+
+impl Searches {
+    /// How many there are.
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
+    }
+}
+
+impl Search {
+    /// An entry comes before the transaction.
+    fn count(&mut self, chunk: &ChunkRow) {
+        if matches!(chunk.part, Part::Whole | Part::Last) {
+            self.number += chunk.gtids.count();
+            self.before.union(&chunk.gtids);
+        }
+    }
+}
+
+impl Node {
+    pub(crate) fn find(&mut self, token: u64, sought: Sought) {
+        if let Some(text) = self.lacks_index() {
+            return self.refuse_request(token, &text);
+        }
+        if self.searches.count() >= REQUESTS_MAX {
+            return self.refuse_request(token, "too many searches are running; try again later");
+        }
+        self.begin_search(token, sought, self.now.after_ms(REQUEST_MS_MAX));
+    }
+
+    fn begin_search(&mut self, token: u64, sought: Sought, deadline: Tick) {
+        let (low, high) = (self.applied.first(), self.applied.visible().next());
+        let search = Search {
+            sought,
+            deadline,
+            first: low,
+            is_first: false,
+            least: low,
+            before: self.applied.purged.clone(),
+            number: self.applied.purged_transactions(),
+            step: Step::Checkpoint,
+        };
+        match sought {
+            Sought::Gtid(gtid) => {
+                if let Some(text) = self.lacks(&gtid) {
+                    return self.refuse_request(token, &text);
+                }
+                let has = self.applied.executed.minus(&GtidSet::of(gtid));
+                self.searches.0.insert(token, search);
+                self.ask_for_search(token, |question| DiskEffect::FindCheckpoint {
+                    token: question,
+                    has,
+                    from: low,
+                    to: high,
+                });
+            }
+            // Such a store may still begin elsewhere, and number its transactions from there.
+            Sought::Time(_) if self.applied.file.is_none() => {
+                self.refuse_request(token, Sought::NOTHING_SINCE);
+            }
+            Sought::Time(_) => {
+                self.searches.0.insert(token, search);
+                self.halve(token, low, high);
+            }
+            Sought::Scn(scn) => {
+                if let Some(text) = self.lacks_number(scn) {
+                    return self.refuse_request(token, &text);
+                }
+                self.searches.0.insert(token, search);
+                self.halve_numbers(token, low, high, None);
+            }
+        }
+    }
+
+    /// Why the store has no transaction of this number.
+    fn lacks_number(&self, scn: Scn) -> Option<String> {
+        let applied = &self.applied;
+        if scn.number() <= applied.purged_transactions() {
+            let first = applied.first_scn();
+            return Some(format!(
+                "transaction {scn} is purged, or was never stored: the first is {first}"
+            ));
+        }
+        let text = format!(
+            "there is no transaction {scn} yet: the last is {}",
+            applied.scn()
+        );
+        (scn.number() > applied.transactions()).then_some(text)
+    }
+
+    /// The search by number goes on between these.
+    fn halve_numbers(
+        &mut self,
+        token: u64,
+        low: Index,
+        high: Index,
+        best: Option<Box<Checkpoint>>,
+    ) {
+        let middle = Index(low.0.midpoint(high.0));
+        let search = self.searches.0.get_mut(&token).expect("it is running");
+        if low >= high {
+            search.step = Step::Checkpoint;
+            return self.search_checkpoint(token, best);
+        }
+        search.step = Step::Number {
+            low,
+            high,
+            middle,
+            best,
+        };
+        self.ask_for_search(token, |question| DiskEffect::ReadCheckpoint {
+            token: question,
+            at: middle,
+        });
+    }
+
+    /// Why the store does not have a transaction.
+    fn lacks(&self, gtid: &Gtid) -> Option<String> {
+        let applied = &self.applied;
+        if applied.purged.contains(gtid) {
+            let first = applied.first_file.as_deref().unwrap_or("its next file");
+            return Some(format!(
+                "{gtid} is purged, or was never stored: the store begins with {first}"
+            ));
+        }
+        let text = format!("{gtid} is not in the store: no source has sent it so far");
+        (!applied.executed.contains(gtid)).then_some(text)
+    }
+
+    /// The search by time goes on between these.
+    fn halve(&mut self, token: u64, low: Index, high: Index) {
+        if low < high {
+            let middle = Index(low.0.midpoint(high.0));
+            return self.search_rows(token, Step::Halve { low, high, middle }, middle, high);
+        }
+        let is_first = low == self.applied.first();
+        let search = self.searches.0.get_mut(&token).expect("it is running");
+        (search.is_first, search.least, search.step) = (is_first, low, Step::Checkpoint);
+        match is_first {
+            true => self.search_checkpoint(token, None),
+            false => self.ask_for_search(token, |question| DiskEffect::ReadCheckpoint {
+                token: question,
+                at: Index(low.0 - 1),
+            }),
+        }
+    }
+
+    fn search_rows_from(&mut self, token: u64, step: Step, from: Index) {
+        let end = self.applied.visible().next();
+        if from >= end {
+            let text = match self.searches.0[&token].sought {
+                Sought::Time(_) => Sought::NOTHING_SINCE,
+                Sought::Gtid(_) | Sought::Scn(_) => "it was purged just now: try again",
+            };
+            return self.end_search_with(token, Err(text.to_owned()));
+        }
+        self.search_rows(token, step, from, end);
+    }
+
+    fn search_rows(&mut self, token: u64, step: Step, from: Index, to: Index) {
+        self.searches.0.get_mut(&token).expect("it is running").step = step;
+        self.ask_for_search(token, |question| DiskEffect::ReadRows {
+            token: question,
+            from,
+            to,
+            rows_max: CURSOR_ROWS_MAX,
+        });
+    }
+
+    fn search_body(&mut self, token: u64, step: Step, span: Span) {
+        self.searches.0.get_mut(&token).expect("it is running").step = step;
+        self.ask_for_search(token, |question| DiskEffect::ReadBody {
+            token: question,
+            span,
+        });
+    }
+
+    pub(crate) fn search_checkpoint(&mut self, token: u64, checkpoint: Option<Box<Checkpoint>>) {
+        let first = self.applied.first();
+        let Some(search) = self.searches.0.get_mut(&token) else {
+            return;
+        };
+        let sought = search.sought;
+        if let Step::Number {
+            low,
+            high,
+            middle,
+            best,
+        } = std::mem::replace(&mut search.step, Step::Checkpoint)
+        {
+            let Sought::Scn(scn) = sought else {
+                unreachable!("numbers are looked for by number")
+            };
+            let found = checkpoint.filter(|found| found.applied.index >= low);
+            return match found {
+                None => self.halve_numbers(token, middle.next(), high, best),
+                Some(found) if found.applied.transactions() < scn.number() => {
+                    self.halve_numbers(token, middle.next(), high, Some(found));
+                }
+                Some(found) => self.halve_numbers(token, low, found.applied.index, best),
+            };
+        }
+        // The transaction may have been open there.
+        let known = checkpoint.filter(|found| found.applied.visible().next() >= first);
+        let mut from = first;
+        if let Some(known) = known {
+            from = known.applied.visible().next();
+            search.number = known.applied.transactions();
+            search.before = known.applied.executed;
+        }
+        self.search_rows_from(token, Step::Begins, from);
+    }
+
+    pub(crate) fn search_rows_read(&mut self, token: u64, rows: &[Row]) {
+        let Some(search) = self.searches.0.get_mut(&token) else {
+            return;
+        };
+        let behind = rows.last().map(|last| last.index.next());
+        let sought = search.sought;
+        match std::mem::replace(&mut search.step, Step::Begins) {
+            Step::Halve { low, high, middle } => {
+                let mut rows = rows.iter();
+                let found = rows.find_map(|row| Some((row, with_transactions(&row.content)?)));
+                match (found, behind) {
+                    (Some((row, chunk)), _) if chunk.commits.1 > 0 => {
+                        self.halved((low, high, middle), row.index, chunk.commits.1, token);
+                    }
+                    (Some((row, _)), _) => {
+                        let (at, span) = (row.index, row.span);
+                        let step = Step::HalveAt {
+                            low,
+                            high,
+                            middle,
+                            at,
+                        };
+                        self.search_body(token, step, span);
+                    }
+                    (None, Some(behind)) if behind < high => {
+                        self.search_rows(token, Step::Halve { low, high, middle }, behind, high);
+                    }
+                    (None, _) => self.halve(token, low, middle),
+                }
+            }
+            Step::Begins => {
+                let least = search.least;
+                let mut found = None;
+                for row in rows {
+                    let Some(chunk) = with_transactions(&row.content) else {
+                        continue;
+                    };
+                    let is_it = is_beginning(&row.content)
+                        && match sought {
+                            Sought::Gtid(gtid) => chunk.gtids.contains(&gtid),
+                            Sought::Time(_) => row.index >= least,
+                            Sought::Scn(scn) => (search.number
+                                ..search.number + chunk.gtids.count())
+                                .contains(&(scn.number() - 1)),
+                        };
+                    if is_it {
+                        found = Some((row, chunk));
+                        break;
+                    }
+                    search.count(chunk);
+                }
+                match (found, behind) {
+                    (Some((row, chunk)), _) => {
+                        let (at, start) = (row.index, chunk.start_position);
+                        let part = chunk.part;
+                        self.search_body(token, Step::Table { at, start, part }, row.span);
+                    }
+                    (None, Some(behind)) => self.search_rows_from(token, Step::Begins, behind),
+                    (None, None) => self.search_rows_from(token, Step::Begins, Index(u64::MAX)),
+                }
+            }
+            Step::Ends(found) => self.search_end(token, found, rows),
+            Step::Checkpoint | Step::Number { .. } | Step::HalveAt { .. } | Step::Table { .. } => {
+                unreachable!("no rows were asked for")
+            }
+        }
+    }
+
+    /// An entry between `middle` and `high`, the first of them with a transaction, was committed then.
+    fn halved(&mut self, between: (Index, Index, Index), at: Index, us: u64, token: u64) {
+        let (low, high, middle) = between;
+        let search = &self.searches.0[&token];
+        match search.sought {
+            Sought::Time(sought) if us < sought => self.halve(token, at.next(), high),
+            Sought::Time(_) | Sought::Gtid(_) | Sought::Scn(_) => self.halve(token, low, middle),
+        }
+    }
+
+    pub(crate) fn search_body_read(&mut self, token: u64, body: &Bytes) {
+        let Some(search) = self.searches.0.get_mut(&token) else {
+            return;
+        };
+        let chunk = Chunk::parse(body).expect("what was applied is a chunk");
+        let (sought, is_first) = (search.sought, search.is_first);
+        match std::mem::replace(&mut search.step, Step::Begins) {
+            Step::HalveAt {
+                low,
+                high,
+                middle,
+                at,
+            } => {
+                let last = chunk
+                    .transactions
+                    .last()
+                    .map(|last| committed(last, &chunk, body));
+                self.halved((low, high, middle), at, last.unwrap_or(0), token);
+            }
+            Step::Table { at, start, part } => {
+                let number = search.number;
+                let is_it = |(nth, one): &(usize, &Transaction)| match sought {
+                    Sought::Gtid(gtid) => one.gtid == gtid,
+                    Sought::Time(us) => committed(one, &chunk, body) >= us,
+                    Sought::Scn(scn) => number + *nth as u64 + 1 == scn.number(),
+                };
+                let mut all = chunk.transactions.iter().enumerate();
+                let Some((nth, one)) = all.find(is_it) else {
+                    // Commit times overlap, or the entry came while the search ran. A transaction in parts
+                    // counts with its last one.
+                    if part == Part::Whole {
+                        for one in &chunk.transactions {
+                            search.before.union(&GtidSet::of(one.gtid));
+                        }
+                        search.number += chunk.transactions.len() as u64;
+                    }
+                    search.is_first = false;
+                    return self.search_rows_from(token, Step::Begins, at.next());
+                };
+                let mut before = search.before.clone();
+                for earlier in &chunk.transactions[..nth] {
+                    before.union(&GtidSet::of(earlier.gtid));
+                }
+                let generation = self.applied.generation(chunk.file_ordinal);
+                let found = Box::new(FoundTransaction {
+                    scn: Scn::new(generation, number + nth as u64 + 1),
+                    entry: at,
+                    before,
+                    gtid: one.gtid,
+                    position: start + u64::from(one.offset),
+                    bytes: u64::from(one.len),
+                    committed_us: committed(one, &chunk, body),
+                    is_first: is_first && chunk.transactions.first() == Some(one),
+                    file: chunk.file.clone(),
+                });
+                match part {
+                    Part::Whole => self.end_search_with(token, Ok(found)),
+                    Part::First | Part::Middle | Part::Last => {
+                        self.search_rows_from(token, Step::Ends(found), at.next());
+                    }
+                }
+            }
+            Step::Checkpoint
+            | Step::Number { .. }
+            | Step::Halve { .. }
+            | Step::Begins
+            | Step::Ends(_) => {
+                unreachable!("no entry was asked for")
+            }
+        }
+    }
+
+    /// Looks for the last part.
+    fn search_end(&mut self, token: u64, mut found: Box<FoundTransaction>, rows: &[Row]) {
+        for row in rows {
+            match with_transactions(&row.content) {
+                Some(chunk) if chunk.part == Part::Last => {
+                    found.bytes = chunk.end_position - found.position;
+                    return self.end_search_with(token, Ok(found));
+                }
+                // It was given up, and may come again from here on.
+                Some(_) if is_beginning(&row.content) => {
+                    return self.search_rows_from(token, Step::Begins, row.index);
+                }
+                Some(_) | None => {}
+            }
+        }
+        let behind = rows.last().map_or(Index(u64::MAX), |row| row.index.next());
+        self.search_rows_from(token, Step::Ends(found), behind);
+    }
+
+    pub(super) fn end_search_with(
+        &mut self,
+        token: u64,
+        found: Result<Box<FoundTransaction>, String>,
+    ) {
+        let search = self.searches.0.remove(&token).expect("it is running");
+        self.reads.forget_search(token);
+        let is_stale = search.first != self.applied.first() && !planted(Bug::SearchIgnoresPurge);
+        if is_stale && (found.is_ok() || search.deadline >= self.now) {
+            return self.begin_search(token, search.sought, search.deadline);
+        }
+        match found {
+            Ok(found) => self
+                .out
+                .push_back(Effect::Admin(AdminEffect::Found { token, found })),
+            Err(text) => self.refuse_request(token, &text),
+        }
+    }
+
+    /// A disk that fails does not answer.
+    pub(crate) fn expire_searches(&mut self) {
+        let now = self.now;
+        let late = self.searches.0.iter();
+        let late = late.filter(|(_, search)| search.deadline < now);
+        let late: Vec<u64> = late.map(|(token, _)| *token).collect();
+        for token in late {
+            let text = "the disk did not answer in time: look at the status";
+            self.end_search_with(token, Err(text.to_owned()));
+        }
+    }
+}
+
+/// A chunk that counts and has transactions, or a part of one.
+fn with_transactions(content: &Content) -> Option<&ChunkRow> {
+    match content {
+        Content::Chunk(chunk) if !chunk.void && !chunk.gtids.is_empty() => Some(chunk),
+        Content::Chunk(_) | Content::Command | Content::Members | Content::Empty => None,
+    }
+}
+
+fn is_beginning(content: &Content) -> bool {
+    with_transactions(content).is_some_and(|chunk| matches!(chunk.part, Part::Whole | Part::First))
+}
+
+/// When a transaction was committed, in microseconds since 1970. Sources before MySQL 8.0 say it in seconds
+/// alone, in the head of the first event.
+fn committed(transaction: &Transaction, chunk: &Chunk, body: &[u8]) -> u64 {
+    if transaction.commit_timestamp > 0 {
+        return transaction.commit_timestamp;
+    }
+    let at = (chunk.events_from + transaction.offset) as usize;
+    let seconds = body[at..at + 4].try_into().expect("four bytes");
+    u64::from(u32::from_le_bytes(seconds)) * 1_000_000
+}

@@ -1,0 +1,291 @@
+//! The clients with a dump on this node.
+
+use std::collections::BTreeMap;
+
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::{FATAL_ERROR_READING_BINLOG, purged_text};
+use kingbus_api::report::ReplicaReport;
+use kingbus_api::status::ReplicaStatus;
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Coordinate, Index, ReplicaId, Span, TICK_MS};
+use kingbus_binlog::gtid::GtidSet;
+use serde::Serialize;
+
+use super::cursor::{Act, Cursor, Held, View};
+use crate::Node;
+use crate::port::{Effect, ReplicaEffect, ReplicaInput};
+
+/// Cursors by connection.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Replicas {
+    cursors: BTreeMap<ReplicaId, Cursor>,
+    /// What they needed at the last tick, for the leader; at first: everything.
+    pub(crate) slowest: Index,
+}
+
+impl Replicas {
+    /// The first entry that any of them needs; the greatest index when there is none.
+    pub(crate) fn needs(&self) -> Index {
+        let needs = self.cursors.values().map(Cursor::needs);
+        needs.min().unwrap_or(Index(u64::MAX))
+    }
+}
+
+impl Replicas {
+    /// Whoever needs the oldest entry, and that entry.
+    pub(crate) fn slowest_client(&self) -> Option<(Index, &str)> {
+        let needs = self.cursors.values();
+        let needs = needs.map(|cursor| (cursor.needs(), &*cursor.request.client));
+        needs.min()
+    }
+
+    /// How many dumps there are.
+    pub(crate) fn dumps(&self) -> usize {
+        self.cursors.len()
+    }
+
+    /// The most that any dump holds, of each kind.
+    pub(crate) fn held(&self) -> Held {
+        let held = self.cursors.values().map(Cursor::held);
+        held.fold(Held::default(), Held::or_more)
+    }
+}
+
+impl Node {
+    pub(crate) fn replica_input(&mut self, input: ReplicaInput) {
+        match input {
+            ReplicaInput::Dump { replica, request } => self.dump_asked(replica, request),
+            ReplicaInput::Drained { replica, bytes } => {
+                self.with_cursor(replica, |cursor, _| cursor.drained(bytes));
+            }
+            ReplicaInput::Closed { replica } => {
+                self.replicas.cursors.remove(&replica);
+                self.reads.forget(replica);
+            }
+            ReplicaInput::Acknowledged { replica, at } => {
+                self.with_cursor(replica, |cursor, _| {
+                    if cursor.acknowledged.is_none() || !planted(Bug::AcknowledgementForgotten) {
+                        cursor.acknowledged = Some(at);
+                    }
+                });
+            }
+        }
+    }
+
+    fn dump_asked(&mut self, replica: ReplicaId, request: DumpRequest) {
+        if !self.currency.serves() {
+            return self
+                .out
+                .push_back(Effect::Replica(ReplicaEffect::Close { replica }));
+        }
+        let missing = self.applied.purged.minus(&request.executed);
+        if request.place.is_none() && !missing.is_empty() && !planted(Bug::PurgedNotMissed) {
+            return self.refuse(replica, purged_text(&request.executed, &missing));
+        }
+        self.end_same_replica(&request);
+        let cursor = Cursor::new(request, &self.view());
+        self.replicas.cursors.insert(replica, cursor);
+    }
+
+    /// A replica that comes again ends its earlier dump, as on a real source.
+    fn end_same_replica(&mut self, request: &DumpRequest) {
+        let same = |cursor: &Cursor| match (&cursor.request.uuid, &request.uuid) {
+            (Some(old), Some(new)) => old == new,
+            (None, None) => request.server_id != 0 && cursor.request.server_id == request.server_id,
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+        let old = self
+            .replicas
+            .cursors
+            .iter()
+            .find(|(_, cursor)| same(cursor) && !planted(Bug::OldDumpKept))
+            .map(|(id, _)| *id);
+        if let Some(old) = old {
+            self.replicas.cursors.remove(&old);
+            self.reads.forget(old);
+            self.refuse(
+                old,
+                "A replica with the same server_uuid/server_id as this replica has connected to the \
+                 source"
+                    .to_owned(),
+            );
+        }
+    }
+
+    /// A dump needs a body that cannot be read. Another node has it, or this one soon, unless it is lost.
+    pub(super) fn send_away(&mut self, replica: ReplicaId, span: Span) {
+        self.replicas.cursors.remove(&replica);
+        match self.upkeep.flaws.refusal(span) {
+            Some(text) => self.refuse(replica, text),
+            None => self
+                .out
+                .push_back(Effect::Replica(ReplicaEffect::Close { replica })),
+        }
+    }
+
+    fn refuse(&mut self, replica: ReplicaId, text: String) {
+        let (code, state) = (FATAL_ERROR_READING_BINLOG, "HY000");
+        self.out.push_back(Effect::Replica(ReplicaEffect::Refuse {
+            replica,
+            code,
+            state,
+            text,
+        }));
+    }
+
+    fn view(&self) -> View<'_> {
+        View {
+            applied: &self.applied,
+            log: self.log(),
+            now: self.now,
+            server_id: self.config.server_id,
+            leads: self.is_leader(),
+            source_has: self.ingest.source_has.as_ref().map(|(has, at)| (has, *at)),
+        }
+    }
+
+    /// Does something with a cursor that is still there.
+    pub(crate) fn with_cursor(
+        &mut self,
+        replica: ReplicaId,
+        act: impl FnOnce(&mut Cursor, &View<'_>),
+    ) {
+        if let Some(mut cursor) = self.replicas.cursors.remove(&replica) {
+            act(&mut cursor, &self.view());
+            self.replicas.cursors.insert(replica, cursor);
+        }
+    }
+
+    /// Moves all cursors, or ends them when this node is not current any more: those at their end at once,
+    /// the others when they get there, or get no further.
+    pub(crate) fn advance_replicas(&mut self) {
+        let serves = self.currency.serves();
+        let distrusted = self.distrusted().is_some();
+        let mut acts = Vec::new();
+        let mut cursors = std::mem::take(&mut self.replicas.cursors);
+        cursors.retain(|replica, cursor| {
+            if !distrusted {
+                cursor.advance(&self.view(), &mut acts);
+                self.carry_out(*replica, cursor, &mut acts);
+            }
+            let over = !serves && (cursor.at_end(&self.view()) || cursor.is_stuck());
+            let ends = distrusted || over;
+            if ends {
+                let replica = *replica;
+                self.reads.forget(replica);
+                self.out
+                    .push_back(Effect::Replica(ReplicaEffect::Close { replica }));
+            }
+            !ends
+        });
+        self.replicas.cursors = cursors;
+    }
+
+    /// Ends the dumps that have not read what is purged now. They come again, and are told what they miss.
+    pub(crate) fn end_purged_cursors(&mut self) {
+        if planted(Bug::PurgedUnderReader) {
+            return;
+        }
+        let first = self.applied.first();
+        let ended = self
+            .replicas
+            .cursors
+            .extract_if(.., |_, c| c.reads() < first);
+        let ended: Vec<ReplicaId> = ended.map(|(replica, _)| replica).collect();
+        for replica in ended {
+            self.reads.forget(replica);
+            self.out
+                .push_back(Effect::Replica(ReplicaEffect::Close { replica }));
+        }
+    }
+
+    pub(crate) fn replicas_tick(&mut self) {
+        self.replicas.slowest = self.replicas.needs();
+        let mut acts = Vec::new();
+        let mut cursors = std::mem::take(&mut self.replicas.cursors);
+        for (replica, cursor) in &mut cursors {
+            cursor.tick(&self.view(), &mut acts);
+            self.carry_out(*replica, cursor, &mut acts);
+        }
+        self.replicas.cursors = cursors;
+    }
+
+    fn carry_out(&mut self, replica: ReplicaId, cursor: &mut Cursor, acts: &mut Vec<Act>) {
+        let is_all = cursor.at_end(&self.view());
+        for act in acts.drain(..) {
+            match act {
+                Act::Send { head, body } => {
+                    if let Some(text) = body.and_then(|body| self.upkeep.flaws.refusal(body.span)) {
+                        cursor.ended = !planted(Bug::RefusedDumpGoesOn);
+                        return self.refuse(replica, text);
+                    }
+                    let send = ReplicaEffect::Send {
+                        replica,
+                        head,
+                        body,
+                        is_all,
+                    };
+                    self.out.push_back(Effect::Replica(send));
+                }
+                Act::Ask(question) => {
+                    let has = &cursor.request.executed;
+                    self.ask_for(replica, |token| question.effect(token, has));
+                }
+                Act::Refuse(text) => self.refuse(replica, text),
+                Act::Close => self
+                    .out
+                    .push_back(Effect::Replica(ReplicaEffect::Close { replica })),
+                Act::Eof => self
+                    .out
+                    .push_back(Effect::Replica(ReplicaEffect::Eof { replica })),
+            }
+        }
+    }
+
+    /// Clients, as other nodes are told of them.
+    pub(crate) fn replica_reports(&self, replicas_max: usize) -> Vec<ReplicaReport> {
+        let view = self.view();
+        let cursors = self.replicas.cursors.values().take(replicas_max);
+        let reports = cursors.map(|cursor| ReplicaReport {
+            client: cursor.request.client.clone(),
+            server_id: cursor.request.server_id,
+            uuid: cursor.request.uuid.map(|uuid| uuid.to_string()),
+            state: cursor.state(&view).to_owned(),
+            behind_ms: (self.now.0 - cursor.caught_up_at.0) * TICK_MS,
+            sent: cursor.announced.as_ref().map(|file| Coordinate {
+                file: file.name.clone(),
+                position: cursor.position,
+            }),
+            acknowledged: cursor.acknowledged.clone(),
+            lacks: cursor.lacking(&view),
+        });
+        reports.collect()
+    }
+
+    /// Clients that were sent everything and have more: who they are, and what they have.
+    pub(crate) fn replicas_with_more(&self) -> impl Iterator<Item = (String, GtidSet)> {
+        let view = self.view();
+        let cursors = self.replicas.cursors.values();
+        cursors.filter_map(move |cursor| {
+            if cursor.remaining.is_empty() || !cursor.at_end(&view) {
+                return None;
+            }
+            let more = cursor.request.executed.minus(&self.applied.executed);
+            (!more.is_empty()).then(|| (cursor.request.client.clone(), more))
+        })
+    }
+
+    pub(crate) fn replica_status(&self) -> Vec<ReplicaStatus> {
+        let view = self.view();
+        let status = self.replicas.cursors.values().map(|cursor| ReplicaStatus {
+            client: cursor.request.client.clone(),
+            server_id: cursor.request.server_id,
+            uuid: cursor.request.uuid.map(|uuid| uuid.to_string()),
+            state: cursor.state(&view).to_owned(),
+            ahead: cursor.request.executed.minus(&self.applied.executed),
+            sent_index: cursor.next.0 - 1,
+            acknowledged: cursor.acknowledged.clone(),
+        });
+        status.collect()
+    }
+}

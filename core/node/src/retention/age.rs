@@ -1,0 +1,206 @@
+//! Purges by time: a file was ended when the next one was begun, which the head of that one tells.
+//!
+//! A clock that is years ahead would have everything purged. So the time is the earlier one of two: what most
+//! members say, and what the source says, as the time of its last commit and what has passed since.
+
+use bytes::Bytes;
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{TICK_MS, Tick};
+use kingbus_binlog::event::Header;
+use kingbus_log::state::index::BinlogFile;
+use serde::Serialize;
+
+use super::{Stage, Wish};
+use crate::Node;
+use crate::config::FILES_READ_MAX;
+use crate::port::DiskEffect;
+
+/// Files are looked at for their age ten times in the time that they are kept, and at least so often.
+const PAUSE_MS_MAX: u64 = 60_000;
+const PAUSE_MS_MIN: u64 = 1_000;
+
+/// The pause before files are looked at again that are kept for so long.
+pub(super) fn pause_ms(seconds: u64) -> u64 {
+    seconds
+        .saturating_mul(100)
+        .clamp(PAUSE_MS_MIN, PAUSE_MS_MAX)
+}
+
+/// What the machine's clock said last, in seconds since 1970, and when.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Clock(Option<(u64, Tick)>);
+
+/// A search by time.
+#[derive(Debug, Serialize)]
+pub(super) struct Ages {
+    pub(super) wish: Wish,
+    /// For the answer to the last question.
+    token: u64,
+    files: Vec<BinlogFile>,
+    /// What is before file `low` goes; it is not known yet of those between.
+    low: usize,
+    high: usize,
+    /// Whether one would go if nobody needed it.
+    held: bool,
+}
+
+impl Node {
+    /// The machine's clock says this, in seconds since 1970.
+    pub(crate) fn clock_says(&mut self, unix_s: u64) {
+        self.retention.clock = Clock(Some((unix_s, self.now)));
+    }
+
+    /// The same at this moment, for the others.
+    pub(crate) fn own_unix_s(&self) -> Option<u64> {
+        let (unix_s, at) = self.retention.clock.0?;
+        Some(unix_s + self.seconds_since(at))
+    }
+
+    fn seconds_since(&self, at: Tick) -> u64 {
+        (self.now.0 - at.0) * TICK_MS / 1_000
+    }
+
+    /// What time it is certainly, in seconds since 1970.
+    fn certain_unix_s(&self) -> Option<u64> {
+        let others = self.reports_of_others();
+        let others =
+            others.filter_map(|(at, report)| Some(report.unix_s? + self.seconds_since(at)));
+        let mut clocks: Vec<u64> = others.chain(self.own_unix_s()).collect();
+        clocks.sort_unstable();
+        let most = clocks.get(clocks.len().saturating_sub(1) / 2).copied()?;
+        let last = self
+            .ingest
+            .last_commit
+            .map(|(us, at)| us / 1_000_000 + self.seconds_since(at));
+        // After a start, this node's own clock may be all that it has heard. Before MySQL 8.0 commits have no
+        // time, so a single node never hears another one.
+        let identity = self.applied.catalog.identity.as_ref();
+        let is_only_clock =
+            self.is_only_voter() && identity.is_none_or(|of| of.version.starts_with("5."));
+        let is_confirmed =
+            clocks.len() > 1 || last.is_some() || is_only_clock || planted(Bug::OneClockBelieved);
+        is_confirmed.then(|| last.map_or(most, |last| last.min(most)))
+    }
+
+    /// Looks which of these files were begun early enough.
+    pub(super) fn ask_ages(&mut self, wish: Wish, files: Vec<BinlogFile>) {
+        let ages = Ages {
+            wish,
+            token: 0,
+            low: 0,
+            high: files.len(),
+            files,
+            held: false,
+        };
+        self.ask_age(Box::new(ages));
+    }
+
+    fn ask_age(&mut self, mut ages: Box<Ages>) {
+        if ages.low == ages.high {
+            return self.ages_known(*ages);
+        }
+        let span = ages.files[usize::midpoint(ages.low, ages.high)].span;
+        ages.token = self.ask_for_retention(|token| DiskEffect::ReadBody { token, span });
+        self.retention.stage = Stage::Ages(ages);
+    }
+
+    pub(crate) fn age_found(&mut self, answered: u64, body: &Bytes) {
+        match &self.retention.stage {
+            Stage::Ages(ages) if ages.token == answered => {}
+            Stage::Idle
+            | Stage::Files { .. }
+            | Stage::Ages(_)
+            | Stage::State { .. }
+            | Stage::Proposed { .. } => return,
+        }
+        let Stage::Ages(mut ages) = std::mem::take(&mut self.retention.stage) else {
+            return;
+        };
+        let middle = usize::midpoint(ages.low, ages.high);
+        let file = &ages.files[middle];
+        let head = Header::parse(file.header_in(body).0).expect("a file begins with an event");
+        let begun = u64::from(head.timestamp);
+        let goes = match &ages.wish {
+            Wish::Time { unix_s, .. } => begun <= *unix_s,
+            Wish::Limit(_) | Wish::File { .. } => {
+                let limits = self.limits();
+                let age = self
+                    .certain_unix_s()
+                    .map_or(0, |now| now.saturating_sub(begun));
+                let least = limits.seconds.unwrap_or(u64::MAX);
+                let is_held =
+                    file.first > self.needed() && age < least.saturating_add(limits.held_seconds);
+                ages.held |= age >= least && is_held;
+                age >= least && !is_held
+            }
+        };
+        match goes {
+            true => ages.low = middle + 1,
+            false => ages.high = middle,
+        }
+        self.ask_age(ages);
+    }
+
+    /// The head of a file cannot be read. A limit does without it, or damage would let the disks fill.
+    pub(crate) fn age_unreadable(&mut self, why: &str) {
+        match std::mem::take(&mut self.retention.stage) {
+            Stage::Ages(mut ages) if matches!(ages.wish, Wish::Limit(_)) => {
+                ages.files.remove(usize::midpoint(ages.low, ages.high));
+                ages.high -= 1;
+                self.ask_age(ages);
+            }
+            Stage::Ages(ages) => self.refuse_wish(ages.wish, why),
+            other => self.retention.stage = other,
+        }
+    }
+
+    /// Purges what was found to be old.
+    fn ages_known(&mut self, mut ages: Ages) {
+        if planted(Bug::YoungFilePurged) && ages.low < ages.files.len() {
+            ages.low += 1;
+        }
+        let last = ages.low.checked_sub(1).map(|at| ages.files.swap_remove(at));
+        match (ages.wish, last) {
+            (wish @ Wish::Limit(_), Some(file)) => self.ask_state_before(wish, file),
+            (Wish::Limit(limit), None) => self.is_held(limit, ages.held),
+            (
+                Wish::Time {
+                    request, unix_s, ..
+                },
+                Some(file),
+            ) if ages.low == FILES_READ_MAX => {
+                let (from, last) = (file.first.next(), Some(Box::new(file)));
+                self.ask_files(
+                    from,
+                    Wish::Time {
+                        request,
+                        unix_s,
+                        last,
+                    },
+                );
+            }
+            (
+                Wish::Time {
+                    request,
+                    unix_s,
+                    last,
+                },
+                file,
+            ) => match file.or(last.map(|last| *last)) {
+                Some(file) => {
+                    let last = None;
+                    self.purge_wished(
+                        Wish::Time {
+                            request,
+                            unix_s,
+                            last,
+                        },
+                        file,
+                    );
+                }
+                None => self.answer_done(request),
+            },
+            (Wish::File { .. }, _) => unreachable!("it is found by its name"),
+        }
+    }
+}

@@ -1,0 +1,427 @@
+//! What the leader purges: what an operator says, or what is beyond the limits of the cluster. Never what a
+//! live node lacks or a connected replica still reads, unless it was kept for them for long: then a node is
+//! brought up by a snapshot, and a replica is told what it misses.
+//!
+//! ```text
+//! something is due ── which files? ── when were they begun? ── what was the state there? ── an entry
+//! ```
+
+mod age;
+mod held;
+pub(super) mod purge;
+pub(super) mod space;
+
+use std::collections::BTreeMap;
+
+use kingbus_api::limits::Limits;
+use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{Index, NodeId, Tick};
+use kingbus_log::state::base::Base;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::index::{BinlogFile, Checkpoint};
+use serde::Serialize;
+
+use self::age::{Ages, Clock};
+use super::Node;
+use super::config::{FILES_READ_MAX, REQUEST_MS_MAX, RETENTION_TICKS};
+use super::port::DiskEffect;
+
+/// After a purge, each node has deleted its files and told how much room it has in this time.
+const SETTLED_MS: u64 = 10_000;
+
+/// The leader's search for the place to purge up to.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Retention {
+    stage: Stage,
+    /// The first entry that the replicas of another node need, and when it said so.
+    needs: BTreeMap<NodeId, (Index, Tick)>,
+    /// When this node began to lead.
+    led_since: Tick,
+    /// Why something that is beyond a limit is still there.
+    hindered: BTreeMap<Limit, String>,
+    /// Of the limits, the one that is looked at next.
+    turn: usize,
+    /// Files are looked at for their age then.
+    ages_due: Tick,
+    /// When something was purged last: disks say a little later that they have more room.
+    purged: Tick,
+    pub(super) clock: Clock,
+}
+
+#[derive(Debug, Default, Serialize)]
+enum Stage {
+    #[default]
+    Idle,
+    /// The index is asked for binlog files.
+    Files { token: u64, wish: Wish },
+    /// The head of a file is read, which says when it was begun.
+    Ages(Box<Ages>),
+    /// The index is asked for the state before a file.
+    State {
+        token: u64,
+        wish: Wish,
+        file: Box<BinlogFile>,
+    },
+    /// The entry is on its way.
+    Proposed { first: Index, until: Tick },
+}
+
+/// Who wants it.
+#[derive(Clone, Debug, Serialize)]
+enum Wish {
+    /// Nobody: it is beyond a limit.
+    Limit(Limit),
+    /// An operator: everything before the file of this name.
+    File { request: u64, name: String },
+    /// An operator: the files that were ended by then, in seconds since 1970. `last` is the last one so far.
+    Time {
+        request: u64,
+        unix_s: u64,
+        last: Option<Box<BinlogFile>>,
+    },
+}
+
+/// Of the [`Limits`], one that files can be beyond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+enum Limit {
+    Bytes,
+    FreeBytes,
+    Seconds,
+}
+
+impl Limit {
+    const ALL: [Limit; 3] = [Limit::Bytes, Limit::FreeBytes, Limit::Seconds];
+
+    /// What is wrong while files are beyond it.
+    fn text(self) -> &'static str {
+        match self {
+            Limit::Bytes => "more binlog is kept than there should be",
+            Limit::FreeBytes => "less of a disk is free than there should be",
+            Limit::Seconds => "binlog is kept for longer than it should be",
+        }
+    }
+}
+
+/// What becomes of the files before one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Stays,
+    /// It would go if nobody needed it.
+    Held,
+    Goes,
+}
+
+impl Node {
+    /// What is purged by itself: as the cluster has agreed, or else as this node is configured.
+    pub(super) fn limits(&self) -> Limits {
+        self.applied.catalog.limits.unwrap_or(self.config.limits)
+    }
+
+    /// Looks now and then whether there is more than there should be.
+    pub(super) fn keep_what_is_needed(&mut self) {
+        if !self.leads_with_all_applied() || self.disk.damaged.is_some() {
+            self.retention.needs.clear();
+            self.retention.led_since = self.now;
+            self.end_search("this node does not lead any more; ask the leader");
+            self.retention.hindered.clear();
+            return;
+        }
+        self.end_purge();
+        let idle = matches!(self.retention.stage, Stage::Idle);
+        if !idle || !self.now.0.is_multiple_of(RETENTION_TICKS) {
+            return;
+        }
+        // Of those that are due all the time, each has its turn.
+        for _ in Limit::ALL {
+            let limit = Limit::ALL[self.retention.turn];
+            self.retention.turn = (self.retention.turn + 1) % Limit::ALL.len();
+            match self.is_due(limit) {
+                Some(true) => {
+                    return self.ask_files(self.applied.first().next(), Wish::Limit(limit));
+                }
+                Some(false) => {}
+                None => {
+                    self.retention.hindered.remove(&limit);
+                }
+            }
+        }
+    }
+
+    /// Whether files may be beyond a limit. None: certainly not.
+    fn is_due(&mut self, limit: Limit) -> Option<bool> {
+        let limits = self.limits();
+        match limit {
+            // A purge begins a segment, so it must be worth one.
+            Limit::Bytes => {
+                let most = limits.bytes?.saturating_add(self.config.segment_bytes);
+                (self.kept_bytes() >= most).then_some(true)
+            }
+            Limit::FreeBytes if self.retention.purged.after_ms(SETTLED_MS) > self.now => {
+                Some(false)
+            }
+            Limit::FreeBytes => (self.short_bytes(limits.free_bytes?) > 0).then_some(true),
+            Limit::Seconds => {
+                let seconds = limits.seconds?;
+                let is_due = self.retention.ages_due <= self.now;
+                if is_due {
+                    self.retention.ages_due = self.now.after_ms(age::pause_ms(seconds));
+                }
+                Some(is_due)
+            }
+        }
+    }
+
+    /// Notices that the last purge is done.
+    fn end_purge(&mut self) {
+        if let Stage::Proposed { first, until } = self.retention.stage
+            && (self.applied.first() >= first || until < self.now)
+        {
+            self.retention.stage = Stage::Idle;
+        }
+    }
+
+    /// An operator wants everything before a binlog file purged.
+    pub(super) fn purge_asked(&mut self, request: u64, name: String) {
+        if self.leads_with_all_applied() && self.applied.first_file.as_ref() == Some(&name) {
+            return self.answer_done(request);
+        }
+        self.begin_purge(request, Wish::File { request, name });
+    }
+
+    /// An operator wants the files purged that were ended by then.
+    pub(super) fn purge_before_asked(&mut self, request: u64, unix_s: u64) {
+        let last = None;
+        let wish = Wish::Time {
+            request,
+            unix_s,
+            last,
+        };
+        self.begin_purge(request, wish);
+    }
+
+    fn begin_purge(&mut self, request: u64, wish: Wish) {
+        if !self.leads_with_all_applied() {
+            return self.refuse_request(request, &self.who_leads());
+        }
+        if let Some(text) = self.lacks_index() {
+            return self.refuse_request(request, &text);
+        }
+        self.end_purge();
+        match self.retention.stage {
+            Stage::Idle => self.ask_files(self.applied.first().next(), wish),
+            Stage::Files { .. } | Stage::Ages(_) | Stage::State { .. } | Stage::Proposed { .. } => {
+                self.refuse_request(request, "another purge is under way; try again");
+            }
+        }
+    }
+
+    fn ask_files(&mut self, from: Index, wish: Wish) {
+        let token = self.ask_for_retention(|token| DiskEffect::ReadFiles {
+            token,
+            from,
+            files_max: FILES_READ_MAX,
+        });
+        self.retention.stage = Stage::Files { token, wish };
+    }
+
+    /// Ends the search, if there is one; an operator is told why.
+    fn end_search(&mut self, why: &str) {
+        match std::mem::take(&mut self.retention.stage) {
+            Stage::Files { wish, .. } | Stage::State { wish, .. } => self.refuse_wish(wish, why),
+            Stage::Ages(ages) => {
+                self.reads.forget_retention();
+                self.refuse_wish(ages.wish, why);
+            }
+            Stage::Idle | Stage::Proposed { .. } => {}
+        }
+    }
+
+    fn refuse_wish(&mut self, wish: Wish, why: &str) {
+        match wish {
+            Wish::File { request, .. } | Wish::Time { request, .. } => {
+                self.refuse_request(request, why);
+            }
+            Wish::Limit(limit) => {
+                self.retention.hindered.insert(limit, why.to_owned());
+            }
+        }
+    }
+
+    /// Why something that is beyond a limit is still there.
+    pub(super) fn kept_beyond_limits(&self) -> Option<String> {
+        let (limit, why) = self.retention.hindered.first_key_value()?;
+        Some(format!("{}: {why}", limit.text()))
+    }
+
+    /// Bytes of entries that are there.
+    pub(super) fn kept_bytes(&self) -> u64 {
+        let base = self.applied.base.as_ref();
+        self.applied.log_bytes - base.map_or(0, |base| base.applied.log_bytes)
+    }
+
+    pub(super) fn files_found(&mut self, answered: u64, mut files: Vec<BinlogFile>) {
+        let wish = match &self.retention.stage {
+            Stage::Files { token, wish } if *token == answered => wish.clone(),
+            Stage::Idle
+            | Stage::Files { .. }
+            | Stage::Ages(_)
+            | Stage::State { .. }
+            | Stage::Proposed { .. } => return,
+        };
+        self.retention.stage = Stage::Idle;
+        if let (Wish::Limit(_), Some(unarchived)) = (&wish, self.unarchived()) {
+            files.retain(|file| file.first <= unarchived);
+        }
+        let more = files.last().filter(|_| files.len() == FILES_READ_MAX);
+        match &wish {
+            Wish::Limit(Limit::Seconds) | Wish::Time { .. } => self.ask_ages(wish, files),
+            Wish::Limit(limit) => match more {
+                // Small files: what is worth a purge comes behind them.
+                Some(last) if !self.is_worth_a_purge(last) => {
+                    self.ask_files(last.first.next(), wish);
+                }
+                Some(_) | None => self.purge_beyond(*limit, &files),
+            },
+            Wish::File { request, name } => match files.iter().find(|file| file.name == *name) {
+                Some(file) => self.purge_wished(wish, file.clone()),
+                None => match more {
+                    Some(last) => self.ask_files(last.first.next(), wish),
+                    None => {
+                        let text = format!("the store has no binlog file {name}");
+                        self.refuse_request(*request, &text);
+                    }
+                },
+            },
+        }
+    }
+
+    /// Purges what is beyond a limit and not needed.
+    fn purge_beyond(&mut self, limit: Limit, files: &[BinlogFile]) {
+        let needed = self.needed();
+        let verdicts = (0..files.len()).map(|at| self.verdict(limit, files, at, needed));
+        let verdicts: Vec<Verdict> = verdicts.collect();
+        match verdicts.iter().rposition(|one| *one == Verdict::Goes) {
+            Some(last) => self.ask_state_before(Wish::Limit(limit), files[last].clone()),
+            None => self.is_held(limit, verdicts.contains(&Verdict::Held)),
+        }
+    }
+
+    /// Whether what is before a file is beyond a limit that needs no look into the files.
+    fn verdict(&self, limit: Limit, files: &[BinlogFile], at: usize, needed: Index) -> Verdict {
+        let (limits, file) = (self.limits(), &files[at]);
+        if !self.is_worth_a_purge(file) {
+            return Verdict::Stays;
+        }
+        let (is_beyond, was_held) = match limit {
+            Limit::Bytes => {
+                let kept = self.applied.log_bytes - file.log_bytes;
+                let least = limits.bytes.unwrap_or(u64::MAX);
+                let most = least.saturating_add(limits.held_bytes);
+                (kept >= least, kept >= most)
+            }
+            Limit::FreeBytes => {
+                let short = limits.free_bytes.map_or(0, |free| self.short_bytes(free));
+                let before = at.checked_sub(1).map(|last| self.given_back(&files[last]));
+                (before.unwrap_or(0) < short, self.is_short_of_space())
+            }
+            Limit::Seconds => unreachable!("their heads are read"),
+        };
+        match (is_beyond, was_held || file.first <= needed) {
+            (false, _) => Verdict::Stays,
+            (true, false) => Verdict::Held,
+            (true, true) => Verdict::Goes,
+        }
+    }
+
+    /// Bytes that go with everything before this file. More may be gone than when the index was asked.
+    fn given_back(&self, file: &BinlogFile) -> u64 {
+        let gone = self.applied.log_bytes - self.kept_bytes();
+        file.log_bytes.saturating_sub(gone)
+    }
+
+    /// A purge begins a segment, so what is before this file must fill one.
+    fn is_worth_a_purge(&self, file: &BinlogFile) -> bool {
+        self.given_back(file) >= self.config.segment_bytes
+    }
+
+    /// An operator wants everything before this file purged.
+    fn purge_wished(&mut self, wish: Wish, file: BinlogFile) {
+        if file.first > self.needed() {
+            let name = &file.name;
+            let text = format!(
+                "a node or a replica still needs what is before {name}, or a consumer or the archive does: \
+                 see the status of the nodes; wait for it, or stop it"
+            );
+            return self.refuse_wish(wish, &text);
+        }
+        self.ask_state_before(wish, file);
+    }
+
+    fn ask_state_before(&mut self, wish: Wish, file: BinlogFile) {
+        let at = Index(file.first.0 - 1);
+        let token = self.ask_for_retention(|token| DiskEffect::ReadCheckpoint { token, at });
+        let file = Box::new(file);
+        self.retention.stage = Stage::State { token, wish, file };
+    }
+
+    pub(super) fn state_found(&mut self, answered: u64, state: Option<Box<Checkpoint>>) {
+        match &self.retention.stage {
+            Stage::State { token, .. } if *token == answered => {}
+            Stage::Idle
+            | Stage::Files { .. }
+            | Stage::Ages(_)
+            | Stage::State { .. }
+            | Stage::Proposed { .. } => return,
+        }
+        let Stage::State { wish, file, .. } = std::mem::take(&mut self.retention.stage) else {
+            return;
+        };
+        let state = state.expect("there is a checkpoint before each binlog file");
+        if state.applied.members.is_empty() || state.applied.members.is_joint() {
+            let why =
+                "the members were being changed when that file began; take the one before or after";
+            return self.refuse_wish(wish, why);
+        }
+        self.propose_purge(wish, Box::new(Base::new(*state, &file)));
+    }
+
+    fn propose_purge(&mut self, wish: Wish, base: Box<Base>) {
+        let first = base.first();
+        if planted(Bug::PurgedOnlyHere) {
+            self.applied.purge(&base);
+            return self.purge_applied();
+        }
+        let (by, number) = match &wish {
+            Wish::Limit(_) => (0, 0),
+            Wish::File { .. } | Wish::Time { .. } => (self.config.id.0, self.next_request()),
+        };
+        let command = Command::Purge { by, number, base };
+        if command.encode().len() > CHUNK_BYTES_MAX {
+            return self.refuse_wish(
+                wish,
+                "the state before that file has GTID sets in too many pieces for an entry",
+            );
+        }
+        if !self.propose_command(&command) {
+            return self.refuse_wish(wish, "the leadership is being handed over; try again");
+        }
+        match wish {
+            Wish::File { request, .. } | Wish::Time { request, .. } => {
+                self.await_request(number, request);
+            }
+            Wish::Limit(limit) => {
+                self.retention.hindered.remove(&limit);
+            }
+        }
+        let until = self.now.after_ms(REQUEST_MS_MAX);
+        self.retention.stage = Stage::Proposed { first, until };
+    }
+
+    /// Something was purged: nobody may go on reading it.
+    pub(super) fn purge_applied(&mut self) {
+        self.retention.purged = self.now;
+        self.compact();
+        self.end_purged_cursors();
+    }
+}

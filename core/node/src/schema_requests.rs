@@ -1,0 +1,36 @@
+//! Requests about the history of the source's tables.
+
+use kingbus_base::version::Version;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::schemas::{NewSchemas, Schemas};
+
+use super::Node;
+use super::port::{AdminEffect, Effect};
+
+impl Node {
+    pub(super) fn tell_schemas(&mut self, token: u64) {
+        let applied = &self.applied;
+        let is_before = |entry| applied.schemas.is_some_and(|kept| kept.needs < entry);
+        let is_old = applied
+            .file
+            .as_ref()
+            .is_some_and(|file| is_before(file.first));
+        let schemas = Box::new(Schemas {
+            kept: applied.schemas,
+            is_lost: is_before(applied.first()),
+            is_due: is_old && self.leads_with_all_applied(),
+            source: applied.catalog.source.clone(),
+        });
+        self.out
+            .push_back(Effect::Admin(AdminEffect::Schemas { token, schemas }));
+    }
+
+    pub(super) fn set_schemas(&mut self, token: u64, new: Option<NewSchemas>) {
+        if self.applied.speaks < Version::SECOND {
+            let text = "a node of the cluster runs an older version, which keeps no schema: upgrade it first";
+            return self.refuse_request(token, text);
+        }
+        let (by, number) = (self.config.id.0, self.next_request());
+        self.request_command(token, number, &Command::Schemas { by, number, new });
+    }
+}

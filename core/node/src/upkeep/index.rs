@@ -1,0 +1,158 @@
+//! The index is only an index: one that fails is made anew while the node keeps its log and its vote.
+
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::{SegmentId, TICK_MS, Tick};
+use kingbus_log::state::count::Place;
+use kingbus_log::{Chore, Reindexed, Settled};
+use serde::Serialize;
+
+use super::Purpose;
+use crate::Node;
+use crate::port::{DiskEffect, Effect};
+
+/// Pause after the new index has failed, too.
+const RETRY_MS: u64 = 2_000;
+
+/// A leader without its index hands over so often: the lead may have come back because no other node reaches
+/// the source.
+const HAND_OVER_MS: u64 = 60_000;
+
+/// What an entry takes in the index, generously.
+const ROW_BYTES: u64 = 128;
+
+/// A log that grows slowly gets a checkpoint so often: a start passes over damage only before the last one.
+const CHECKPOINT_TICKS: u64 = 10_000 / TICK_MS;
+
+/// An index that is being made.
+#[derive(Debug, Serialize)]
+pub(super) struct Reindexing {
+    why: String,
+    /// How far it is; None: the old one is still to be cleared.
+    read: Option<Reindexed>,
+    due: Tick,
+    hand_over_due: Tick,
+}
+
+impl Reindexing {
+    /// Of a node that starts with an index which ends in this segment, or is empty.
+    pub(super) fn behind(segment: SegmentId) -> Reindexing {
+        Reindexing {
+            why: "it was missing or far behind at the start".to_owned(),
+            read: Some(Reindexed {
+                last: segment,
+                needed: SegmentId(0),
+            }),
+            due: Tick(0),
+            hand_over_due: Tick(0),
+        }
+    }
+}
+
+impl Node {
+    pub(crate) fn index_failed(&mut self, why: String) {
+        let before = self.upkeep.reindexing.take();
+        let due = self
+            .now
+            .after_ms(if before.is_some() { RETRY_MS } else { 0 });
+        self.upkeep.reindexing = Some(Reindexing {
+            why,
+            read: None,
+            due,
+            hand_over_due: before.map_or(self.now, |before| before.hand_over_due),
+        });
+        self.upkeep.repair = None;
+    }
+
+    /// A leader without its index can send no old entries, and purge nothing. A node that serves has one.
+    pub(super) fn hand_over_without_index(&mut self) {
+        let is_due = |reindexing: &Reindexing| reindexing.hand_over_due <= self.now;
+        if self.upkeep.reindexing.as_ref().is_some_and(is_due)
+            && self.is_leader()
+            && self.hand_over_to(Node::is_serving)
+            && let Some(reindexing) = &mut self.upkeep.reindexing
+        {
+            reindexing.hand_over_due = self.now.after_ms(HAND_OVER_MS);
+        }
+    }
+
+    pub(super) fn reindex(&mut self, log: Settled) {
+        if let Some(Reindexing { read, due, .. }) = self.upkeep.reindexing
+            && due <= self.now
+            && !self.purge.deletes_soon()
+        {
+            let checkpoint_bytes = self.config.checkpoint_bytes;
+            self.give_chore(
+                Purpose::Index,
+                log,
+                Chore::Reindex {
+                    read,
+                    durable: self.writer.durable(),
+                    checkpoint_bytes,
+                },
+            );
+        }
+    }
+
+    pub(super) fn reindexed(&mut self, read: Option<Reindexed>) {
+        if let (Some(reindexing), Some(_)) = (&mut self.upkeep.reindexing, read) {
+            reindexing.read = read;
+            return;
+        }
+        self.upkeep.reindexing = None;
+        self.purge.ask_anew();
+        if !planted(Bug::QuestionsNotRepeated) {
+            self.ask_index_again();
+        }
+    }
+
+    /// Why there is no index, and how far the new one is.
+    pub(crate) fn lacks_index(&self) -> Option<String> {
+        let (why, left) = (
+            &self.upkeep.reindexing.as_ref()?.why,
+            self.segments_unindexed(),
+        );
+        Some(format!(
+            "the index failed ({why}) and is being made anew; segments left: {left}"
+        ))
+    }
+
+    fn segments_unindexed(&self) -> u64 {
+        self.upkeep.reindexing.as_ref().map_or(0, |reindexing| {
+            let first = self.writer.first_segment();
+            self.writer.segment().0 + 1
+                - reindexing.read.map_or(first, |read| read.last.max(first)).0
+        })
+    }
+
+    /// About how much of the disk the new index still needs. Binlog must not take that: without an index
+    /// nothing is purged.
+    pub(crate) fn index_needs_bytes(&self) -> u64 {
+        let entries = self.applied.index.next().0 - self.applied.first().0;
+        let segments = self.writer.segment().0 + 1 - self.writer.first_segment().0;
+        entries * ROW_BYTES / segments * self.segments_unindexed()
+    }
+
+    pub(super) fn checkpoint_tick(&mut self) {
+        if self.now.0.is_multiple_of(CHECKPOINT_TICKS) {
+            self.checkpoint_now();
+        }
+    }
+
+    /// Puts a checkpoint behind the last applied entry.
+    pub(crate) fn checkpoint_now(&mut self) {
+        let last = self.applied.index;
+        // Not before the first binlog, see `count`.
+        if self.applied.file.is_some()
+            && std::mem::replace(&mut self.upkeep.checkpointed, last) < last
+            && let Some(meta) = self.log().meta(last)
+        {
+            let place = Place {
+                terms: self.log().terms(),
+                checkpoint_bytes: self.config.checkpoint_bytes,
+            };
+            let checkpoint = place.checkpoint(&self.applied, meta.row.span);
+            self.out
+                .push_back(Effect::Disk(DiskEffect::Index(vec![checkpoint])));
+        }
+    }
+}

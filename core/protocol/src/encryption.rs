@@ -1,0 +1,168 @@
+//! Whether the connection to a source is encrypted, and whom that has to convince. The modes are those of
+//! MySQL's clients.
+
+use std::fmt;
+use std::str::FromStr;
+
+use kingbus_base::sealed::Sealed;
+use serde::{Deserialize, Serialize};
+
+/// What is asked of the connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SslMode {
+    /// It is not encrypted.
+    Disabled,
+    /// It is encrypted where the source can.
+    #[default]
+    Preferred,
+    /// It is encrypted, or there is none.
+    Required,
+    /// The source's certificate was made by a given authority.
+    VerifyCa,
+    /// The certificate is for the source's name, too.
+    VerifyIdentity,
+}
+
+const MODES: [(SslMode, &str); 5] = [
+    (SslMode::Disabled, "disabled"),
+    (SslMode::Preferred, "preferred"),
+    (SslMode::Required, "required"),
+    (SslMode::VerifyCa, "verify_ca"),
+    (SslMode::VerifyIdentity, "verify_identity"),
+];
+
+impl fmt::Display for SslMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let found = MODES.iter().find(|(mode, _)| mode == self);
+        f.write_str(found.expect("every mode has a name").1)
+    }
+}
+
+impl FromStr for SslMode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<SslMode, String> {
+        let name = text.trim().to_ascii_lowercase().replace('-', "_");
+        let found = MODES.iter().find(|(_, known)| *known == name);
+        found.map(|(mode, _)| *mode).ok_or_else(|| {
+            format!(
+                "`{text}` is none of disabled, preferred, required, verify_ca and verify_identity"
+            )
+        })
+    }
+}
+
+/// By which key a password is encrypted where the connection is not.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PublicKey {
+    /// None: the password is not told.
+    #[default]
+    None,
+    /// The one that the other side sends. Whoever answers in the source's place gets the password.
+    Fetched,
+    /// This one, a PEM text.
+    Given(String),
+}
+
+/// How the connection to a source is encrypted. Certificates are PEM texts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Encryption {
+    /// What is asked of it.
+    pub mode: SslMode,
+    /// The authorities that the source's certificate may come from.
+    pub ca: Option<String>,
+    /// What this side shows: a certificate, and those that vouch for it.
+    pub certificate: Option<String>,
+    /// The certificate's private key.
+    pub key: Option<Sealed>,
+    /// Of the source.
+    pub public_key: PublicKey,
+}
+
+impl Encryption {
+    /// As version 0.1 has it.
+    pub fn of_first() -> Encryption {
+        Encryption {
+            public_key: PublicKey::Fetched,
+            ..Encryption::default()
+        }
+    }
+
+    /// From settings that may be left out: with an authority, the source has to show a certificate of it.
+    /// Error: the setting, and what is wrong with it.
+    pub fn of_settings(
+        mode: Option<&str>,
+        ca: Option<String>,
+        certificate: Option<String>,
+        key: Option<Sealed>,
+    ) -> Result<Encryption, (&'static str, String)> {
+        let mode = match (mode, &ca) {
+            (Some(text), _) => text.parse().map_err(|text| ("ssl_mode", text))?,
+            (None, Some(_)) => SslMode::VerifyCa,
+            (None, None) => SslMode::default(),
+        };
+        if mode >= SslMode::VerifyCa && ca.is_none() {
+            let text = format!(
+                "missing, and ssl_mode = {mode} needs it: the file with the certificate authority of the \
+                 source"
+            );
+            return Err(("ssl_ca", text));
+        }
+        let missing = match (&certificate, &key) {
+            (Some(_), None) => Some("ssl_key"),
+            (None, Some(_)) => Some("ssl_cert"),
+            (Some(_), Some(_)) | (None, None) => None,
+        };
+        if let Some(missing) = missing {
+            let text = "missing: a certificate and its private key are given together";
+            return Err((missing, text.to_owned()));
+        }
+        Ok(Encryption {
+            mode,
+            ca,
+            certificate,
+            key,
+            public_key: PublicKey::None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modes_are_read_as_people_write_them() {
+        for (text, mode) in [
+            ("VERIFY_CA", SslMode::VerifyCa),
+            ("verify-identity", SslMode::VerifyIdentity),
+            (" Required\n", SslMode::Required),
+        ] {
+            assert_eq!(text.parse(), Ok(mode));
+        }
+        for (mode, name) in MODES {
+            assert_eq!((name.parse(), mode.to_string().as_str()), (Ok(mode), name));
+        }
+        assert!("on".parse::<SslMode>().is_err());
+    }
+
+    #[test]
+    fn settings_go_together() {
+        let ca = || Some("CA".to_owned());
+        let with = |mode, ca| Encryption::of_settings(mode, ca, None, None);
+        let mode = |settings: Result<Encryption, _>| settings.map(|encryption| encryption.mode);
+        assert_eq!(mode(with(None, None)), Ok(SslMode::Preferred));
+        assert_eq!(mode(with(None, ca())), Ok(SslMode::VerifyCa));
+        assert_eq!(mode(with(Some("required"), ca())), Ok(SslMode::Required));
+        let missing =
+            |settings: Result<Encryption, (&'static str, String)>| settings.unwrap_err().0;
+        for verifies in ["verify_ca", "verify_identity"] {
+            assert_eq!(missing(with(Some(verifies), None)), "ssl_ca");
+        }
+        let certificate = Some("certificate".to_owned());
+        let alone = Encryption::of_settings(None, None, certificate, None);
+        assert_eq!(missing(alone), "ssl_key");
+        let alone = Encryption::of_settings(None, None, None, Some(Sealed(vec![1])));
+        assert_eq!(missing(alone), "ssl_cert");
+    }
+}

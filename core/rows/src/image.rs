@@ -1,0 +1,148 @@
+//! The images of rows: which values there are, and where.
+
+use kingbus_base::reader::Reader;
+use kingbus_binlog::event::kind;
+
+use super::patch::Patches;
+use super::table::{Kind, Table};
+
+/// One value of a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cell<'a> {
+    /// The image does not have the column.
+    Absent,
+    Null,
+    /// As it is stored.
+    Value(&'a [u8]),
+    /// A JSON document, by what has changed in it.
+    Patched(Patches<'a>),
+}
+
+/// What happened to rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operation {
+    Insert,
+    Update,
+    Delete,
+}
+
+/// The rows of an event.
+#[derive(Debug)]
+pub(super) struct Rows<'a> {
+    operation: Operation,
+    /// The columns that there are before and after, a bit for each.
+    columns: [&'a [u8]; 2],
+    /// Whether documents can be there by their changes.
+    partial: bool,
+    rest: Reader<'a>,
+}
+
+/// The number of the table, in an event's body.
+pub(super) fn table_id(body: &[u8]) -> Option<u64> {
+    Reader::new(body).u48()
+}
+
+/// Whether these are the last rows of their statement.
+pub(super) fn ends_statement(body: &[u8]) -> bool {
+    body.get(6).is_some_and(|flags| flags & 1 != 0)
+}
+
+impl<'a> Rows<'a> {
+    /// Reads the head of an event of this kind. None: it ends too early, or does not fit the table.
+    pub(super) fn parse(of: u8, body: &'a [u8], table: &Table) -> Option<Rows<'a>> {
+        let (operation, has_extra) = match of {
+            kind::WRITE_ROWS_V1 => (Operation::Insert, false),
+            kind::UPDATE_ROWS_V1 => (Operation::Update, false),
+            kind::DELETE_ROWS_V1 => (Operation::Delete, false),
+            kind::WRITE_ROWS => (Operation::Insert, true),
+            kind::UPDATE_ROWS | kind::PARTIAL_UPDATE_ROWS => (Operation::Update, true),
+            kind::DELETE_ROWS => (Operation::Delete, true),
+            _ => return None,
+        };
+        let mut r = Reader::new(body);
+        let _table_id = r.u48()?;
+        let _flags = r.u16()?;
+        if has_extra {
+            let len = usize::from(r.u16()?);
+            r.bytes(len.checked_sub(2)?)?;
+        }
+        let count = usize::try_from(r.lenenc()?).ok()?;
+        if count != table.columns.len() {
+            return None;
+        }
+        let first = r.bytes(count.div_ceil(8))?;
+        let second = match operation {
+            Operation::Update => r.bytes(count.div_ceil(8))?,
+            Operation::Insert | Operation::Delete => first,
+        };
+        Some(Rows {
+            operation,
+            columns: [first, second],
+            partial: of == kind::PARTIAL_UPDATE_ROWS,
+            rest: r,
+        })
+    }
+
+    /// Whether there is no further row.
+    pub(super) fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Reads the next row: what was before into `before`, and what is now into `after`, as far as there is
+    /// either. None: it is cut, or does not fit the table.
+    pub(super) fn next(
+        &mut self,
+        table: &Table,
+        before: &mut Vec<Cell<'a>>,
+        after: &mut Vec<Cell<'a>>,
+    ) -> Option<()> {
+        before.clear();
+        after.clear();
+        let rest = self.rest;
+        if self.operation != Operation::Insert {
+            self.image(0, table, before)?;
+        }
+        if self.operation != Operation::Delete {
+            self.image(1, table, after)?;
+        }
+        // Else it would never end.
+        (self.rest.len() < rest.len()).then_some(())
+    }
+
+    fn image(&mut self, which: usize, table: &Table, cells: &mut Vec<Cell<'a>>) -> Option<()> {
+        let r = &mut self.rest;
+        cells.reserve(table.columns.len());
+        let patched = match self.partial && which == 1 {
+            // An option says whether a bit for each document follows.
+            true if r.lenenc()? & 1 != 0 => r.bytes(table.documents().div_ceil(8))?,
+            _ => &[],
+        };
+        let bit = |bits: &[u8], at: usize| {
+            let byte = bits.get(at / 8).copied().unwrap_or(0);
+            byte & (1 << (at % 8)) != 0
+        };
+        let columns = self.columns[which];
+        let there = (0..table.columns.len())
+            .filter(|at| bit(columns, *at))
+            .count();
+        let nulls = r.bytes(there.div_ceil(8))?;
+        let (mut nth, mut document) = (0, 0);
+        for (at, column) in table.columns.iter().enumerate() {
+            let is_document = matches!(column.kind, Kind::Json(_));
+            let is_patched = is_document && bit(patched, document);
+            document += usize::from(is_document);
+            if !bit(columns, at) {
+                cells.push(Cell::Absent);
+                continue;
+            }
+            let is_null = bit(nulls, nth);
+            nth += 1;
+            cells.push(match () {
+                () if is_null => Cell::Null,
+                () if is_patched => Cell::Patched(Patches(column.kind.take(r)?)),
+                () => Cell::Value(column.kind.take(r)?),
+            });
+        }
+        Some(())
+    }
+}

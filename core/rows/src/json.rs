@@ -1,0 +1,268 @@
+//! Documents of JSON columns: from MySQL's binary form to text (`json_binary.h`).
+//!
+//! Objects and arrays have the places of their members, from their own beginning. In a small one these take
+//! two bytes each, in a large one four; short values stand where their place would.
+
+use std::io::Write;
+
+use kingbus_base::reader::Reader;
+
+use super::decimal::{Shape, put_decimal};
+use super::text::{put_base64_digits, put_escaped, put_real, put_signed, put_text, put_unsigned};
+use super::time::{JsonTime, put_json_time};
+
+/// Deeper documents MySQL does not take.
+const DEPTH_MAX: usize = 100;
+
+/// What a value is.
+mod tag {
+    pub(super) const SMALL_OBJECT: u8 = 0;
+    pub(super) const LARGE_OBJECT: u8 = 1;
+    pub(super) const SMALL_ARRAY: u8 = 2;
+    pub(super) const LARGE_ARRAY: u8 = 3;
+    pub(super) const LITERAL: u8 = 4;
+    pub(super) const INT16: u8 = 5;
+    pub(super) const UINT16: u8 = 6;
+    pub(super) const INT32: u8 = 7;
+    pub(super) const UINT32: u8 = 8;
+    pub(super) const INT64: u8 = 9;
+    pub(super) const UINT64: u8 = 10;
+    pub(super) const DOUBLE: u8 = 11;
+    pub(super) const STRING: u8 = 12;
+    pub(super) const OPAQUE: u8 = 15;
+}
+
+/// Types of columns, in values that JSON has no type for.
+mod opaque {
+    pub(super) const TIMESTAMP: u8 = 7;
+    pub(super) const DATE: u8 = 10;
+    pub(super) const TIME: u8 = 11;
+    pub(super) const DATETIME: u8 = 12;
+    pub(super) const NEWDECIMAL: u8 = 246;
+}
+
+/// A document whose members can be changed. Values without members are kept as text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Document {
+    Object(Vec<(String, Document)>),
+    Array(Vec<Document>),
+    Scalar(Vec<u8>),
+}
+
+impl Document {
+    /// Reads the binary form. None: it is malformed.
+    pub(super) fn parse(bytes: &[u8]) -> Option<Document> {
+        match bytes.split_first() {
+            // What a column without a value got that may have none.
+            None => Some(Document::Scalar(b"null".to_vec())),
+            Some((tag, value)) => parse(*tag, value, 0),
+        }
+    }
+
+    /// Appends it as text.
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Document::Scalar(text) => out.extend_from_slice(text),
+            Document::Array(members) => {
+                out.push(b'[');
+                for (number, member) in members.iter().enumerate() {
+                    if number > 0 {
+                        out.push(b',');
+                    }
+                    member.put(out);
+                }
+                out.push(b']');
+            }
+            Document::Object(members) => {
+                out.push(b'{');
+                for (number, (name, member)) in members.iter().enumerate() {
+                    if number > 0 {
+                        out.push(b',');
+                    }
+                    put_text(out, name);
+                    out.push(b':');
+                    member.put(out);
+                }
+                out.push(b'}');
+            }
+        }
+    }
+}
+
+fn parse(tag: u8, value: &[u8], depth: usize) -> Option<Document> {
+    if depth > DEPTH_MAX {
+        return None;
+    }
+    let (is_object, wide) = match tag {
+        tag::SMALL_OBJECT => (true, false),
+        tag::LARGE_OBJECT => (true, true),
+        tag::SMALL_ARRAY => (false, false),
+        tag::LARGE_ARRAY => (false, true),
+        _ => {
+            let mut text = Vec::new();
+            put_scalar(&mut text, tag, value)?;
+            return Some(Document::Scalar(text));
+        }
+    };
+    let place = |r: &mut Reader<'_>| match wide {
+        true => r.u32().map(|place| place as usize),
+        false => r.u16().map(usize::from),
+    };
+    let mut r = Reader::new(value);
+    let (count, size) = (place(&mut r)?, place(&mut r)?);
+    let value = value.get(..size)?;
+    // Each member has at least a tag and a place.
+    if count > value.len() {
+        return None;
+    }
+    let mut names = Vec::new();
+    if is_object {
+        for _ in 0..count {
+            let (from, len) = (place(&mut r)?, usize::from(r.u16()?));
+            let name = value.get(from..from.checked_add(len)?)?;
+            names.push(String::from_utf8_lossy(name).into_owned());
+        }
+    }
+    let mut members = Vec::with_capacity(count);
+    for _ in 0..count {
+        let tag = r.u8()?;
+        let here = r.rest();
+        let at = place(&mut r)?;
+        let is_here = match tag {
+            tag::LITERAL | tag::INT16 | tag::UINT16 => true,
+            tag::INT32 | tag::UINT32 => wide,
+            _ => false,
+        };
+        let member = if is_here { here } else { value.get(at..)? };
+        members.push(parse(tag, member, depth + 1)?);
+    }
+    Some(match is_object {
+        true => Document::Object(names.into_iter().zip(members).collect()),
+        false => Document::Array(members),
+    })
+}
+
+fn put_scalar(out: &mut Vec<u8>, tag: u8, value: &[u8]) -> Option<()> {
+    let mut r = Reader::new(value);
+    match tag {
+        tag::LITERAL => out.extend_from_slice(match r.u8()? {
+            0 => b"null",
+            1 => b"true",
+            2 => b"false",
+            _ => return None,
+        }),
+        tag::INT16 => put_signed(out, i64::from(r.u16()? as i16)),
+        tag::UINT16 => put_unsigned(out, u64::from(r.u16()?)),
+        tag::INT32 => put_signed(out, i64::from(r.u32()? as i32)),
+        tag::UINT32 => put_unsigned(out, u64::from(r.u32()?)),
+        tag::INT64 => put_signed(out, r.u64()? as i64),
+        tag::UINT64 => put_unsigned(out, r.u64()?),
+        tag::DOUBLE => put_double(out, f64::from_bits(r.u64()?)),
+        tag::STRING => {
+            let text = long_bytes(&mut r)?;
+            put_text(out, &String::from_utf8_lossy(text));
+        }
+        tag::OPAQUE => {
+            let of = r.u8()?;
+            put_opaque(out, of, long_bytes(&mut r)?)?;
+        }
+        _ => return None,
+    }
+    Some(())
+}
+
+/// As any double, but with a point: `1.0` is no integer.
+fn put_double(out: &mut Vec<u8>, number: f64) {
+    let begun = out.len();
+    put_real(out, number);
+    if out[begun..]
+        .iter()
+        .all(|byte| byte.is_ascii_digit() || *byte == b'-')
+    {
+        out.extend_from_slice(b".0");
+    }
+}
+
+/// Bytes with a length before them, of which each byte has seven bits.
+pub(super) fn long_bytes<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
+    let mut len = 0;
+    for shift in (0..35).step_by(7) {
+        let byte = r.u8()?;
+        len |= u64::from(byte & 0x7f) << shift;
+        if byte & 0x80 == 0 {
+            return r.bytes(usize::try_from(len).ok()?);
+        }
+    }
+    None
+}
+
+/// A value of another type than JSON has: a number, or the text that MySQL shows.
+fn put_opaque(out: &mut Vec<u8>, of: u8, bytes: &[u8]) -> Option<()> {
+    if of == opaque::NEWDECIMAL {
+        let mut r = Reader::new(bytes);
+        let (precision, scale) = (r.u8()?, r.u8()?);
+        let shape =
+            Some(Shape { precision, scale }).filter(|_| precision > 0 && scale <= precision);
+        return put_decimal(out, shape?, r.rest());
+    }
+    let time = match of {
+        opaque::DATE => Some(JsonTime::Date),
+        opaque::TIME => Some(JsonTime::Time),
+        opaque::DATETIME | opaque::TIMESTAMP => Some(JsonTime::DateTime),
+        _ => None,
+    };
+    out.push(b'"');
+    match time {
+        Some(with) => put_json_time(out, bytes, with)?,
+        None => {
+            let mut head = Vec::new();
+            write!(head, "base64:type{of}:").expect("a vector takes everything");
+            put_escaped(out, &String::from_utf8_lossy(&head));
+            put_base64_digits(out, bytes);
+        }
+    }
+    out.push(b'"');
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn text(bytes: &[u8]) -> Option<String> {
+        let mut out = Vec::new();
+        Document::parse(bytes)?.put(&mut out);
+        Some(String::from_utf8(out).expect("text"))
+    }
+
+    #[test]
+    fn small_documents_are_read() {
+        for (number, said) in [(-2.0f64, "-2.0"), (2.5, "2.5"), (1e300, "1e300")] {
+            assert_eq!(
+                text(&[&[0x0b], &number.to_le_bytes()[..]].concat()).as_deref(),
+                Some(said)
+            );
+        }
+        // {"a": 1, "b": [true, "x"]}, as MySQL stores it.
+        let document = [
+            0, 2, 0, 32, 0, 18, 0, 1, 0, 19, 0, 1, 0, 5, 1, 0, 2, 20, 0, b'a', b'b', 2, 0, 12, 0,
+            4, 1, 0, 12, 10, 0, 1, b'x',
+        ];
+        assert_eq!(
+            text(&document).as_deref(),
+            Some(r#"{"a":1,"b":[true,"x"]}"#)
+        );
+        assert_eq!(text(&[4, 0]).as_deref(), Some("null"));
+        assert_eq!(text(&[]).as_deref(), Some("null"));
+        assert_eq!(text(&document[..20]), None);
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_end(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+            let _ = Document::parse(&bytes);
+        }
+    }
+}

@@ -1,0 +1,471 @@
+//! The definitions of all tables over time. Time is the number of a transaction, without its generation.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::sync::Arc;
+
+use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use serde::{Deserialize, Serialize};
+
+use super::ddl::{Ddl, Name, Statement};
+use super::definition::Definition;
+
+/// The first byte of the stored form.
+const FORM: u8 = 1;
+
+/// The stored form before it is compressed.
+const PLAIN_BYTES_MAX: usize = 32 << 20;
+
+/// Tables that are followed; further ones are unknown.
+const TABLES_MAX: usize = 100_000;
+
+/// Definitions of one table; the oldest go first.
+const VERSIONS_MAX: usize = 1_000;
+
+/// What tables were, from the time when the source was read up to `until`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    /// The last transaction that it has followed.
+    pub until: u64,
+    /// `lower_case_table_names` is not 0.
+    folds_case: bool,
+    /// Whether what is not listed does not exist. Otherwise `IF NOT EXISTS` may have done nothing.
+    is_complete: bool,
+    /// With their character sets, as they are at `until`.
+    databases: BTreeMap<String, Option<String>>,
+    /// Each state counts from the transaction beside it on; ascending.
+    tables: BTreeMap<Name, Vec<(u64, State)>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum State {
+    Absent,
+    Unknown,
+    Known(Arc<Definition>),
+}
+
+impl State {
+    fn of(definition: Option<Definition>) -> State {
+        definition.map_or(State::Unknown, |known| State::Known(Arc::new(known)))
+    }
+
+    fn known(&self) -> Option<&Definition> {
+        match self {
+            State::Known(definition) => Some(definition),
+            State::Absent | State::Unknown => None,
+        }
+    }
+}
+
+impl History {
+    /// From `until` on, the source has these databases, each with its character set, and these tables, each
+    /// with its `SHOW CREATE TABLE`.
+    pub fn read(
+        &mut self,
+        folds_case: bool,
+        databases: &[(String, String)],
+        tables: &[(Name, String)],
+    ) {
+        let number = self.until + 1;
+        self.folds_case = folds_case;
+        // An account that sees this table sees all.
+        let is_complete = tables
+            .iter()
+            .any(|((database, table), _)| database == "mysql" && table == "user");
+        self.set_all(
+            number,
+            None,
+            &if is_complete {
+                State::Absent
+            } else {
+                State::Unknown
+            },
+        );
+        self.is_complete = is_complete;
+        let databases = databases
+            .iter()
+            .map(|(name, charset)| (self.fold(name), Some(charset.clone())));
+        self.databases = databases.collect();
+        for (name, text) in tables {
+            let statement = Statement {
+                text: text.into(),
+                ..Statement::default()
+            };
+            let mut definition = match Ddl::parse(&statement.tokens(), &name.0) {
+                Ddl::Create { body, .. } => Definition::create(body, None),
+                _ => None,
+            };
+            // The server shows characters of four bytes as `?`.
+            for column in definition.iter_mut().flat_map(|known| &mut known.columns) {
+                if column.values.iter().any(|value| value.contains('?')) {
+                    column.values.clear();
+                }
+            }
+            self.set(number, name, State::of(definition));
+        }
+    }
+
+    /// A statement of the transaction with this number, which is behind `until`.
+    pub fn follow(&mut self, number: u64, statement: &Statement<'_>) {
+        let tokens = statement.tokens();
+        let ddl = Ddl::parse(&tokens, &statement.database);
+        match &ddl {
+            Ddl::Other | Ddl::Keep(_) => {}
+            Ddl::Unreadable => self.forget_all(number),
+            Ddl::Database { name, .. } if statement.is_doubtful => {
+                self.databases.insert(self.fold(name), None);
+            }
+            Ddl::DropDatabase(name) if statement.is_doubtful => {
+                self.databases.insert(self.fold(name), None);
+                self.set_all(number, Some(name), &State::Unknown);
+            }
+            _ if statement.is_doubtful => {
+                for table in ddl.tables() {
+                    self.set(number, table, State::Unknown);
+                }
+            }
+            Ddl::Database {
+                name,
+                charset,
+                is_new,
+                if_missing,
+            } => {
+                let name = self.fold(name);
+                let may_exist = self.databases.contains_key(&name) || !self.is_complete;
+                if *is_new && !(*if_missing && may_exist) || !is_new && charset.is_some() {
+                    let named = charset.as_deref().filter(|charset| *charset != "default");
+                    self.databases
+                        .insert(name, named.or(statement.server_charset).map(str::to_owned));
+                }
+            }
+            Ddl::DropDatabase(name) => {
+                self.databases.remove(&self.fold(name));
+                self.set_all(number, Some(name), &State::Absent);
+            }
+            Ddl::Create {
+                table,
+                if_missing: true,
+                ..
+            } if self.now(table) != State::Absent => {}
+            Ddl::Create {
+                table,
+                like: Some(like),
+                ..
+            } => {
+                self.set(number, table, State::of(self.now(like).known().cloned()));
+            }
+            Ddl::Create { table, body, .. } => {
+                self.set(
+                    number,
+                    table,
+                    State::of(Definition::create(*body, self.charset(table))),
+                );
+            }
+            Ddl::Shadow(table) => self.set(number, table, State::Unknown),
+            Ddl::Alter {
+                table,
+                renamed,
+                clauses,
+            } => {
+                let alter = |known: &Definition| known.alter(*clauses, self.charset(table));
+                let altered = State::of(self.now(table).known().and_then(alter));
+                self.set(number, table, State::Absent);
+                self.set(number, renamed.as_ref().unwrap_or(table), altered);
+            }
+            Ddl::DropKey(table) => {
+                self.set(
+                    number,
+                    table,
+                    State::of(self.now(table).known().and_then(Definition::without_key)),
+                );
+            }
+            Ddl::Drop(tables) => tables
+                .iter()
+                .for_each(|table| self.set(number, table, State::Absent)),
+            Ddl::Rename(pairs) => {
+                for (from, to) in pairs {
+                    let moved = self.now(from);
+                    self.set(number, from, State::Absent);
+                    self.set(number, to, moved);
+                }
+            }
+        }
+    }
+
+    /// Statements may have been missed before this transaction.
+    pub(crate) fn forget_all(&mut self, number: u64) {
+        self.is_complete = false;
+        self.databases.clear();
+        self.set_all(number, None, &State::Unknown);
+    }
+
+    /// Drops what only transactions before this one need.
+    pub fn forget_before(&mut self, number: u64) {
+        self.tables.retain(|_, states| {
+            let begun = states.partition_point(|(from, _)| *from <= number);
+            states.drain(..begun.saturating_sub(1));
+            !matches!(states[..], [(_, State::Absent)])
+        });
+    }
+
+    /// The table as it is for a transaction, and the first transaction for which it is something else.
+    pub(crate) fn at(&self, name: &Name, number: u64) -> (Option<&Definition>, u64) {
+        let states = self
+            .tables
+            .get(&self.key(name))
+            .map_or(&[][..], Vec::as_slice);
+        let (begun, later) = states.split_at(states.partition_point(|(from, _)| *from <= number));
+        let known = begun.last().and_then(|(_, state)| state.known());
+        (known, later.first().map_or(u64::MAX, |(from, _)| *from))
+    }
+
+    /// The tables that there are, each with the names of its columns if those are known.
+    pub fn tables(&self) -> impl Iterator<Item = (&Name, Option<Vec<&str>>)> {
+        self.tables.iter().filter_map(|(name, states)| {
+            let (_, state) = states.last().filter(|(_, state)| *state != State::Absent)?;
+            let columns = state
+                .known()
+                .map(|known| known.columns.iter().map(|column| &*column.name).collect());
+            Some((name, columns))
+        })
+    }
+
+    /// For an entry of the log: a byte for the form, then postcard in zstd. None: it is too long for one.
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        let plain = postcard::to_stdvec(self).expect("it has no type that cannot be encoded");
+        let mut bytes = vec![FORM];
+        zstd::stream::copy_encode(&plain[..], &mut bytes, 0).expect("a vector takes everything");
+        (plain.len() <= PLAIN_BYTES_MAX && bytes.len() <= CHUNK_BYTES_MAX).then_some(bytes)
+    }
+
+    /// Reads what [`encode`](Self::encode) made.
+    pub fn decode(bytes: &[u8]) -> Option<History> {
+        let packed = zstd::Decoder::new(bytes.strip_prefix(&[FORM])?).ok()?;
+        let mut plain = Vec::new();
+        packed
+            .take(PLAIN_BYTES_MAX as u64)
+            .read_to_end(&mut plain)
+            .ok()?;
+        postcard::from_bytes(&plain).ok()
+    }
+
+    fn fold(&self, name: &str) -> String {
+        match self.folds_case {
+            true => name.to_lowercase(),
+            false => name.to_owned(),
+        }
+    }
+
+    fn key(&self, (database, table): &Name) -> Name {
+        (self.fold(database), self.fold(table))
+    }
+
+    fn charset(&self, (database, _): &Name) -> Option<&str> {
+        self.databases.get(&self.fold(database))?.as_deref()
+    }
+
+    fn now(&self, name: &Name) -> State {
+        match self
+            .tables
+            .get(&self.key(name))
+            .and_then(|states| states.last())
+        {
+            Some((_, state)) => state.clone(),
+            None if self.is_complete => State::Absent,
+            None => State::Unknown,
+        }
+    }
+
+    fn set(&mut self, number: u64, name: &Name, state: State) {
+        let key = self.key(name);
+        if self.tables.len() >= TABLES_MAX && !self.tables.contains_key(&key) {
+            self.is_complete = false;
+            return;
+        }
+        push(self.tables.entry(key).or_default(), number, state);
+    }
+
+    /// All tables, or those of one database.
+    fn set_all(&mut self, number: u64, database: Option<&str>, state: &State) {
+        let database = database.map(|name| self.fold(name));
+        for ((of, _), states) in &mut self.tables {
+            if database.as_ref().is_none_or(|name| name == of) {
+                push(states, number, state.clone());
+            }
+        }
+    }
+}
+
+fn push(states: &mut Vec<(u64, State)>, number: u64, state: State) {
+    states.pop_if(|(from, _)| *from >= number);
+    if states.last().is_none_or(|(_, last)| *last != state) {
+        states.push((number, state));
+    }
+    states.drain(..states.len().saturating_sub(VERSIONS_MAX));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The table `d.t` behind these statements.
+    fn after(texts: &[&str], is_doubtful: bool) -> Option<Definition> {
+        let mut history = History::default();
+        for (number, text) in (1..).zip(texts) {
+            let (database, text, is_doubtful) =
+                ("d".into(), (*text).into(), is_doubtful && number > 1);
+            history.follow(
+                number,
+                &Statement {
+                    database,
+                    text,
+                    is_doubtful,
+                    ..Statement::default()
+                },
+            );
+        }
+        history
+            .at(&("d".to_owned(), "t".to_owned()), u64::MAX)
+            .0
+            .cloned()
+    }
+
+    #[test]
+    fn an_altered_table_is_one_that_was_made_so_unless_in_doubt() {
+        for (text, columns) in [
+            (
+                "ALTER TABLE t ADD c INT NOT NULL UNIQUE KEY FIRST",
+                "c INT, a INT KEY, b TEXT",
+            ),
+            (
+                "ALTER TABLE t ADD (c DATE, INDEX (c)), DROP b",
+                "a INT KEY, c DATE",
+            ),
+            (
+                "ALTER TABLE t CHANGE a z BIGINT ZEROFILL AFTER b",
+                "b TEXT, z SERIAL KEY",
+            ),
+            (
+                "ALTER TABLE t RENAME COLUMN b TO a, RENAME COLUMN a TO b",
+                "b INT KEY, a TEXT",
+            ),
+            (
+                "ALTER TABLE t MODIFY b TEXT ASCII",
+                "a INT KEY, b TEXT CHARACTER SET latin1",
+            ),
+            (
+                "ALTER TABLE t DROP PRIMARY KEY, ADD PRIMARY KEY (b(3))",
+                "a INT, b TEXT KEY",
+            ),
+            ("DROP INDEX `PRIMARY` ON t", "a INT, b TEXT"),
+            ("RENAME TABLE t TO u, u TO t", "a INT KEY, b TEXT"),
+            ("ALTER TABLE t RENAME TO u", ""),
+            ("DROP TABLE IF EXISTS u, d.t", ""),
+            ("DROP DATABASE d", ""),
+        ] {
+            let texts = ["CREATE TABLE t (a INT, b TEXT, PRIMARY KEY (a))", text];
+            let made = || after(&[&format!("CREATE TABLE t ({columns})")], false).expect(columns);
+            assert_eq!(
+                after(&texts, false),
+                (!columns.is_empty()).then(made),
+                "{text}"
+            );
+            assert_eq!(after(&texts, true), None, "{text}");
+        }
+    }
+
+    /// What was read of a source, and the statements behind it. `mysql.user` shows that all was read.
+    fn read(sees_all: bool, texts: &[&str]) -> History {
+        let table = |database: &str, name: &str, columns: &str| {
+            let name = (database.to_owned(), name.to_owned());
+            (name, format!("CREATE TABLE `t` ({columns})"))
+        };
+        let mut tables = vec![table("D", "Old", "a ENUM('x', 'y'), b ENUM('x', '?')")];
+        tables.extend(sees_all.then(|| table("mysql", "user", "a INT")));
+        let mut history = History::default();
+        history.read(true, &[("D".to_owned(), "latin1".to_owned())], &tables);
+        for (number, text) in (2..).zip(texts) {
+            let statement = Statement {
+                database: "d".into(),
+                text: (*text).into(),
+                server_charset: Some("utf8mb4"),
+                ..Statement::default()
+            };
+            history.follow(number, &statement);
+        }
+        history
+    }
+
+    fn now<'a>(history: &'a History, database: &str, table: &str) -> Option<&'a Definition> {
+        history
+            .at(&(database.to_owned(), table.to_owned()), u64::MAX)
+            .0
+    }
+
+    #[test]
+    fn tables_that_were_read_are_known_but_for_what_the_server_cannot_show() {
+        let history = read(
+            true,
+            &[
+                "DROP TABLE mysql.user",
+                "CREATE TABLE IF NOT EXISTS new (c INT)",
+            ],
+        );
+        let old = now(&history, "d", "OLD").expect("names are folded");
+        assert!(old.columns[0].values == ["x", "y"] && old.columns[1].values.is_empty());
+        let listed = history
+            .tables()
+            .map(|((_, name), columns)| (&**name, columns));
+        assert!(listed.eq([("new", Some(vec!["c"])), ("old", Some(vec!["a", "b"]))]));
+        let history = read(false, &["CREATE TABLE IF NOT EXISTS new (c INT)"]);
+        assert_eq!(now(&history, "d", "new"), None, "it may have been there");
+    }
+
+    #[test]
+    fn texts_have_the_character_set_of_their_table_or_database() {
+        let makes = "CREATE TABLE t (n INT, c TEXT)";
+        let anew = [
+            "DROP DATABASE d",
+            "CREATE DATABASE IF NOT EXISTS d CHARSET sjis",
+            makes,
+        ];
+        let cases: [(bool, &[&str], Option<&str>); 9] = [
+            (true, &[makes], Some("latin1")),
+            (
+                true,
+                &["ALTER DATABASE d CHARSET sjis", makes],
+                Some("sjis"),
+            ),
+            (
+                true,
+                &["CREATE DATABASE IF NOT EXISTS d CHARSET sjis", makes],
+                Some("latin1"),
+            ),
+            (
+                true,
+                &["DROP DATABASE d", "CREATE DATABASE d", makes],
+                Some("utf8mb4"),
+            ),
+            (true, &anew, Some("sjis")),
+            (false, &anew, None),
+            (true, &[makes, "ALTER TABLE t CHARSET sjis"], Some("latin1")),
+            (
+                true,
+                &[makes, "ALTER TABLE t CHARSET sjis, MODIFY c TEXT"],
+                Some("sjis"),
+            ),
+            (
+                true,
+                &[makes, "ALTER TABLE t CONVERT TO CHARACTER SET sjis"],
+                Some("sjis"),
+            ),
+        ];
+        for (sees_all, texts, charset) in cases {
+            let history = read(sees_all, texts);
+            let table = now(&history, "d", "t");
+            let charsets = table.expect("it was made").columns.iter();
+            let charsets: Vec<_> = charsets.map(|column| column.charset.as_deref()).collect();
+            assert_eq!(charsets, [None, charset], "{texts:?}");
+        }
+    }
+}

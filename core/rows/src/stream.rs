@@ -1,0 +1,472 @@
+//! From a stream of binlog to lines: puts events together, and follows transactions.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+
+use kingbus_binlog::event::{
+    Checksum, FormatDescription, GtidEvent, HEADER_LEN, Header, Query, clock, event_len, kind,
+};
+use kingbus_binlog::scn::Scn;
+
+use super::filter::Filter;
+use super::image::{Rows, ends_statement, table_id};
+use super::line::{Format, Lines, Transaction};
+use super::packed::Packed;
+use super::statement::{Does, does, statement};
+use super::tables::Tables;
+use crate::schema::{Ddl, History, Statement};
+
+/// So many bytes of lines are made at once. The rows of one event are never parted.
+const OUT_BYTES: usize = 64 << 10;
+
+/// Longest event that is read: one row, at most, that is longer than usual, or a compressed transaction.
+pub(super) const EVENT_BYTES_MAX: usize = 64 << 20;
+
+/// The last savepoints of a transaction that are remembered.
+const SAVEPOINTS_MAX: usize = 1_024;
+
+/// What a reader wants, and may have.
+#[derive(Clone, Debug, Default)]
+pub struct Wanted {
+    /// The tables that it wants.
+    pub filter: Filter,
+    /// The tables that it may read.
+    pub rights: Filter,
+    /// The shape of its lines.
+    pub format: Format,
+    /// Each line is a server-sent event.
+    pub is_event_stream: bool,
+    /// What cannot be told is said in a line, in place of an error.
+    pub tolerant: bool,
+    /// Its last transaction.
+    pub until: Option<Scn>,
+    /// What the binlog does not say of columns.
+    pub history: Option<Arc<History>>,
+}
+
+/// A change that cannot be told, and why.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unreadable {
+    /// The transaction's number.
+    pub scn: u64,
+    /// What is wrong with it.
+    pub text: String,
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "transaction {}: {}", self.scn, self.text)
+    }
+}
+
+/// Whom a stream is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    Reader,
+    /// The history of tables alone.
+    History {
+        doubts: bool,
+    },
+}
+
+/// A reader's stream: binlog in, lines out.
+#[derive(Debug)]
+pub struct Changes {
+    purpose: Purpose,
+    tolerant: bool,
+    until: Option<Scn>,
+    checksum: Checksum,
+    /// The beginning of an event whose rest is still to come.
+    begun: Vec<u8>,
+    /// So much of an event is still to come that nobody wants.
+    unwanted: usize,
+    /// The rest of a compressed transaction.
+    packed: Option<Packed>,
+    tables: Tables,
+    lines: Lines,
+    /// Whether the transaction that began last goes on.
+    is_inside: bool,
+    /// Whether it is between BEGIN and its end; otherwise it is one statement.
+    is_block: bool,
+    /// Its savepoints, each with the lines before it.
+    savepoints: VecDeque<(String, u64)>,
+}
+
+impl Changes {
+    /// A stream for a reader.
+    pub fn new(wanted: Wanted) -> Changes {
+        Changes {
+            purpose: Purpose::Reader,
+            tolerant: wanted.tolerant,
+            until: wanted.until,
+            checksum: Checksum::Crc32,
+            begun: Vec::new(),
+            unwanted: 0,
+            packed: None,
+            tables: Tables::new(wanted.filter, wanted.rights, wanted.history),
+            lines: Lines::new(wanted.format, wanted.is_event_stream),
+            is_inside: false,
+            is_block: false,
+            savepoints: VecDeque::new(),
+        }
+    }
+
+    /// A stream that only brings a history up to date. With `doubts`, the history may have these statements
+    /// already, as they ran while the source was read: their tables become unknown.
+    pub fn for_history(history: Arc<History>, doubts: bool) -> Changes {
+        let wanted = Wanted {
+            rights: "!*.*".parse().expect("a pattern"),
+            tolerant: true,
+            history: Some(history),
+            ..Wanted::default()
+        };
+        Changes {
+            purpose: Purpose::History { doubts },
+            ..Changes::new(wanted)
+        }
+    }
+
+    /// The history, with the transactions that were read.
+    pub fn into_history(self) -> Option<History> {
+        self.tables.into_history()
+    }
+
+    /// The number of the last transaction of which everything was told. 0: none was.
+    pub fn told(&self) -> u64 {
+        self.lines.transaction.scn - u64::from(self.is_inside)
+    }
+
+    /// Whether the last transaction that is wanted was told. Nothing more is taken then.
+    pub fn is_done(&self) -> bool {
+        self.until
+            .is_some_and(|until| Scn(self.told()).number() >= until.number())
+    }
+
+    /// Whether [`take`](Self::take) has more to say without further bytes.
+    pub fn has_more(&self) -> bool {
+        self.packed.is_some()
+    }
+
+    /// Says up to where everything was told. Nothing inside of a transaction.
+    pub fn put_heartbeat(&mut self, out: &mut Vec<u8>) {
+        if !self.is_inside && self.told() > 0 {
+            let warning = "no table has matched `tables` so far; names are case-sensitive";
+            let warning = Some(warning).filter(|_| !self.tables.has_matched);
+            self.lines.note(out, self.told(), "heartbeat", warning);
+        }
+    }
+
+    /// Says why the stream ends here.
+    pub fn put_error(&mut self, out: &mut Vec<u8>, text: &str) {
+        self.lines.note(out, self.told(), "error", Some(text));
+    }
+
+    /// Takes the next bytes, and appends what they say to `out` until that is 64 KiB long; returns how
+    /// many were taken. They are whole events, and at the end a part of one that is never shorter than its
+    /// header, which the next bytes go on with.
+    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, Unreadable> {
+        let mut at = self.unwanted.min(bytes.len());
+        self.unwanted -= at;
+        if !self.begun.is_empty() {
+            let missing = event_len(&self.begun) - self.begun.len();
+            let more = &bytes[..missing.min(bytes.len())];
+            self.begun.extend_from_slice(more);
+            at = more.len();
+            if at < missing {
+                return Ok(at);
+            }
+            let event = std::mem::take(&mut self.begun);
+            self.event(&event, self.checksum, out)?;
+        }
+        while out.len() < OUT_BYTES && !self.is_done() {
+            let rest = &bytes[at..];
+            if let Some(packed) = self.packed.take() {
+                self.unpack(packed, out)?;
+            } else if rest.is_empty() {
+                break;
+            } else if let Some(event) = rest.get(..event_len(rest)) {
+                self.event(event, self.checksum, out)?;
+                at += event.len();
+            } else {
+                self.begin_long(rest, out)?;
+                return Ok(bytes.len());
+            }
+        }
+        Ok(at)
+    }
+
+    /// An event begins whose rest comes later.
+    fn begin_long(&mut self, part: &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
+        let head = Header::parse(part).expect("a header is never cut");
+        let len = head.len as usize;
+        let of = table_id(&part[HEADER_LEN..]).and_then(|id| self.tables.get(id));
+        let is_unwanted =
+            is_rows(head.kind) && matches!(of, Some(None)) || head.kind == kind::ROWS_QUERY;
+        if !is_unwanted && len <= EVENT_BYTES_MAX {
+            self.begun = Vec::with_capacity(len);
+            self.begun.extend_from_slice(part);
+            return Ok(());
+        }
+        self.unwanted = len - part.len();
+        if is_unwanted {
+            return Ok(());
+        }
+        let (mib, most) = (len >> 20, EVENT_BYTES_MAX >> 20);
+        self.cannot_tell(
+            format!("an event of {mib} MiB, and {most} MiB are the most that is read"),
+            out,
+        )
+    }
+
+    /// Reads the next event of a compressed transaction.
+    fn unpack(&mut self, mut packed: Packed, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+        match packed.next_event() {
+            Ok(None) => Ok(()),
+            Ok(Some(event)) => {
+                self.event(event, Checksum::None, out)?;
+                self.packed = Some(packed);
+                Ok(())
+            }
+            Err(text) => {
+                self.is_block = false;
+                self.cannot_tell(text.to_owned(), out)
+            }
+        }
+    }
+
+    fn event(
+        &mut self,
+        event: &[u8],
+        checksum: Checksum,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unreadable> {
+        let head = Header::parse(event).expect("an event has a header");
+        let end = event.len().saturating_sub(checksum.trailer_len());
+        let body = event.get(HEADER_LEN..end).unwrap_or_default();
+        // Events in a compressed transaction have no position of their own.
+        if let Some(position) = head.next_position.checked_sub(head.len) {
+            self.lines.place = (position, 0);
+        }
+        let mut read = Ok(());
+        match head.kind {
+            kind::IGNORABLE => {
+                if let Some(scn) = clock(event) {
+                    self.end(out);
+                    self.lines.transaction.scn = scn;
+                    self.tables.passed_over(self.number());
+                }
+            }
+            kind::FORMAT_DESCRIPTION => {
+                if let Ok(format) = FormatDescription::parse(event) {
+                    self.checksum = format.checksum;
+                }
+            }
+            kind::ROTATE => {
+                self.lines.file =
+                    String::from_utf8_lossy(body.get(8..).unwrap_or_default()).into_owned();
+            }
+            kind::GTID | kind::ANONYMOUS_GTID | kind::GTID_TAGGED => {
+                self.begin(
+                    &head,
+                    &GtidEvent::parse(event, checksum).unwrap_or_default(),
+                    out,
+                );
+            }
+            kind::TABLE_MAP => read = self.tables.describe(body, self.number()),
+            _ if is_rows(head.kind) => read = self.rows(&head, body, out),
+            kind::QUERY => match Query::parse(event, checksum) {
+                Ok(query) if query.statement == b"BEGIN" => self.is_block = true,
+                Ok(query) => read = self.query(&statement(&query), out),
+                Err(_) => read = Err("a malformed statement".to_owned()),
+            },
+            kind::EXECUTE_LOAD_QUERY => {
+                self.lines
+                    .say(out, "", None, "statement", Some("LOAD DATA"))
+            }
+            kind::INCIDENT => {
+                self.lines
+                    .say(out, "", None, "incident", Some("the source lost events"));
+                self.end_unless_block(out);
+            }
+            kind::XID => self.end(out),
+            kind::XA_PREPARE => {
+                // `XA COMMIT .. ONE PHASE`: no other transaction will name it.
+                if body.first() == Some(&1) && self.lines.count() > 0 {
+                    self.lines.say(out, "", None, "xa commit", None);
+                }
+                self.end(out);
+            }
+            kind::TRANSACTION_PAYLOAD => {
+                read = Packed::new(event, checksum).map(|packed| self.packed = Some(packed));
+            }
+            _ => {}
+        }
+        read.or_else(|text| self.cannot_tell(text, out))
+    }
+
+    fn number(&self) -> u64 {
+        Scn(self.lines.transaction.scn).number()
+    }
+
+    fn begin(&mut self, head: &Header, said: &GtidEvent, out: &mut Vec<u8>) {
+        // One without an end that was known as such.
+        self.end(out);
+        self.is_inside = true;
+        self.lines.transaction = Transaction {
+            scn: self.lines.transaction.scn + 1,
+            gtid: said.gtid,
+            committed_us: match said.commit_timestamp {
+                0 => u64::from(head.timestamp) * 1_000_000,
+                us => us,
+            },
+            server_id: head.server_id,
+            xa: None,
+        };
+    }
+
+    fn end(&mut self, out: &mut Vec<u8>) {
+        (self.is_inside, self.is_block) = (false, false);
+        self.savepoints.clear();
+        self.lines.end(out);
+        self.tables.transaction_ended(self.number());
+    }
+
+    fn end_unless_block(&mut self, out: &mut Vec<u8>) {
+        if !self.is_block {
+            self.end(out);
+        }
+    }
+
+    fn rows(&mut self, head: &Header, body: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        let id = table_id(body).ok_or("a malformed event of rows")?;
+        match self.tables.get(id) {
+            Some(Some(table)) => {
+                let malformed = || format!("malformed rows of {}.{}", table.database, table.name);
+                let mut rows = Rows::parse(head.kind, body, table).ok_or_else(malformed)?;
+                let (mut before, mut after) = (Vec::new(), Vec::new());
+                while !rows.is_empty() {
+                    rows.next(table, &mut before, &mut after)
+                        .ok_or_else(malformed)?;
+                    self.lines.row(out, table, &before, &after)?;
+                    self.lines.place.1 += 1;
+                }
+            }
+            Some(None) => {}
+            // What ends a statement may name no table, and has no rows.
+            None if id == 0xff_ffff => {}
+            None => return Err("rows of a table that the binlog does not describe".to_owned()),
+        }
+        if ends_statement(body) {
+            self.tables.statement_ended();
+        }
+        Ok(())
+    }
+
+    fn query(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+        match does(statement) {
+            Does::Nothing => {}
+            Does::Begin(xa) => (self.is_block, self.lines.transaction.xa) = (true, xa),
+            Does::Commit => self.end(out),
+            Does::Savepoint(name) => {
+                self.savepoints.truncate(SAVEPOINTS_MAX - 1);
+                self.savepoints.push_front((name, self.lines.count()));
+            }
+            Does::Rollback(Some(name)) => {
+                let found = self.savepoints.iter().find(|(known, _)| *known == name);
+                let (_, kept) =
+                    found.ok_or("a rollback to a savepoint that is not known any more")?;
+                self.lines.rollback(out, *kept);
+            }
+            Does::Rollback(None) => {
+                self.lines.rollback(out, 0);
+                self.end(out);
+            }
+            Does::EndXa(op, name) => {
+                self.lines.transaction.xa = Some(name);
+                self.lines.say(out, "", None, op, None);
+                self.end(out);
+            }
+            Does::Define => {
+                self.define(statement, out);
+                // `CREATE TABLE .. SELECT` has its rows behind it.
+                self.is_block |= statement.text.trim_end().ends_with("START TRANSACTION");
+                self.end_unless_block(out);
+            }
+            // It may change any table, whatever its default database is.
+            Does::Change => {
+                match self.tables.rights().is_all() {
+                    true => self.lines.say(
+                        out,
+                        &statement.database,
+                        None,
+                        "statement",
+                        Some(&statement.text),
+                    ),
+                    false => self.lines.say(out, "", None, "statement", None),
+                }
+                self.end_unless_block(out);
+            }
+        }
+        Ok(())
+    }
+
+    /// A line for each wanted table that it names. The text is for readers that may see all that it is about.
+    fn define(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) {
+        if let Purpose::History { doubts } = self.purpose {
+            let is_doubtful = doubts || statement.is_doubtful;
+            let statement = Statement {
+                is_doubtful,
+                ..statement.clone()
+            };
+            return self.tables.define(self.number(), &statement, true);
+        }
+        let (database, tokens) = (&*statement.database, statement.tokens());
+        let ddl = Ddl::parse(&tokens, database);
+        if !matches!(ddl, Ddl::Other | Ddl::Keep(_)) {
+            self.tables.define(self.number(), statement, false);
+        }
+        let (mut named, rights) = (ddl.tables(), self.tables.rights());
+        let may_see = match ddl {
+            Ddl::Other | Ddl::Unreadable => rights.is_all(),
+            _ => named
+                .iter()
+                .all(|(database, table)| rights.wants(database, table)),
+        };
+        let text = Some(&*statement.text).filter(|_| may_see);
+        if named.is_empty()
+            && may_see
+            && (database.is_empty() || self.tables.wants_some_of(database))
+        {
+            self.lines.say(out, database, None, "ddl", text);
+        }
+        named.sort_unstable();
+        named.dedup();
+        named.retain(|(database, table)| self.tables.wants(database, table));
+        self.tables.has_matched |= !named.is_empty();
+        for (nth, (database, table)) in named.into_iter().enumerate() {
+            self.lines
+                .say(out, database, Some(table), "ddl", text.filter(|_| nth == 0));
+        }
+    }
+
+    /// Says it in a line, or ends the stream.
+    fn cannot_tell(&mut self, text: String, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+        if !self.tolerant {
+            let scn = self.lines.transaction.scn;
+            return Err(Unreadable { scn, text });
+        }
+        self.lines.say(out, "", None, "unreadable", Some(&text));
+        self.end_unless_block(out);
+        Ok(())
+    }
+}
+
+fn is_rows(of: u8) -> bool {
+    matches!(
+        of,
+        kind::WRITE_ROWS_V1..=kind::DELETE_ROWS_V1
+            | kind::WRITE_ROWS..=kind::DELETE_ROWS
+            | kind::PARTIAL_UPDATE_ROWS
+    )
+}

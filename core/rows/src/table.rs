@@ -1,0 +1,538 @@
+//! TABLE_MAP: the columns of a table, as they were when its rows were written.
+//!
+//! Types are always there. Since MySQL 8.0 signs and character sets follow, and with
+//! `binlog_row_metadata=FULL` names, keys and the values of ENUM and SET. What a source does not say is not
+//! guessed: a column without a name is called by its place, `@1` being the first.
+
+use kingbus_base::reader::Reader;
+
+use super::charset::Charset;
+use super::decimal::Shape;
+use super::text::put_text;
+use super::time::fraction_len;
+use crate::schema::{Definition, Family};
+
+/// Columns of a table at most; MySQL has 4,096.
+const COLUMNS_MAX: usize = 4_096;
+
+/// Types of columns (`enum_field_types`).
+mod code {
+    pub(super) const TINY: u8 = 1;
+    pub(super) const SHORT: u8 = 2;
+    pub(super) const LONG: u8 = 3;
+    pub(super) const FLOAT: u8 = 4;
+    pub(super) const DOUBLE: u8 = 5;
+    pub(super) const NULL: u8 = 6;
+    pub(super) const TIMESTAMP: u8 = 7;
+    pub(super) const LONGLONG: u8 = 8;
+    pub(super) const INT24: u8 = 9;
+    pub(super) const DATE: u8 = 10;
+    pub(super) const TIME: u8 = 11;
+    pub(super) const DATETIME: u8 = 12;
+    pub(super) const YEAR: u8 = 13;
+    pub(super) const NEWDATE: u8 = 14;
+    pub(super) const VARCHAR: u8 = 15;
+    pub(super) const BIT: u8 = 16;
+    pub(super) const TIMESTAMP2: u8 = 17;
+    pub(super) const DATETIME2: u8 = 18;
+    pub(super) const TIME2: u8 = 19;
+    pub(super) const VECTOR: u8 = 242;
+    pub(super) const JSON: u8 = 245;
+    pub(super) const NEWDECIMAL: u8 = 246;
+    pub(super) const ENUM: u8 = 247;
+    pub(super) const SET: u8 = 248;
+    pub(super) const TINY_BLOB: u8 = 249;
+    pub(super) const BLOB: u8 = 252;
+    pub(super) const VAR_STRING: u8 = 253;
+    pub(super) const STRING: u8 = 254;
+    pub(super) const GEOMETRY: u8 = 255;
+}
+
+/// Parts of the metadata that follow the types.
+mod field {
+    pub(super) const SIGNS: u8 = 1;
+    pub(super) const DEFAULT_CHARSET: u8 = 2;
+    pub(super) const CHARSETS: u8 = 3;
+    pub(super) const NAMES: u8 = 4;
+    pub(super) const SET_VALUES: u8 = 5;
+    pub(super) const ENUM_VALUES: u8 = 6;
+    pub(super) const GEOMETRY_TYPES: u8 = 7;
+    pub(super) const KEY: u8 = 8;
+    pub(super) const KEY_WITH_PREFIX: u8 = 9;
+    pub(super) const ENUM_DEFAULT_CHARSET: u8 = 10;
+    pub(super) const ENUM_CHARSETS: u8 = 11;
+}
+
+/// How the values of a column are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// An integer of so many bytes.
+    Int(u8),
+    Float,
+    Double,
+    Decimal(Shape),
+    Null,
+    Year,
+    Date,
+    /// With so many digits of a second's fraction.
+    Time(u8),
+    DateTime(u8),
+    Timestamp(u8),
+    OldTime,
+    OldDateTime,
+    OldTimestamp,
+    /// Of so many bits.
+    Bit(u8),
+    /// Of so many bytes.
+    Enum(u8),
+    Set(u8),
+    /// With a length of so many bytes before it.
+    Text(u8),
+    /// Of at most so many bytes. What it was filled up with is left out.
+    Char(u16),
+    Json(u8),
+    Geometry(u8),
+    Vector(u8),
+}
+
+impl Kind {
+    /// The bytes of the next value.
+    pub(super) fn take<'a>(self, r: &mut Reader<'a>) -> Option<&'a [u8]> {
+        let len = match self {
+            Kind::Bit(bits) => usize::from(bits.div_ceil(8)),
+            Kind::Int(len) | Kind::Enum(len) | Kind::Set(len) => usize::from(len),
+            Kind::Null => 0,
+            Kind::Year => 1,
+            Kind::Date | Kind::OldTime => 3,
+            Kind::Float | Kind::OldTimestamp => 4,
+            Kind::Double | Kind::OldDateTime => 8,
+            Kind::Time(digits) => 3 + fraction_len(digits),
+            Kind::Timestamp(digits) => 4 + fraction_len(digits),
+            Kind::DateTime(digits) => 5 + fraction_len(digits),
+            Kind::Decimal(shape) => shape.len(),
+            Kind::Char(..256) => usize::from(r.u8()?),
+            Kind::Char(_) => usize::from(r.u16()?),
+            Kind::Text(prefix)
+            | Kind::Json(prefix)
+            | Kind::Geometry(prefix)
+            | Kind::Vector(prefix) => match prefix {
+                1 => usize::from(r.u8()?),
+                2 => usize::from(r.u16()?),
+                3 => r.u24()? as usize,
+                _ => r.u32()? as usize,
+            },
+        };
+        r.bytes(len)
+    }
+}
+
+/// A column.
+#[derive(Clone, Debug)]
+pub(super) struct Column {
+    pub(super) kind: Kind,
+    /// As it is written before a value: `"name":`.
+    pub(super) label: Vec<u8>,
+    pub(super) name: String,
+    pub(super) unsigned: bool,
+    /// Its type is POINT.
+    pub(super) is_point: bool,
+    pub(super) charset: Charset,
+    /// Of an ENUM or a SET; empty where they are not known.
+    pub(super) values: Vec<String>,
+}
+
+/// What the source says of the columns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Known {
+    /// Types alone: before MySQL 8.0.
+    Types,
+    /// Signs and character sets, too.
+    Signs,
+    /// The rest is from the history of the schema.
+    History,
+    /// Everything.
+    Names,
+}
+
+/// A table.
+#[derive(Clone, Debug)]
+pub(super) struct Table {
+    pub(super) database: String,
+    pub(super) name: String,
+    pub(super) columns: Vec<Column>,
+    /// The columns of the primary key, in its order.
+    pub(super) key: Vec<usize>,
+    pub(super) known: Known,
+}
+
+/// Number, database and name: what a filter needs.
+pub(super) fn names(body: &[u8]) -> Option<(u64, &[u8], &[u8])> {
+    let mut r = Reader::new(body);
+    let id = r.u48()?;
+    let _flags = r.u16()?;
+    Some((id, short_text(&mut r)?, short_text(&mut r)?))
+}
+
+fn short_text<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
+    let len = r.u8()?;
+    let text = r.bytes(usize::from(len))?;
+    r.u8()?;
+    Some(text)
+}
+
+impl Table {
+    /// Reads the body of a TABLE_MAP. Error: what this program cannot read.
+    pub(super) fn parse(body: &[u8]) -> Result<Table, String> {
+        let short = || "a table map that ends too early".to_owned();
+        let (_, database, name) = names(body).ok_or_else(short)?;
+        let mut r = Reader::new(body);
+        let before = 8 + 2 + database.len() + 2 + name.len();
+        r.bytes(before).ok_or_else(short)?;
+        let count = r.lenenc().ok_or_else(short)?;
+        let count = usize::try_from(count)
+            .ok()
+            .filter(|count| *count <= COLUMNS_MAX);
+        let count = count.ok_or("a table map with more columns than a table can have")?;
+        let types = r.bytes(count).ok_or_else(short)?;
+        let mut shapes = Reader::new(r.lenenc_bytes().ok_or_else(short)?);
+        let _nullable = r.bytes(count.div_ceil(8)).ok_or_else(short)?;
+        let mut table = Table {
+            database: String::from_utf8_lossy(database).into_owned(),
+            name: String::from_utf8_lossy(name).into_owned(),
+            columns: Vec::with_capacity(count),
+            key: Vec::new(),
+            known: Known::Types,
+        };
+        for (number, code) in types.iter().enumerate() {
+            let kind = kind(*code, &mut shapes).ok_or_else(|| {
+                let (database, name) = (&table.database, &table.name);
+                let number = number + 1;
+                format!(
+                    "column {number} of {database}.{name} has type {code}, which is not known here"
+                )
+            })?;
+            table
+                .columns
+                .push(Column::new(kind, format!("@{}", number + 1)));
+        }
+        table.read_more(r).ok_or_else(short)?;
+        Ok(table)
+    }
+
+    /// What follows the types.
+    fn read_more(&mut self, mut r: Reader<'_>) -> Option<()> {
+        // Values of ENUM and SET are texts of character sets that may be told behind them.
+        let (mut enums, mut sets) = (None, None);
+        while !r.is_empty() {
+            let field = r.u8()?;
+            let mut of = Reader::new(r.lenenc_bytes()?);
+            self.known = self.known.max(Known::Signs);
+            match field {
+                field::SIGNS => {
+                    let numbers = self
+                        .columns
+                        .iter_mut()
+                        .filter(|column| column.kind.has_sign());
+                    for (number, column) in numbers.enumerate() {
+                        let byte = of.rest().get(number / 8)?;
+                        column.unsigned = byte & (0x80 >> (number % 8)) != 0;
+                    }
+                }
+                field::DEFAULT_CHARSET => self.default_charset(Kind::is_text, &mut of)?,
+                field::CHARSETS => self.charsets(Kind::is_text, &mut of)?,
+                field::ENUM_DEFAULT_CHARSET => self.default_charset(Kind::is_choice, &mut of)?,
+                field::ENUM_CHARSETS => self.charsets(Kind::is_choice, &mut of)?,
+                field::NAMES => {
+                    self.known = Known::Names;
+                    for column in &mut self.columns {
+                        let name = of.lenenc_bytes()?;
+                        *column = column.called(String::from_utf8_lossy(name).into_owned());
+                    }
+                }
+                field::GEOMETRY_TYPES => {
+                    for column in self
+                        .columns
+                        .iter_mut()
+                        .filter(|column| matches!(column.kind, Kind::Geometry(_)))
+                    {
+                        column.is_point = of.lenenc()? == 1;
+                    }
+                }
+                field::SET_VALUES => sets = Some(of),
+                field::ENUM_VALUES => enums = Some(of),
+                field::KEY => {
+                    while !of.is_empty() {
+                        self.key.push(usize::try_from(of.lenenc()?).ok()?);
+                    }
+                }
+                field::KEY_WITH_PREFIX => {
+                    while !of.is_empty() {
+                        self.key.push(usize::try_from(of.lenenc()?).ok()?);
+                        let _prefix = of.lenenc()?;
+                    }
+                }
+                _ => {}
+            }
+        }
+        for (of, is) in [
+            (
+                enums,
+                (|kind| matches!(kind, Kind::Enum(_))) as fn(Kind) -> bool,
+            ),
+            (sets, |kind| matches!(kind, Kind::Set(_))),
+        ] {
+            let Some(mut of) = of else { continue };
+            for column in self.columns.iter_mut().filter(|column| is(column.kind)) {
+                for _ in 0..of.lenenc()? {
+                    let value = of.lenenc_bytes()?;
+                    column.values.push(column.charset.text(value));
+                }
+            }
+        }
+        self.key
+            .iter()
+            .all(|column| *column < self.columns.len())
+            .then_some(())
+    }
+
+    /// One collation for all of them, and others by their places among these columns.
+    fn default_charset(&mut self, is: fn(Kind) -> bool, of: &mut Reader<'_>) -> Option<()> {
+        let charset = Charset::of_collation(of.lenenc()?);
+        let mut columns: Vec<&mut Column> = self
+            .columns
+            .iter_mut()
+            .filter(|column| is(column.kind))
+            .collect();
+        columns
+            .iter_mut()
+            .for_each(|column| column.charset = charset);
+        while !of.is_empty() {
+            let at = usize::try_from(of.lenenc()?).ok()?;
+            columns.get_mut(at)?.charset = Charset::of_collation(of.lenenc()?);
+        }
+        Some(())
+    }
+
+    fn charsets(&mut self, is: fn(Kind) -> bool, of: &mut Reader<'_>) -> Option<()> {
+        for column in self.columns.iter_mut().filter(|column| is(column.kind)) {
+            column.charset = Charset::of_collation(of.lenenc()?);
+        }
+        Some(())
+    }
+
+    /// Takes what the table map does not say from a definition, if that fits all that the map does say.
+    pub(super) fn complete(&mut self, definition: &Definition) {
+        let (defined, has_signs) = (&definition.columns, self.known > Known::Types);
+        let fits = self.columns.iter().zip(defined).all(|(column, defined)| {
+            let is_checked = has_signs && matches!(column.kind, Kind::Int(_));
+            column.kind.family() == Some(defined.family)
+                && (!is_checked || column.unsigned == defined.unsigned)
+        });
+        if self.known == Known::Names || !fits || defined.len() != self.columns.len() {
+            return;
+        }
+        for (column, defined) in self.columns.iter_mut().zip(defined) {
+            *column = column.called(defined.name.clone());
+            column.values.clone_from(&defined.values);
+            if !has_signs {
+                column.unsigned = defined.unsigned;
+                column.charset = Charset::named(defined.charset.as_deref().unwrap_or_default());
+            }
+        }
+        self.key = (0..defined.len())
+            .filter(|at| defined[*at].key.is_some())
+            .collect();
+        self.key.sort_by_key(|at| defined[*at].key);
+        self.known = Known::History;
+    }
+
+    /// How many columns hold JSON documents.
+    pub(super) fn documents(&self) -> usize {
+        let documents = self.columns.iter();
+        documents
+            .filter(|column| matches!(column.kind, Kind::Json(_)))
+            .count()
+    }
+}
+
+impl Column {
+    pub(super) fn new(kind: Kind, name: String) -> Column {
+        let column = Column {
+            kind,
+            label: Vec::new(),
+            name: String::new(),
+            unsigned: false,
+            is_point: false,
+            charset: Charset::Utf8,
+            values: Vec::new(),
+        };
+        column.called(name)
+    }
+
+    fn called(&self, name: String) -> Column {
+        let mut label = Vec::new();
+        put_text(&mut label, &name);
+        label.push(b':');
+        Column {
+            label,
+            name,
+            ..self.clone()
+        }
+    }
+}
+
+impl Kind {
+    fn family(self) -> Option<Family> {
+        Some(match self {
+            Kind::Null => return None,
+            Kind::Int(len) => Family::Int(len),
+            Kind::Float | Kind::Double => Family::Real,
+            Kind::Decimal(_) => Family::Decimal,
+            Kind::Year
+            | Kind::Date
+            | Kind::Time(_)
+            | Kind::DateTime(_)
+            | Kind::Timestamp(_)
+            | Kind::OldTime
+            | Kind::OldDateTime
+            | Kind::OldTimestamp => Family::Temporal,
+            Kind::Bit(_) => Family::Bit,
+            Kind::Enum(_) => Family::Enum,
+            Kind::Set(_) => Family::Set,
+            Kind::Text(_) | Kind::Char(_) => Family::Text,
+            Kind::Json(_) => Family::Json,
+            Kind::Geometry(_) => Family::Geometry,
+            Kind::Vector(_) => Family::Vector,
+        })
+    }
+
+    fn has_sign(self) -> bool {
+        matches!(
+            self,
+            Kind::Int(_) | Kind::Year | Kind::Float | Kind::Double | Kind::Decimal(_)
+        )
+    }
+
+    /// Whether it has a character set, which of a vector is `binary`.
+    fn is_text(self) -> bool {
+        matches!(self, Kind::Text(_) | Kind::Char(_) | Kind::Vector(_))
+    }
+
+    fn is_choice(self) -> bool {
+        matches!(self, Kind::Enum(_) | Kind::Set(_))
+    }
+}
+
+/// The kind of a column, with what the source says of its shape.
+fn kind(code: u8, shape: &mut Reader<'_>) -> Option<Kind> {
+    Some(match code {
+        code::TINY => Kind::Int(1),
+        code::SHORT => Kind::Int(2),
+        code::INT24 => Kind::Int(3),
+        code::LONG => Kind::Int(4),
+        code::LONGLONG => Kind::Int(8),
+        code::NULL => Kind::Null,
+        code::TIMESTAMP => Kind::OldTimestamp,
+        code::DATE | code::NEWDATE => Kind::Date,
+        code::TIME => Kind::OldTime,
+        code::DATETIME => Kind::OldDateTime,
+        code::YEAR => Kind::Year,
+        code::FLOAT | code::DOUBLE => {
+            shape.u8()?;
+            match code {
+                code::FLOAT => Kind::Float,
+                _ => Kind::Double,
+            }
+        }
+        code::TIMESTAMP2 => Kind::Timestamp(shape.u8()?),
+        code::DATETIME2 => Kind::DateTime(shape.u8()?),
+        code::TIME2 => Kind::Time(shape.u8()?),
+        code::NEWDECIMAL => {
+            let (precision, scale) = (shape.u8()?, shape.u8()?);
+            let is_right = precision > 0 && scale <= precision;
+            is_right.then_some(Kind::Decimal(Shape { precision, scale }))?
+        }
+        code::BIT => {
+            let (bits, bytes) = (shape.u8()?, shape.u8()?);
+            Kind::Bit(
+                bytes
+                    .checked_mul(8)?
+                    .checked_add(bits)
+                    .filter(|bits| *bits <= 64)?,
+            )
+        }
+        code::VARCHAR | code::VAR_STRING => Kind::Text(if shape.u16()? > 255 { 2 } else { 1 }),
+        code::TINY_BLOB..=code::BLOB => Kind::Text(length_bytes(shape)?),
+        code::JSON => Kind::Json(length_bytes(shape)?),
+        code::GEOMETRY => Kind::Geometry(length_bytes(shape)?),
+        code::VECTOR => Kind::Vector(length_bytes(shape)?),
+        code::STRING => {
+            let (real, len) = (shape.u8()?, shape.u8()?);
+            match real {
+                code::ENUM => Kind::Enum(Some(len).filter(|len| *len <= 8)?),
+                code::SET => Kind::Set(Some(len).filter(|len| *len <= 8)?),
+                // Two bits of a long CHAR's length are turned over in its type.
+                _ => Kind::Char(u16::from(real & 0x30 ^ 0x30) << 4 | u16::from(len)),
+            }
+        }
+        _ => return None,
+    })
+}
+
+fn length_bytes(shape: &mut Reader<'_>) -> Option<u8> {
+    shape.u8().filter(|len| (1..=4).contains(len))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A table with these types of columns, their shapes, and what follows.
+    fn parse(types: &[u8], shapes: &[u8], more: &[u8]) -> Result<Table, String> {
+        let head = b"\x01\0\0\0\0\0\0\0\x01d\0\x01t\0";
+        let (count, len) = ([types.len() as u8], [shapes.len() as u8]);
+        Table::parse(&[head, &count[..], types, &len, shapes, &[0], more].concat())
+    }
+
+    #[test]
+    fn shapes_that_no_column_has_are_refused() {
+        for (code, shape, is) in [
+            (code::NEWDECIMAL, [1, 1], true),
+            (code::NEWDECIMAL, [0, 0], false),
+            (code::NEWDECIMAL, [4, 5], false),
+            (code::BIT, [0, 8], true),
+            (code::BIT, [1, 8], false),
+        ] {
+            assert_eq!(parse(&[code], &shape, &[]).is_ok(), is, "{code} {shape:?}");
+        }
+    }
+
+    #[test]
+    fn key_and_character_sets_are_read_in_both_their_forms() {
+        let texts = |more: &[u8]| parse(&[code::BLOB, code::BLOB], &[2, 2], more);
+        for more in [
+            &[field::KEY, 2, 1, 0, field::CHARSETS, 2, 8, 63][..],
+            &[
+                field::KEY_WITH_PREFIX,
+                4,
+                1,
+                9,
+                0,
+                0,
+                field::DEFAULT_CHARSET,
+                3,
+                8,
+                1,
+                63,
+            ],
+        ] {
+            let table = texts(more).expect("a table");
+            let charsets = table.columns.iter().map(|column| column.charset.name());
+            assert!(
+                table.key == [1, 0] && charsets.eq(["windows-1252", "binary"]),
+                "{table:?}"
+            );
+        }
+        assert!(texts(&[field::KEY, 1, 2]).is_err(), "no such column");
+    }
+}

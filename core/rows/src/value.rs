@@ -1,0 +1,200 @@
+//! One value of a row as JSON.
+//!
+//! | type | JSON |
+//! |---|---|
+//! | integers, YEAR, BIT | number |
+//! | FLOAT, DOUBLE | the shortest number that reads back the same |
+//! | DECIMAL | string with all digits |
+//! | DATE, TIME, DATETIME | string, as MySQL prints it |
+//! | TIMESTAMP | the same, in UTC |
+//! | CHAR, VARCHAR, TEXT | string, turned into UTF-8 |
+//! | ENUM, SET | string with the names; their number where the names are not known |
+//! | JSON | the document |
+//! | VECTOR | array of numbers |
+//! | BINARY, BLOB, GEOMETRY | string, base64 of the stored bytes |
+
+use kingbus_base::reader::Reader;
+
+use super::charset::Charset;
+use super::decimal::put_decimal;
+use super::json::Document;
+use super::table::{Column, Kind};
+use super::text::{put_base64, put_escaped, put_real, put_signed, put_text, put_unsigned};
+use super::time;
+
+/// Appends the value. The answer is the character set of a text that is written as base64, since it cannot be
+/// turned into UTF-8. None: it is malformed.
+pub(super) fn put_value(
+    out: &mut Vec<u8>,
+    column: &Column,
+    bytes: &[u8],
+) -> Option<Option<&'static str>> {
+    let mut r = Reader::new(bytes);
+    let quoted = |out: &mut Vec<u8>, put: &dyn Fn(&mut Vec<u8>) -> Option<()>| {
+        out.push(b'"');
+        put(out)?;
+        out.push(b'"');
+        Some(())
+    };
+    match column.kind {
+        Kind::Int(_) => {
+            let number = little_endian(bytes);
+            if column.unsigned {
+                put_unsigned(out, number);
+            } else {
+                let unused = 64 - 8 * bytes.len() as u32;
+                put_signed(out, (number << unused) as i64 >> unused);
+            }
+        }
+        Kind::Float => put_real(out, f32::from_bits(r.u32()?)),
+        Kind::Double => put_real(out, f64::from_bits(r.u64()?)),
+        Kind::Decimal(shape) => quoted(out, &|out| put_decimal(out, shape, bytes))?,
+        Kind::Null => out.extend_from_slice(b"null"),
+        Kind::Year => match r.u8()? {
+            0 => out.push(b'0'),
+            year => put_unsigned(out, 1900 + u64::from(year)),
+        },
+        Kind::Date => quoted(out, &|out| time::put_date(out, bytes))?,
+        Kind::Time(digits) => quoted(out, &|out| time::put_time(out, bytes, digits))?,
+        Kind::DateTime(digits) => quoted(out, &|out| time::put_datetime(out, bytes, digits))?,
+        Kind::Timestamp(digits) => quoted(out, &|out| time::put_timestamp(out, bytes, digits))?,
+        Kind::OldTime => quoted(out, &|out| time::put_old_time(out, bytes))?,
+        Kind::OldDateTime => quoted(out, &|out| time::put_old_datetime(out, bytes))?,
+        Kind::OldTimestamp => quoted(out, &|out| time::put_old_timestamp(out, bytes))?,
+        Kind::Bit(_) => {
+            let number = bytes
+                .iter()
+                .fold(0, |number, byte| number << 8 | u64::from(*byte));
+            put_unsigned(out, number);
+        }
+        Kind::Enum(_) => put_choice(out, column, little_endian(bytes))?,
+        Kind::Set(_) => put_choices(out, column, little_endian(bytes))?,
+        Kind::Char(len) if column.charset == Charset::Binary => {
+            let mut whole = bytes.to_vec();
+            whole.resize(usize::from(len).max(bytes.len()), 0);
+            put_base64(out, &whole);
+            return Some(Some(Charset::Binary.name()));
+        }
+        Kind::Text(_) | Kind::Char(_) => {
+            out.push(b'"');
+            let is_text = column.charset.put(out, bytes);
+            out.push(b'"');
+            return Some((!is_text).then(|| column.charset.name()));
+        }
+        Kind::Geometry(_) => {
+            put_base64(out, bytes);
+            return Some(Some(Charset::Binary.name()));
+        }
+        Kind::Json(_) => Document::parse(bytes)?.put(out),
+        Kind::Vector(_) => {
+            out.push(b'[');
+            while !r.is_empty() {
+                if r.len() < bytes.len() {
+                    out.push(b',');
+                }
+                put_real(out, f32::from_bits(r.u32()?));
+            }
+            out.push(b']');
+        }
+    }
+    Some(None)
+}
+
+fn little_endian(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .rev()
+        .fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// A value of an ENUM. 0 is what an invalid one became, which MySQL shows as an empty text.
+fn put_choice(out: &mut Vec<u8>, column: &Column, number: u64) -> Option<()> {
+    match usize::try_from(number).ok()? {
+        _ if column.values.is_empty() => put_unsigned(out, number),
+        0 => out.extend_from_slice(b"\"\""),
+        number => put_text(out, column.values.get(number - 1)?),
+    }
+    Some(())
+}
+
+/// The values of a SET, a bit for each.
+fn put_choices(out: &mut Vec<u8>, column: &Column, bits: u64) -> Option<()> {
+    if column.values.is_empty() {
+        put_unsigned(out, bits);
+        return Some(());
+    }
+    if bits.checked_shr(column.values.len() as u32).unwrap_or(0) != 0 {
+        return None;
+    }
+    out.push(b'"');
+    let chosen = column
+        .values
+        .iter()
+        .enumerate()
+        .take(64)
+        .filter(|(at, _)| bits >> at & 1 != 0);
+    for (nth, (_, value)) in chosen.enumerate() {
+        if nth > 0 {
+            out.push(b',');
+        }
+        put_escaped(out, value);
+    }
+    out.push(b'"');
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The files of the corpus have the other types.
+    #[test]
+    fn values_of_rare_types_are_as_the_server_prints_them() {
+        let json_time = (-(((1i64 << 12 | 2 << 6 | 3) << 24) + 500_000)).to_le_bytes();
+        let cases: [(Kind, &[u8], &str); 9] = [
+            (
+                Kind::Vector(4),
+                &[1.5f32, -2.25].map(f32::to_le_bytes).concat(),
+                "[1.5,-2.25]",
+            ),
+            (Kind::Vector(4), &[], "[]"),
+            (
+                Kind::OldTime,
+                &123_456i32.to_le_bytes()[..3],
+                r#""12:34:56""#,
+            ),
+            (
+                Kind::OldTime,
+                &(-8_385_959i32).to_le_bytes()[..3],
+                r#""-838:59:59""#,
+            ),
+            (
+                Kind::OldDateTime,
+                &20_240_229_123_456u64.to_le_bytes(),
+                r#""2024-02-29 12:34:56""#,
+            ),
+            (
+                Kind::OldTimestamp,
+                &1_000_000_000u32.to_le_bytes(),
+                r#""2001-09-09 01:46:40""#,
+            ),
+            (Kind::Char(3), b"a", r#""YQAA""#),
+            (
+                Kind::Json(4),
+                &[0x0f, 15, 1, 0xff],
+                r#""base64:type15:/w==""#,
+            ),
+            (
+                Kind::Json(4),
+                &[&[0x0f, 11, 8], &json_time[..]].concat(),
+                r#""-01:02:03.500000""#,
+            ),
+        ];
+        for (kind, bytes, said) in cases {
+            let (mut out, mut column) = (Vec::new(), Column::new(kind, "c".to_owned()));
+            column.charset = Charset::Binary;
+            put_value(&mut out, &column, bytes).expect(said);
+            assert_eq!(String::from_utf8_lossy(&out), said);
+        }
+    }
+}

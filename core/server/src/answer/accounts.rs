@@ -1,0 +1,200 @@
+//! Statements about accounts: what the node is to do for them, and what they show.
+
+use kingbus_protocol::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
+use kingbus_protocol::auth::crypt::SALT_LEN;
+use kingbus_protocol::auth::{Password, Plugin};
+use sha2::{Digest, Sha256};
+
+use super::columns::text;
+use super::{Conversation, Known, Row};
+use crate::question::{Question, Told};
+use crate::refusal;
+use crate::result::{ResultSet, SqlError};
+use crate::sql::{Identified, Spoken};
+
+/// Longest name of an account.
+const NAME_CHARACTERS_MAX: usize = 32;
+
+impl Conversation {
+    /// What is to be done for a statement. Error: the client may not do that, or it cannot be done.
+    pub(super) fn account_change(
+        &self,
+        name: Option<&String>,
+        spoken: &Spoken,
+    ) -> Result<Question, SqlError> {
+        let own = name.is_none_or(|name| *name == self.user.0);
+        let name = name.unwrap_or(&self.user.0);
+        let alters_itself = own
+            && matches!(
+                spoken,
+                Spoken::Alter {
+                    password: Some(_),
+                    requires: None,
+                    ..
+                }
+            );
+        if !self.rights.admin && !alters_itself {
+            return Err(refusal::lacks("CREATE USER"));
+        }
+        if self.configured.contains(name) {
+            let text = format!(
+                "'{name}' is an account of the configuration: change it there, in [replicas], on every node"
+            );
+            return Err(SqlError::new(1396, "HY000", text));
+        }
+        if name.is_empty() || name.chars().count() > NAME_CHARACTERS_MAX {
+            let text = format!("a user's name has 1 to {NAME_CHARACTERS_MAX} characters");
+            return Err(SqlError::new(1470, "HY000", text));
+        }
+        let what = match spoken {
+            Spoken::Create {
+                password,
+                requires,
+                unless_there,
+            } => What::Create {
+                account: Account {
+                    password: self.kept(password)?,
+                    password_before: None,
+                    rights: Rights::default(),
+                    requires: *requires,
+                },
+                unless_there: *unless_there,
+            },
+            Spoken::Alter {
+                password,
+                discard_old,
+                requires,
+            } => What::Alter {
+                password: match password {
+                    Some((password, retain)) => Some((self.kept(password)?, *retain)),
+                    None => None,
+                },
+                discard_old: *discard_old,
+                requires: *requires,
+            },
+            Spoken::Grant(rights) => What::Grant(*rights),
+            Spoken::Revoke(rights) => What::Revoke(*rights),
+            Spoken::Drop { if_there } => What::Drop {
+                if_there: *if_there,
+            },
+        };
+        let name = name.clone();
+        Ok(Question::ChangeAccount(AccountChange { name, what }))
+    }
+
+    fn kept(&self, password: &Identified) -> Result<Kept, SqlError> {
+        let plugin = password.plugin.unwrap_or(Plugin::CachingSha2);
+        let given = &password.text.0;
+        if password.copied {
+            let copied = Kept::copied(plugin, given.clone());
+            return copied.map_err(|text| {
+                let text = format!("The password hash {text}");
+                SqlError::new(1827, "HY000", text)
+            });
+        }
+        if given.is_empty() {
+            let text = "an empty password lets anybody read the binlog: give the account one";
+            return Err(SqlError::new(1819, "HY000", text));
+        }
+        let is_seen = self.encryption.is_none() && !self.is_local();
+        if is_seen {
+            let text = "this connection is not encrypted, and tells the password to the network: connect \
+                        with --ssl-mode=REQUIRED, or give what MySQL keeps of it with IDENTIFIED WITH ... AS";
+            return Err(SqlError::new(3159, "HY000", text));
+        }
+        Ok(Kept::of(
+            plugin,
+            &Password::new(given.as_bytes()),
+            self.salt(given),
+        ))
+    }
+
+    /// Another one for each password, and not to be known by others.
+    fn salt(&self, password: &str) -> [u8; SALT_LEN] {
+        let digest = Sha256::new()
+            .chain_update(self.seed)
+            .chain_update(password)
+            .finalize();
+        *digest.first_chunk().expect("32 bytes")
+    }
+
+    /// Whether the client is on this machine.
+    fn is_local(&self) -> bool {
+        let address = self.user.1.parse::<core::net::IpAddr>();
+        address.is_ok_and(|address| address.is_loopback())
+    }
+
+    /// SHOW GRANTS, and SHOW CREATE USER.
+    pub(super) fn shown_account(
+        &self,
+        name: Option<&String>,
+        grants: bool,
+        known: Known<'_>,
+    ) -> Result<ResultSet, SqlError> {
+        let name = name.unwrap_or(&self.user.0);
+        let stored = match known.told {
+            Some(Told::Accounts(all)) => all.get(name),
+            Some(_) | None => None,
+        };
+        let rights = match stored {
+            Some(account) => Some(account.rights),
+            None if *name == self.user.0 => Some(self.rights),
+            None => None,
+        };
+        let missing = || {
+            let text = format!("There is no such grant defined for user '{name}' on host '%'");
+            SqlError::new(1141, "42000", text)
+        };
+        let (heading, row) = if grants {
+            (
+                format!("Grants for {name}@%"),
+                grant(name, rights.ok_or_else(missing)?),
+            )
+        } else {
+            (
+                format!("CREATE USER for {name}@%"),
+                created(name, stored.ok_or_else(missing)?),
+            )
+        };
+        let row: Row = vec![Some(row)];
+        Ok(self.table(&[(&heading, text(1024))], vec![row]))
+    }
+
+    /// Whether the client may see this account: its own, or all.
+    pub(super) fn may_see(&self, name: Option<&String>) -> Result<(), SqlError> {
+        let is_own = name.is_none_or(|name| *name == self.user.0);
+        match is_own || self.rights.admin {
+            true => Ok(()),
+            false => Err(refusal::lacks("CREATE USER")),
+        }
+    }
+}
+
+/// A row of SHOW GRANTS.
+fn grant(name: &str, rights: Rights) -> String {
+    let names = [
+        (rights.replicate, "REPLICATION SLAVE"),
+        (rights.monitor, "REPLICATION CLIENT"),
+        (
+            rights.admin,
+            "CREATE USER, BINLOG_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN",
+        ),
+    ];
+    let named = names.iter().filter(|(has, _)| *has).map(|(_, name)| *name);
+    let named = named.collect::<Vec<&str>>().join(", ");
+    let named = if named.is_empty() { "USAGE" } else { &named };
+    format!("GRANT {named} ON *.* TO `{name}`@`%`")
+}
+
+fn created(name: &str, account: &Account) -> String {
+    let requires = match account.requires {
+        Requires::Nothing => "NONE",
+        Requires::Tls => "SSL",
+        Requires::Certificate => "X509",
+    };
+    format!(
+        "CREATE USER `{name}`@`%` IDENTIFIED WITH '{}' AS '{}' REQUIRE {requires}",
+        account.password.plugin.name(),
+        account.password.text
+    )
+}

@@ -1,0 +1,273 @@
+//! SELECT: the values of expressions, and how MySQL declares columns with them.
+
+use kingbus_api::status::Status;
+use kingbus_binlog::gtid::GtidSet;
+
+use super::columns::{Shape, text, text_or_null};
+use super::{Conversation, Known};
+use crate::command::STATEMENT_BYTES_MAX;
+use crate::question::{Question, Told};
+use crate::result::{ResultSet, SqlError, column_flag};
+use crate::session::IDLE_SECONDS_MAX;
+use crate::sql::{Expression, Function, Item};
+use crate::time;
+use crate::variables::{Kind, Origin, Value, Variable};
+
+/// Longest text of a system variable.
+const VARIABLE_CHARACTERS: u32 = 21_845;
+
+/// Whether a value is one that only the node knows.
+pub(super) fn needs_status(expression: &Expression) -> bool {
+    match expression {
+        Expression::System(name) => Variable::named(name)
+            .is_some_and(|v| matches!(v.origin, Origin::Executed | Origin::Purged)),
+        Expression::Function(_, arguments) => arguments.iter().any(needs_status),
+        Expression::Integer(_)
+        | Expression::Decimal(_)
+        | Expression::Text(_)
+        | Expression::Null
+        | Expression::Parameter(_)
+        | Expression::User(_) => false,
+    }
+}
+
+/// WAIT_FOR_EXECUTED_GTID_SET ends after so many seconds, also where MySQL would wait on.
+const WAIT_SECONDS_MAX: f64 = IDLE_SECONDS_MAX as f64;
+
+/// A GTID set as MySQL prints it: a line for each UUID.
+pub(super) fn lines(set: &GtidSet) -> String {
+    set.to_string().replace(',', ",\n")
+}
+
+impl Known<'_> {
+    /// The node's status, which was asked for.
+    pub(super) fn status(&self) -> Option<&Status> {
+        match self.told {
+            Some(Told::Status(status)) => Some(status),
+            Some(_) | None => None,
+        }
+    }
+}
+
+impl Conversation {
+    pub(super) fn select(&self, items: &[Item], known: Known<'_>) -> Result<ResultSet, SqlError> {
+        let mut columns = Vec::new();
+        let mut row = Vec::new();
+        for Item { name, value } in items {
+            let (value, shape) = self.evaluate(value, known)?;
+            columns.push(self.column(name.clone(), shape));
+            row.push(value.text());
+        }
+        Ok(ResultSet {
+            columns,
+            rows: vec![row],
+            no_index: false,
+        })
+    }
+
+    /// What is to be waited for before these values are there: the first that says so.
+    pub(super) fn waits(
+        &self,
+        items: &[Item],
+        known: Known<'_>,
+    ) -> Result<Option<Question>, SqlError> {
+        let arguments = items.iter().find_map(|item| match &item.value {
+            Expression::Function(Function::WaitForGtids, arguments) => Some(arguments),
+            _ => None,
+        });
+        let Some(arguments) = arguments else {
+            return Ok(None);
+        };
+        let Some(gtids) = self.gtids(&arguments[0], known)? else {
+            return Ok(None);
+        };
+        let seconds = match arguments.get(1) {
+            Some(seconds) => self.evaluate(seconds, known)?.0.text(),
+            None => None,
+        };
+        let seconds = seconds.and_then(|text| text.parse::<f64>().ok());
+        // 0 is for ever, as no value.
+        let seconds = seconds.filter(|seconds| *seconds > 0.0);
+        let ms = seconds.unwrap_or(WAIT_SECONDS_MAX).min(WAIT_SECONDS_MAX) * 1000.0;
+        Ok(Some(Question::Wait(gtids, ms as u64)))
+    }
+
+    /// The value of an expression, and how MySQL declares a column with it.
+    pub(super) fn evaluate(
+        &self,
+        expression: &Expression,
+        known: Known<'_>,
+    ) -> Result<(Value, Shape), SqlError> {
+        Ok(match expression {
+            Expression::Integer(number) => {
+                let length = number.unsigned_abs().to_string().len() as u32 + 1;
+                let flags = column_flag::NOT_NULL;
+                (Value::Integer(*number), Shape::Number { length, flags })
+            }
+            Expression::Decimal(number) => {
+                let (_, behind) = number.split_once('.').unwrap_or_default();
+                let shape = Shape::Decimal {
+                    length: number.trim_start_matches('-').len() as u32 + 1,
+                    decimals: behind.len() as u8,
+                };
+                (Value::Text(number.clone()), shape)
+            }
+            Expression::Text(value) => of_text(value.clone()),
+            Expression::Null => (Value::Null, text_or_null(0)),
+            Expression::Parameter(_) => {
+                let text = "a statement with parameters is to be prepared first";
+                return Err(SqlError::new(1210, "HY000", text));
+            }
+            Expression::User(name) => {
+                let value = self.user_variables.get(name).clone();
+                let shape = match value {
+                    Value::Integer(_) => Shape::Number {
+                        length: 21,
+                        flags: 0,
+                    },
+                    Value::Text(_) | Value::Null => Shape::LongText,
+                };
+                (value, shape)
+            }
+            Expression::System(name) => self.system_variable(name, known)?,
+            Expression::Function(function, arguments) => {
+                self.function(*function, arguments, known)?
+            }
+        })
+    }
+
+    fn system_variable(&self, name: &str, known: Known<'_>) -> Result<(Value, Shape), SqlError> {
+        let Some(variable) = Variable::named(name).filter(|v| self.has(v)) else {
+            let text = format!("Unknown system variable '{name}'");
+            return Err(SqlError::new(1193, "HY000", text));
+        };
+        let value = self.value_of(variable, known);
+        Ok(match variable.kind {
+            Kind::Number => {
+                let shape = Shape::Number {
+                    length: 21,
+                    flags: column_flag::UNSIGNED,
+                };
+                // A source of a version to come may say something else.
+                (Value::Integer(value.parse().unwrap_or(0)), shape)
+            }
+            Kind::Text => (Value::Text(value), text_or_null(VARIABLE_CHARACTERS)),
+            Kind::Switch => {
+                let is_on = ["ON", "1"].contains(&value.as_str());
+                let shape = Shape::Number {
+                    length: 1,
+                    flags: 0,
+                };
+                (Value::Integer(i128::from(is_on)), shape)
+            }
+        })
+    }
+
+    /// Whether a server of the source's version has this variable.
+    pub(super) fn has(&self, variable: &Variable) -> bool {
+        let is_own = matches!(variable.origin, Origin::Source(_));
+        !is_own || self.source.is_empty() || self.source.contains_key(variable.name)
+    }
+
+    /// The value of a system variable as SHOW has it.
+    pub(super) fn value_of(&self, variable: &Variable, known: Known<'_>) -> String {
+        if let Some(value) = self.session.get(variable) {
+            return value.to_owned();
+        }
+        match variable.origin {
+            Origin::Is(value) => value.to_owned(),
+            Origin::Source(otherwise) => {
+                let value = self.source.get(variable.name).map(String::as_str);
+                value.unwrap_or(otherwise).to_owned()
+            }
+            Origin::ServerId => self.identity.server_id.to_string(),
+            Origin::ServerUuid => self.identity.server_uuid.to_string(),
+            Origin::Version => self.version.clone(),
+            Origin::Checksum => self.binlog_checksum.clone(),
+            Origin::Executed => known
+                .status()
+                .map_or_else(String::new, |s| lines(&s.executed)),
+            Origin::Purged => known
+                .status()
+                .map_or_else(String::new, |s| lines(&s.purged)),
+            Origin::Hostname => self.hostname.clone(),
+            Origin::Port => self.port.to_string(),
+            Origin::ConnectionId => self.connection_id.to_string(),
+            Origin::Now => known.unix_time.to_string(),
+            Origin::PacketBytesMax => STATEMENT_BYTES_MAX.to_string(),
+            Origin::IdleSeconds => IDLE_SECONDS_MAX.to_string(),
+            Origin::Charset => self.charset.name.to_owned(),
+            Origin::Collation => self.charset.collation_name.to_owned(),
+        }
+    }
+
+    fn function(
+        &self,
+        function: Function,
+        arguments: &[Expression],
+        known: Known<'_>,
+    ) -> Result<(Value, Shape), SqlError> {
+        let number = |number: u64, flags: u16| {
+            let flags = flags | column_flag::NOT_NULL;
+            let shape = Shape::Number { length: 21, flags };
+            (Value::Integer(i128::from(number)), shape)
+        };
+        Ok(match function {
+            Function::Version => of_text(self.version.clone()),
+            Function::UnixTimestamp => number(known.unix_time, 0),
+            Function::Now => (Value::Text(time::text(known.unix_time)), Shape::Time),
+            Function::ConnectionId => number(u64::from(self.connection_id), column_flag::UNSIGNED),
+            Function::Database => {
+                let value = self.database.clone().map_or(Value::Null, Value::Text);
+                (value, text_or_null(64))
+            }
+            Function::User => {
+                let (user, host) = &self.user;
+                (Value::Text(format!("{user}@{host}")), text(288))
+            }
+            Function::WaitForGtids => {
+                let Some(wanted) = self.gtids(&arguments[0], known)? else {
+                    return Ok((Value::Null, text_or_null(0)));
+                };
+                let has = known
+                    .status()
+                    .is_some_and(|status| status.executed.contains_set(&wanted));
+                number(u64::from(!has), 0)
+            }
+            Function::GtidSubset | Function::GtidSubtract => {
+                let first = self.gtids(&arguments[0], known)?;
+                let second = self.gtids(&arguments[1], known)?;
+                let (Some(first), Some(second)) = (first, second) else {
+                    return Ok((Value::Null, text_or_null(0)));
+                };
+                match function {
+                    Function::GtidSubset => number(u64::from(second.contains_set(&first)), 0),
+                    _ => {
+                        let left = lines(&first.minus(&second));
+                        (Value::Text(left), text_or_null(VARIABLE_CHARACTERS))
+                    }
+                }
+            }
+        })
+    }
+
+    /// The GTID set that an argument is; None for NULL.
+    fn gtids(&self, argument: &Expression, known: Known<'_>) -> Result<Option<GtidSet>, SqlError> {
+        let Some(text) = self.evaluate(argument, known)?.0.text() else {
+            return Ok(None);
+        };
+        text.parse().map(Some).map_err(|_| {
+            let shown: String = text.chars().take(200).collect();
+            SqlError::new(
+                1772,
+                "HY000",
+                format!("Malformed GTID set specification '{shown}'."),
+            )
+        })
+    }
+}
+
+fn of_text(value: String) -> (Value, Shape) {
+    let shape = text(value.chars().count() as u32);
+    (Value::Text(value), shape)
+}

@@ -1,0 +1,284 @@
+//! What statements are answered with.
+
+mod accounts;
+mod charsets;
+mod columns;
+mod evaluate;
+mod operations;
+mod shows;
+mod source;
+
+use kingbus_api::facts::SourceVariables;
+use kingbus_protocol::accounts::Rights;
+
+use self::columns::Row;
+pub(super) use self::shows::statistics;
+use super::handshake::Greeting;
+use super::question::{Question, Told};
+use super::refusal;
+use super::result::{ResultSet, STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, SqlError};
+use super::session::Identity;
+use super::sql::{Assignment, Condition, Show, Shown, Statement};
+use super::variables::{Charset, SessionVariables, UserVariables, Variable, is_like};
+
+/// The answer to a statement that was understood.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// OK.
+    Ok,
+    /// Rows.
+    Rows(ResultSet),
+}
+
+/// What a statement is answered from, besides the conversation.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Known<'a> {
+    /// Now, in seconds since 1970.
+    pub(super) unix_time: u64,
+    /// The answer to [`Conversation::question`], if there was one.
+    pub(super) told: Option<&'a Told>,
+}
+
+/// All that statements read and change.
+#[derive(Debug)]
+pub(super) struct Conversation {
+    identity: Identity,
+    version: String,
+    binlog_checksum: String,
+    source: SourceVariables,
+    hostname: String,
+    port: u16,
+    /// `@...`.
+    pub(super) user_variables: UserVariables,
+    session: SessionVariables,
+    /// User and host.
+    user: (String, String),
+    /// What the account may do.
+    pub(super) rights: Rights,
+    /// The accounts of the configuration.
+    configured: Vec<String>,
+    /// Random, and another one for each connection.
+    seed: [u8; 32],
+    /// `DATABASE()`.
+    pub(super) database: Option<String>,
+    /// Version of TLS and the cipher suite.
+    pub(super) encryption: Option<(String, String)>,
+    /// `CONNECTION_ID()`.
+    connection_id: u32,
+    /// The charset at login, for SET NAMES DEFAULT.
+    charset_at_login: Charset,
+    /// The charset now.
+    charset: Charset,
+    /// Between BEGIN and COMMIT: a status bit.
+    in_transaction: bool,
+}
+
+impl Conversation {
+    /// Before the login.
+    pub(super) fn new(identity: Identity, greeting: Option<&Greeting>) -> Conversation {
+        let charset = Charset::of_collation(0);
+        Conversation {
+            identity,
+            version: greeting.map_or_else(String::new, |g| g.version.clone()),
+            binlog_checksum: greeting.map_or_else(String::new, |g| g.binlog_checksum.clone()),
+            source: greeting.map_or_else(Default::default, |g| g.variables.clone()),
+            hostname: greeting.map_or_else(String::new, |g| g.hostname.clone()),
+            port: greeting.map_or(0, |g| g.port),
+            user_variables: UserVariables::default(),
+            session: SessionVariables::default(),
+            user: (String::new(), String::new()),
+            rights: Rights::default(),
+            configured: Vec::new(),
+            seed: greeting.map_or([0; 32], |g| g.seed),
+            database: None,
+            encryption: None,
+            connection_id: greeting.map_or(0, |g| g.connection_id),
+            charset_at_login: charset,
+            charset,
+            in_transaction: false,
+        }
+    }
+
+    /// Who is there, from where, and with which collation.
+    pub(super) fn logs_in(&mut self, user: &str, host: &str, collation: u8) {
+        self.user = (user.to_owned(), host.to_owned());
+        self.charset_at_login = Charset::of_collation(collation);
+        self.charset = self.charset_at_login;
+    }
+
+    /// What the account that logs in may do, and which accounts the configuration has.
+    pub(super) fn may(&mut self, rights: Rights, configured: Vec<String>) {
+        (self.rights, self.configured) = (rights, configured);
+    }
+
+    /// Whether the source writes checksums into its events.
+    pub(super) fn has_checksums(&self) -> bool {
+        !self.binlog_checksum.eq_ignore_ascii_case("NONE")
+    }
+
+    /// Server status for OK and EOF packets.
+    pub(super) fn status(&self) -> u16 {
+        let autocommit = Variable::named("autocommit").expect("of the table");
+        let autocommit = match self.session.get(autocommit) {
+            Some("OFF") => 0,
+            _ => STATUS_AUTOCOMMIT,
+        };
+        let in_transaction = match self.in_transaction {
+            true => STATUS_IN_TRANSACTION,
+            false => 0,
+        };
+        autocommit | in_transaction
+    }
+
+    /// Forgets all that was set since the login.
+    pub(super) fn reset(&mut self) {
+        self.user_variables.clear();
+        self.session.clear();
+        self.charset = self.charset_at_login;
+        self.in_transaction = false;
+    }
+
+    /// What the node is to be asked before this statement is answered. Error: it is refused.
+    pub(super) fn question(
+        &self,
+        statement: &Statement,
+        unix_time: u64,
+    ) -> Result<Option<Question>, SqlError> {
+        let asks = |needs_status| match needs_status {
+            true => Some(Question::Status),
+            false => None,
+        };
+        Ok(match statement {
+            Statement::Set(assignments) => asks(assignments.iter().any(|one| match one {
+                Assignment::User(_, value) | Assignment::System(_, Some(value)) => {
+                    evaluate::needs_status(value)
+                }
+                Assignment::System(_, None) | Assignment::Names(_) | Assignment::Ignored => false,
+            })),
+            Statement::Select(items) => {
+                let known = Known {
+                    unix_time,
+                    told: None,
+                };
+                match self.waits(items, known)? {
+                    Some(wait) => Some(wait),
+                    None => asks(items.iter().any(|item| evaluate::needs_status(&item.value))),
+                }
+            }
+            Statement::Show(show) => match &show.what {
+                Shown::End | Shown::Source { .. } | Shown::Files | Shown::Transaction(_)
+                    if !self.rights.monitor =>
+                {
+                    return Err(refusal::lacks("SUPER, REPLICATION CLIENT"));
+                }
+                Shown::Events(_) | Shown::Replicas { .. } if !self.rights.replicate => {
+                    return Err(refusal::lacks("REPLICATION SLAVE"));
+                }
+                Shown::Variables { .. } | Shown::End | Shown::Source { .. } => {
+                    Some(Question::Status)
+                }
+                Shown::Status { .. } | Shown::Processes | Shown::Replicas { .. } => {
+                    Some(Question::Clients)
+                }
+                Shown::Files => Some(Question::Files),
+                Shown::Transaction(which) => Some(Question::Find(shows::sought(which)?)),
+                Shown::Events(events) => Some(Question::Events(events.clone())),
+                Shown::Grants(name) | Shown::Account(name) => {
+                    self.may_see(name.as_ref())?;
+                    Some(Question::Accounts)
+                }
+                Shown::Warnings | Shown::Databases | Shown::Charsets | Shown::Collations => None,
+            },
+            Statement::Operate(operation) => Some(self.operation(operation, unix_time)?),
+            Statement::Account(name, spoken) => Some(self.account_change(name.as_ref(), spoken)?),
+            Statement::Use(_) | Statement::Transaction(_) => None,
+        })
+    }
+
+    /// Carries out a statement.
+    pub(super) fn answer(
+        &mut self,
+        statement: &Statement,
+        known: Known<'_>,
+    ) -> Result<Answer, SqlError> {
+        if let Some(Told::Refused(code, text)) = known.told {
+            let code = if *code == 0 { NO_NUMBER } else { *code };
+            return Err(SqlError::new(code, "HY000", text.as_str()));
+        }
+        match statement {
+            Statement::Set(assignments) => {
+                for assignment in assignments {
+                    self.assign(assignment, known)?;
+                }
+            }
+            Statement::Select(items) => return self.select(items, known).map(Answer::Rows),
+            Statement::Show(show) => return self.show(show, known).map(Answer::Rows),
+            Statement::Use(name) => self.database = Some(name.clone()),
+            Statement::Transaction(begins) => self.in_transaction = *begins,
+            Statement::Operate(_) | Statement::Account(..) => {}
+        }
+        Ok(Answer::Ok)
+    }
+
+    fn assign(&mut self, assignment: &Assignment, known: Known<'_>) -> Result<(), SqlError> {
+        match assignment {
+            Assignment::User(name, value) => {
+                let value = self.evaluate(value, known)?.0;
+                self.user_variables.set(name.clone(), value)
+            }
+            Assignment::System(name, value) => {
+                // MySQL has hundreds more, and clients set them out of habit.
+                let Some(variable) = Variable::named(name) else {
+                    return Ok(());
+                };
+                let value = value.as_ref().map(|value| self.evaluate(value, known));
+                let value = value.transpose()?.and_then(|(value, _)| value.text());
+                self.session.set(variable, value)
+            }
+            Assignment::Names(charset) => {
+                self.charset = match charset {
+                    Some(name) => Charset::named(name)?,
+                    None => self.charset_at_login,
+                };
+                Ok(())
+            }
+            Assignment::Ignored => Ok(()),
+        }
+    }
+
+    /// The rows of a SHOW that are wanted.
+    fn show(&self, show: &Show, known: Known<'_>) -> Result<ResultSet, SqlError> {
+        let mut set = self.shown(&show.what, known)?;
+        if let Some(condition) = &show.filter {
+            let names: Vec<String> = set.columns.iter().map(|c| c.name.clone()).collect();
+            set.rows.retain(|row| holds(condition, &names, row));
+        }
+        Ok(set)
+    }
+}
+
+/// `ER_UNKNOWN_ERROR`, for texts of our own.
+const NO_NUMBER: u16 = 1105;
+
+/// Whether a condition holds for a row with columns of these names.
+fn holds(condition: &Condition, names: &[String], row: &Row) -> bool {
+    let value = |column: &Option<String>| {
+        let at = match column {
+            Some(column) => names
+                .iter()
+                .position(|name| name.eq_ignore_ascii_case(column))?,
+            None => 0,
+        };
+        row.get(at)?.as_deref()
+    };
+    match condition {
+        Condition::Is(column, values) => value(column)
+            .is_some_and(|value| values.iter().any(|one| one.eq_ignore_ascii_case(value))),
+        Condition::Like(column, pattern) => {
+            value(column).is_some_and(|value| is_like(value, pattern))
+        }
+        Condition::Not(inner) => !holds(inner, names, row),
+        Condition::All(all) => all.iter().all(|one| holds(one, names, row)),
+        Condition::Any(any) => any.iter().any(|one| holds(one, names, row)),
+    }
+}

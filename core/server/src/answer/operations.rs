@@ -1,0 +1,117 @@
+//! Statements by which operators change something: what the shell is to do for them.
+
+use super::{Conversation, Known};
+use crate::question::{NewSource, Question, Secret};
+use crate::result::SqlError;
+use crate::sql::{Expression, Operation};
+use crate::time;
+
+/// Options of CHANGE REPLICATION SOURCE TO that say what is the case here anyway.
+const HARMLESS: &str =
+    "SOURCE_AUTO_POSITION SOURCE_CONNECT_RETRY SOURCE_RETRY_COUNT SOURCE_HEARTBEAT_PERIOD";
+
+impl Conversation {
+    /// What is to be done for a statement. Error: the account may not do that, or it cannot be done.
+    pub(super) fn operation(
+        &self,
+        operation: &Operation,
+        unix_time: u64,
+    ) -> Result<Question, SqlError> {
+        let (question, privilege, instead) = match operation {
+            // Of connections of the same user.
+            Operation::Kill(id) => return Ok(Question::Kill(*id)),
+            Operation::PurgeTo(file) => {
+                let question = Question::PurgeTo(file.clone());
+                (question, "BINLOG_ADMIN", "kingbus purge")
+            }
+            Operation::PurgeBefore(time) => {
+                let question = Question::PurgeBefore(self.moment(time, unix_time)?);
+                (question, "BINLOG_ADMIN", "kingbus purge")
+            }
+            Operation::Follow(follow) => {
+                let instead = if *follow {
+                    "kingbus source resume"
+                } else {
+                    "kingbus source pause"
+                };
+                (
+                    Question::Follow(*follow),
+                    "REPLICATION_SLAVE_ADMIN",
+                    instead,
+                )
+            }
+            Operation::Forget => {
+                let question = Question::SetSource(None);
+                (question, "REPLICATION_SLAVE_ADMIN", "kingbus source stop")
+            }
+            Operation::Change(options) => {
+                let question = Question::SetSource(Some(self.new_source(options, unix_time)?));
+                (question, "REPLICATION_SLAVE_ADMIN", "kingbus source set")
+            }
+        };
+        if self.rights.admin {
+            return Ok(question);
+        }
+        let text = format!(
+            "Access denied; you need (at least one of) the SUPER or {privilege} privilege(s) for this \
+             operation; use `{instead}`, or an account that has it"
+        );
+        Err(SqlError::new(1227, "42000", text))
+    }
+
+    /// Seconds since 1970 of a time in a statement.
+    fn moment(&self, time: &Expression, unix_time: u64) -> Result<u64, SqlError> {
+        let known = Known {
+            unix_time,
+            told: None,
+        };
+        let text = self.evaluate(time, known)?.0.text().unwrap_or_default();
+        time::parse(&text).ok_or_else(|| {
+            let shown: String = text.chars().take(64).collect();
+            let text = format!("Incorrect DATETIME value: '{shown}'");
+            SqlError::new(1525, "HY000", text)
+        })
+    }
+
+    fn new_source(
+        &self,
+        options: &[(String, Expression)],
+        unix_time: u64,
+    ) -> Result<NewSource, SqlError> {
+        let known = Known {
+            unix_time,
+            told: None,
+        };
+        let mut new = NewSource::default();
+        for (name, value) in options {
+            let value = self.evaluate(value, known)?.0.text().unwrap_or_default();
+            match name.as_str() {
+                "SOURCE_HOST" => new.host = Some(value),
+                "SOURCE_USER" => new.user = Some(value),
+                "SOURCE_PASSWORD" => new.password = Some(Secret(value)),
+                "SOURCE_PORT" => {
+                    let port = value.parse().map_err(|_| {
+                        SqlError::new(1210, "HY000", "SOURCE_PORT must be 1 to 65535")
+                    })?;
+                    new.port = Some(port);
+                }
+                "SOURCE_COMPRESSION_ALGORITHMS" => new.compression_algorithms = Some(value),
+                "SOURCE_ZSTD_COMPRESSION_LEVEL" => {
+                    // What is no level is refused with those that there are.
+                    new.zstd_compression_level = Some(value.parse().unwrap_or(0));
+                }
+                "SOURCE_SSL" => new.ssl = Some(value != "0"),
+                "GET_SOURCE_PUBLIC_KEY" => new.get_public_key = value != "0",
+                name if HARMLESS.split(' ').any(|harmless| harmless == name) => {}
+                name => {
+                    let text = format!(
+                        "kingbus does not know {name}: it follows its source by GTID. SOURCE_HOST, \
+                         SOURCE_PORT, SOURCE_USER and SOURCE_PASSWORD can be changed"
+                    );
+                    return Err(SqlError::new(1235, "42000", text));
+                }
+            }
+        }
+        Ok(new)
+    }
+}

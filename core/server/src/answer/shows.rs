@@ -1,0 +1,318 @@
+//! What SHOW shows, but for the connection to the source.
+
+use kingbus_api::search::Sought;
+use kingbus_api::status::Status;
+use kingbus_binlog::scn::Scn;
+
+use super::columns::{Row, Shape, long, short, text, text_or_null};
+use super::evaluate::lines;
+use super::{Conversation, Known};
+use crate::question::{Client, Clients, EventRow, FileSize, Told};
+use crate::result::{ResultSet, SqlError, column_flag};
+use crate::sql::Shown;
+use crate::time;
+use crate::variables::{Scope, VARIABLES};
+
+/// A row of texts and numbers.
+macro_rules! row {
+    ($($value:expr),* $(,)?) => { vec![$(Some($value.to_string())),*] };
+}
+
+/// What SHOW BINLOG TRANSACTION looks for.
+pub(super) fn sought(which: &str) -> Result<Sought, SqlError> {
+    let scn = which.parse().ok().map(|scn| Sought::Scn(Scn(scn)));
+    let gtid = which.parse().ok().map(Sought::Gtid);
+    let time = time::parse(which).map(|seconds| Sought::Time(seconds * 1_000_000));
+    let text = "SHOW BINLOG TRANSACTION takes an scn, a GTID, or a time in UTC such as '2026-12-01 10:00:00'";
+    scn.or(gtid)
+        .or(time)
+        .ok_or_else(|| SqlError::new(1210, "HY000", text))
+}
+
+impl Conversation {
+    /// All rows.
+    pub(super) fn shown(&self, what: &Shown, known: Known<'_>) -> Result<ResultSet, SqlError> {
+        Ok(match what {
+            Shown::Variables { global } => self.variables(*global, known),
+            Shown::Status { global } => {
+                let table = if *global {
+                    "global_status"
+                } else {
+                    "session_status"
+                };
+                let rows = self.counters(known.clients());
+                self.of_schema(table, rows)
+            }
+            Shown::Warnings => self.table(
+                &[
+                    ("Level", text(7)),
+                    ("Code", short(5)),
+                    ("Message", text(512)),
+                ],
+                Vec::new(),
+            ),
+            // What an account sees that may see no tables.
+            Shown::Databases => {
+                self.table(&[("Database", text(64))], vec![row!["information_schema"]])
+            }
+            Shown::Charsets => self.charsets(),
+            Shown::Collations => self.collations(),
+            Shown::Grants(name) => return self.shown_account(name.as_ref(), true, known),
+            Shown::Account(name) => return self.shown_account(name.as_ref(), false, known),
+            Shown::Processes => self.processes(known.clients()),
+            Shown::Files => self.files(known.files()),
+            Shown::End => self.end(known.status()),
+            Shown::Transaction(_) => self.transaction(known),
+            Shown::Events(_) => self.events(known.events()),
+            Shown::Replicas { old } => self.replicas(known.clients(), *old),
+            Shown::Source { old } => self.source_status(known, *old),
+        })
+    }
+
+    fn variables(&self, global: bool, known: Known<'_>) -> ResultSet {
+        let table = if global {
+            "global_variables"
+        } else {
+            "session_variables"
+        };
+        let shown = VARIABLES
+            .iter()
+            .filter(|variable| !global || variable.scope != Scope::Session)
+            .filter(|variable| self.has(variable));
+        let rows = shown.map(|variable| row![variable.name, self.value_of(variable, known)]);
+        self.of_schema(table, rows.collect())
+    }
+
+    fn counters(&self, clients: &Clients) -> Vec<Row> {
+        let running = clients.all.iter().filter(|client| client.dump.is_some());
+        let encryption = self.encryption.as_ref();
+        let (version, cipher) = encryption.map_or(("", ""), |(version, cipher)| (version, cipher));
+        vec![
+            row!["Connections", clients.connections],
+            row!["Queries", clients.questions],
+            row!["Questions", clients.questions],
+            row!["Ssl_cipher", cipher],
+            row!["Ssl_version", version],
+            row!["Threads_connected", clients.all.len()],
+            row!["Threads_running", running.count() + 1],
+            row!["Uptime", clients.uptime_s],
+        ]
+    }
+
+    fn processes(&self, clients: &Clients) -> ResultSet {
+        let rows = clients.all.iter().map(|client| {
+            let (command, state, info) = self.doing(client);
+            let user = match client.user.as_str() {
+                "" => "unauthenticated user",
+                user => user,
+            };
+            let own = client.id == self.connection_id;
+            vec![
+                Some(client.id.to_string()),
+                Some(user.to_owned()),
+                Some(client.address.clone()),
+                self.database.clone().filter(|_| own),
+                Some(command.to_owned()),
+                Some(client.state_s.to_string()),
+                Some(state.to_owned()),
+                info.map(str::to_owned),
+            ]
+        });
+        let signed = column_flag::NOT_NULL;
+        self.table(
+            &[
+                (
+                    "Id",
+                    Shape::Number {
+                        length: 22,
+                        flags: signed,
+                    },
+                ),
+                ("User", text(32)),
+                ("Host", text(255)),
+                ("db", text_or_null(64)),
+                ("Command", text(16)),
+                (
+                    "Time",
+                    Shape::Short {
+                        length: 8,
+                        flags: signed,
+                    },
+                ),
+                ("State", text_or_null(30)),
+                ("Info", text_or_null(100)),
+            ],
+            rows.collect(),
+        )
+    }
+
+    /// Command, state and statement of a client, in MySQL's words.
+    fn doing(&self, client: &Client) -> (&'static str, &'static str, Option<&'static str>) {
+        match &client.dump {
+            Some(dump) => {
+                let command = if dump.by_gtid {
+                    "Binlog Dump GTID"
+                } else {
+                    "Binlog Dump"
+                };
+                let state = match dump.has_all {
+                    true => "Source has sent all binlog to replica; waiting for more updates",
+                    false => "Sending binlog event to replica",
+                };
+                (command, state, None)
+            }
+            None if client.id == self.connection_id => ("Query", "init", Some("SHOW PROCESSLIST")),
+            None if client.user.is_empty() => ("Connect", "login", None),
+            None => ("Sleep", "", None),
+        }
+    }
+
+    fn files(&self, files: &[FileSize]) -> ResultSet {
+        let rows = files.iter().map(|file| row![file.name, file.bytes, "No"]);
+        self.table(
+            &[
+                ("Log_name", text(255)),
+                ("File_size", long(21)),
+                ("Encrypted", text(3)),
+            ],
+            rows.collect(),
+        )
+    }
+
+    fn transaction(&self, known: Known<'_>) -> ResultSet {
+        let mut rows = Vec::new();
+        if let Some(Told::Found(found)) = known.told {
+            let us = found.committed_us;
+            let committed = format!("{}.{:06}", time::text(us / 1_000_000), us % 1_000_000);
+            rows.push(row![
+                found.scn,
+                found.gtid,
+                committed,
+                found.file,
+                found.position,
+                found.bytes
+            ]);
+        }
+        let columns = [
+            ("Scn", long(21)),
+            ("Gtid", text(90)),
+            ("Committed", text(26)),
+            ("Log_name", text(255)),
+            ("Pos", long(21)),
+            ("Size", long(21)),
+        ];
+        self.table(&columns, rows)
+    }
+
+    fn end(&self, status: Option<&Status>) -> ResultSet {
+        let row = |status: &Status| {
+            let executed = lines(&status.executed);
+            row![status.binlog.file, status.binlog.position, "", "", executed]
+        };
+        let rows: Vec<Row> = status.map(row).into_iter().collect();
+        let longest = rows
+            .iter()
+            .filter_map(|row| row[4].as_ref())
+            .map(String::len);
+        let longest = longest.max().unwrap_or(0) as u32;
+        self.table(
+            &[
+                ("File", text(512)),
+                ("Position", long(21)),
+                ("Binlog_Do_DB", text(255)),
+                ("Binlog_Ignore_DB", text(255)),
+                ("Executed_Gtid_Set", text(longest)),
+            ],
+            rows,
+        )
+    }
+
+    fn events(&self, events: &[EventRow]) -> ResultSet {
+        let row = |e: &EventRow| row![e.file, e.position, e.kind, e.server_id, e.end, e.info];
+        self.table(
+            &[
+                ("Log_name", text(20)),
+                ("Pos", long(12)),
+                ("Event_type", text(20)),
+                ("Server_id", short(11)),
+                ("End_log_pos", long(12)),
+                ("Info", text(20)),
+            ],
+            events.iter().map(row).collect(),
+        )
+    }
+
+    fn replicas(&self, clients: &Clients, old: bool) -> ResultSet {
+        let registered = clients.all.iter().filter_map(|client| {
+            let (dump, registration) = (client.dump.as_ref()?, client.registration.as_ref()?);
+            Some(row![
+                registration.server_id,
+                registration.host,
+                registration.port,
+                self.identity.server_id,
+                dump.uuid.as_deref().unwrap_or_default(),
+            ])
+        });
+        let names = match old {
+            true => ["Server_id", "Master_id", "Slave_UUID"],
+            false => ["Server_Id", "Source_Id", "Replica_UUID"],
+        };
+        self.table(
+            &[
+                (names[0], short(11)),
+                ("Host", text(255)),
+                ("Port", short(8)),
+                (names[1], short(11)),
+                (names[2], text(36)),
+            ],
+            registered.collect(),
+        )
+    }
+}
+
+static NO_CLIENTS: Clients = Clients {
+    all: Vec::new(),
+    connections: 0,
+    questions: 0,
+    uptime_s: 0,
+};
+
+/// What was asked for by [`Conversation::question`].
+impl<'a> Known<'a> {
+    fn clients(&self) -> &'a Clients {
+        match self.told {
+            Some(Told::Clients(clients)) => clients,
+            Some(_) | None => &NO_CLIENTS,
+        }
+    }
+
+    fn files(&self) -> &'a [FileSize] {
+        match self.told {
+            Some(Told::Files(files)) => files,
+            Some(_) | None => &[],
+        }
+    }
+
+    fn events(&self) -> &'a [EventRow] {
+        match self.told {
+            Some(Told::Events(events)) => events,
+            Some(_) | None => &[],
+        }
+    }
+}
+
+/// The answer to COM_STATISTICS.
+pub(crate) fn statistics(clients: &Clients) -> String {
+    let Clients {
+        all,
+        questions,
+        uptime_s,
+        ..
+    } = clients;
+    let average = *questions as f64 / (*uptime_s).max(1) as f64;
+    format!(
+        "Uptime: {uptime_s}  Threads: {}  Questions: {questions}  Slow queries: 0  Opens: 0  \
+         Flush tables: 0  Open tables: 0  Queries per second avg: {average:.3}",
+        all.len()
+    )
+}

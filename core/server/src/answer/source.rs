@@ -1,0 +1,173 @@
+//! SHOW REPLICA STATUS: the store as a replica of its source, in the columns that monitoring reads.
+
+use kingbus_api::status::Status;
+
+use super::columns::{Row, Shape, long, short, text};
+use super::evaluate::lines;
+use super::{Conversation, Known};
+use crate::result::ResultSet;
+
+/// What came last is new as long as nothing came for this time: a source with nothing to send has sent all.
+const NEW_MS: u64 = 1_000;
+/// MySQL's number for an I/O thread that cannot connect.
+const IO_ERROR: u32 = 2003;
+
+/// The columns of MySQL 9.7, and where their values come from.
+const COLUMNS: [(&str, Shape, Value); 60] = {
+    use Value::*;
+    [
+        ("Replica_IO_State", text(14), State),
+        ("Source_Host", text(256), Host),
+        ("Source_User", text(97), User),
+        ("Source_Port", short(8), Port),
+        ("Connect_Retry", short(11), Is("1")),
+        ("Source_Log_File", text(512), File),
+        ("Read_Source_Log_Pos", long(11), Position),
+        ("Relay_Log_File", text(512), File),
+        ("Relay_Log_Pos", long(11), Position),
+        ("Relay_Source_Log_File", text(512), File),
+        ("Replica_IO_Running", text(3), Receives),
+        ("Replica_SQL_Running", text(3), Stores),
+        ("Replicate_Do_DB", text(20), Is("")),
+        ("Replicate_Ignore_DB", text(20), Is("")),
+        ("Replicate_Do_Table", text(20), Is("")),
+        ("Replicate_Ignore_Table", text(23), Is("")),
+        ("Replicate_Wild_Do_Table", text(24), Is("")),
+        ("Replicate_Wild_Ignore_Table", text(28), Is("")),
+        ("Last_Errno", short(5), ErrorNumber),
+        ("Last_Error", text(20), ErrorText),
+        ("Skip_Counter", short(11), Is("0")),
+        ("Exec_Source_Log_Pos", long(11), Position),
+        ("Relay_Log_Space", long(11), Position),
+        ("Until_Condition", text(6), Is("None")),
+        ("Until_Log_File", text(512), Is("")),
+        ("Until_Log_Pos", long(11), Is("0")),
+        ("Source_SSL_Allowed", text(7), Is("No")),
+        ("Source_SSL_CA_File", text(512), Is("")),
+        ("Source_SSL_CA_Path", text(512), Is("")),
+        ("Source_SSL_Cert", text(512), Is("")),
+        ("Source_SSL_Cipher", text(512), Is("")),
+        ("Source_SSL_Key", text(512), Is("")),
+        ("Seconds_Behind_Source", long(11), Behind),
+        ("Source_SSL_Verify_Server_Cert", text(3), Is("No")),
+        ("Last_IO_Errno", short(5), ErrorNumber),
+        ("Last_IO_Error", text(20), ErrorText),
+        ("Last_SQL_Errno", short(5), Is("0")),
+        ("Last_SQL_Error", text(20), Is("")),
+        ("Replicate_Ignore_Server_Ids", text(512), Is("")),
+        ("Source_Server_Id", short(9), OfSource("server_id")),
+        ("Source_UUID", text(36), OfSource("server_uuid")),
+        ("Source_Info_File", text(1024), Is("")),
+        ("SQL_Delay", short(11), Is("0")),
+        ("SQL_Remaining_Delay", short(9), Null),
+        ("Replica_SQL_Running_State", text(20), StoresState),
+        ("Source_Retry_Count", long(11), Is("0")),
+        ("Source_Bind", text(256), Is("")),
+        ("Last_IO_Error_Timestamp", text(20), Is("")),
+        ("Last_SQL_Error_Timestamp", text(20), Is("")),
+        ("Source_SSL_Crl", text(512), Is("")),
+        ("Source_SSL_Crlpath", text(512), Is("")),
+        ("Retrieved_Gtid_Set", text(0), Executed),
+        ("Executed_Gtid_Set", text(40), Executed),
+        ("Auto_Position", short(9), Is("1")),
+        ("Replicate_Rewrite_DB", text(24), Is("")),
+        ("Channel_Name", text(192), Is("")),
+        ("Source_TLS_Version", text(512), Is("")),
+        ("Source_public_key_path", text(512), Is("")),
+        ("Get_Source_public_key", short(9), Is("1")),
+        ("Network_Namespace", text(193), Is("")),
+    ]
+};
+
+#[derive(Clone, Copy, Debug)]
+enum Value {
+    Is(&'static str),
+    Null,
+    State,
+    Host,
+    User,
+    Port,
+    File,
+    Position,
+    Receives,
+    Stores,
+    StoresState,
+    ErrorNumber,
+    ErrorText,
+    Behind,
+    Executed,
+    OfSource(&'static str),
+}
+
+impl Conversation {
+    pub(super) fn source_status(&self, known: Known<'_>, old: bool) -> ResultSet {
+        let columns = COLUMNS.map(|(name, shape, _)| {
+            let name = match old {
+                true => name
+                    .replace("Replica_", "Slave_")
+                    .replace("Source", "Master"),
+                false => name.to_owned(),
+            };
+            (name, shape)
+        });
+        let columns = columns.each_ref().map(|(name, shape)| (&**name, *shape));
+        // Without a source, MySQL shows nothing.
+        let status = known.status().filter(|s| s.source.host.is_some());
+        let rows = status.map(|status| self.source_row(status, known.unix_time));
+        self.table(&columns, rows.into_iter().collect())
+    }
+
+    fn source_row(&self, status: &Status, unix_time: u64) -> Row {
+        let source = &status.source;
+        let (state, receives) = match source.state.as_str() {
+            "streaming" => ("Waiting for source to send event", "Yes"),
+            "connecting" => ("Connecting to source", "Connecting"),
+            "failed" => (
+                "Waiting to reconnect after a failed source event read",
+                "Connecting",
+            ),
+            "paused" => ("", "No"),
+            // This node has it from the leader, which knows more.
+            _ if status.leader.is_some() => ("The leader of the cluster follows the source", "Yes"),
+            _ => ("Waiting for a leader of the cluster", "Connecting"),
+        };
+        let stores = receives != "No";
+        let position = status.binlog.position;
+        let value = |value: &Value| match value {
+            Value::Is(text) => Some((*text).to_owned()),
+            Value::Null => None,
+            Value::State => Some(state.to_owned()),
+            Value::Host => source.host.clone(),
+            Value::User => source.user.clone(),
+            Value::Port => source.port.map(|port| port.to_string()),
+            Value::File => Some(status.binlog.file.clone()),
+            Value::Position => Some(position.to_string()),
+            Value::Receives => Some(receives.to_owned()),
+            Value::Stores => Some(if stores { "Yes" } else { "No" }.to_owned()),
+            Value::StoresState if stores => {
+                Some("Replica has read all relay log; waiting for more updates".to_owned())
+            }
+            Value::StoresState => Some(String::new()),
+            Value::ErrorNumber => {
+                let number = source.error.as_ref().map_or(0, |_| IO_ERROR);
+                Some(number.to_string())
+            }
+            Value::ErrorText => Some(source.error.clone().unwrap_or_default()),
+            Value::Behind if receives == "Yes" => Some(behind_s(status, unix_time).to_string()),
+            Value::Behind => None,
+            Value::Executed => Some(lines(&status.executed)),
+            Value::OfSource(name) => Some(self.source.get(*name).cloned().unwrap_or_default()),
+        };
+        COLUMNS.iter().map(|(.., of)| value(of)).collect()
+    }
+}
+
+/// How long ago the source committed what the store got last, while more comes.
+fn behind_s(status: &Status, unix_time: u64) -> u64 {
+    match status.last_commit_us {
+        Some(committed) if status.quiet_ms < NEW_MS => {
+            unix_time.saturating_sub(committed / 1_000_000)
+        }
+        Some(_) | None => 0,
+    }
+}

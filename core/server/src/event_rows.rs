@@ -1,0 +1,160 @@
+//! The rows of SHOW BINLOG EVENTS, from the events of a dump.
+
+use kingbus_base::types::Coordinate;
+use kingbus_binlog::event::listing::{FIRST_BYTES, Listed, Listing};
+use kingbus_binlog::event::{Checksum, HEADER_LEN, Header, Rotate, event_len, flags, kind};
+
+use super::question::EventRow;
+use super::sql::Events;
+
+/// Longest answer: texts and numbers of all rows.
+const ROWS_BYTES_MAX: usize = 16 << 20;
+/// What a row takes besides its text.
+const ROW_BYTES: usize = 80;
+/// Position of the first event in a binlog file.
+const FIRST_POSITION: u64 = 4;
+
+/// Makes rows of the events that it is given.
+#[derive(Debug)]
+pub struct EventRows {
+    wanted: Events,
+    listing: Listing,
+    /// The file, and where the event that comes next begins in it.
+    at: Option<Coordinate>,
+    /// The first bytes of the event that is being given.
+    event: Vec<u8>,
+    /// Bytes of it that are still to come.
+    left: usize,
+    bytes: usize,
+    rows: Vec<EventRow>,
+    is_over: bool,
+    too_many: bool,
+}
+
+impl EventRows {
+    /// For these events.
+    pub fn new(wanted: Events) -> EventRows {
+        EventRows {
+            wanted,
+            listing: Listing::default(),
+            at: None,
+            event: Vec::new(),
+            left: 0,
+            bytes: 0,
+            rows: Vec::new(),
+            is_over: false,
+            too_many: false,
+        }
+    }
+
+    /// Where the dump is to begin.
+    pub fn place(&self) -> Coordinate {
+        Coordinate {
+            file: self.wanted.file.clone().unwrap_or_default(),
+            position: self
+                .wanted
+                .from
+                .unwrap_or(FIRST_POSITION)
+                .max(FIRST_POSITION),
+        }
+    }
+
+    /// Takes the next bytes of the dump, which may be cut anywhere but inside the 19-byte header of an event.
+    /// False: no more are wanted.
+    pub fn take(&mut self, mut events: &[u8]) -> bool {
+        while !events.is_empty() && !self.is_over {
+            if self.left == 0 {
+                self.event.clear();
+                self.left = event_len(events);
+            }
+            let (piece, rest) = events.split_at(events.len().min(self.left));
+            let described = piece.len().min(FIRST_BYTES - self.event.len());
+            self.event.extend_from_slice(&piece[..described]);
+            self.left -= piece.len();
+            events = rest;
+            if self.left == 0 {
+                let event = std::mem::take(&mut self.event);
+                self.whole(&event);
+                self.event = event;
+            }
+        }
+        !self.is_over
+    }
+
+    /// The rows. Error: there are more than one answer takes.
+    pub fn rows(self) -> Result<Vec<EventRow>, String> {
+        match self.too_many {
+            true => Err(format!(
+                "more than {} MiB of events: add LIMIT, and FROM to go on",
+                ROWS_BYTES_MAX >> 20
+            )),
+            false => Ok(self.rows),
+        }
+    }
+
+    /// An event is here, or its first bytes.
+    fn whole(&mut self, event: &[u8]) {
+        let head = Header::parse(event).expect("an event begins with its header");
+        if head.flags & flags::ARTIFICIAL != 0 && head.kind == kind::ROTATE {
+            // Another file is not shown.
+            self.is_over = self.at.is_some();
+            let to = Rotate::parse(event, Checksum::Crc32).expect("made by the node");
+            self.at.get_or_insert(Coordinate {
+                file: to.file,
+                position: to.position,
+            });
+            return;
+        }
+        let row = self.listing.describe(event);
+        let is_made = head.next_position == 0 || matches!(head.kind, kind::HEARTBEAT);
+        let Some(at) = self.at.as_mut().filter(|_| !is_made) else {
+            return;
+        };
+        let position = at.position;
+        let end = position + u64::from(head.len);
+        at.position = end;
+        let place = (at.file.clone(), position, end);
+        self.add(place.clone(), row);
+        // The events inside of a compressed one end where it does.
+        let inside: Vec<Listed> = match head.kind {
+            kind::TRANSACTION_PAYLOAD if !self.is_over => self.listing.inside(event).collect(),
+            _ => Vec::new(),
+        };
+        for row in inside {
+            self.add((place.0.clone(), end, end), row);
+        }
+    }
+
+    fn add(&mut self, (file, position, end): (String, u64, u64), row: Listed) {
+        if self.is_over {
+            return;
+        }
+        if self.wanted.offset > 0 {
+            self.wanted.offset -= 1;
+            return;
+        }
+        if let Some(left) = &mut self.wanted.rows {
+            if *left == 0 {
+                self.is_over = true;
+                return;
+            }
+            *left -= 1;
+            self.is_over = *left == 0;
+        }
+        self.bytes += ROW_BYTES + file.len() + row.info.len();
+        if self.bytes > ROWS_BYTES_MAX {
+            (self.is_over, self.too_many) = (true, true);
+            return;
+        }
+        self.rows.push(EventRow {
+            file,
+            position,
+            kind: row.kind,
+            server_id: row.server_id,
+            end,
+            info: row.info,
+        });
+    }
+}
+
+const _: () = assert!(FIRST_BYTES > HEADER_LEN);

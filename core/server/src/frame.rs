@@ -1,0 +1,244 @@
+//! Events into packets: header, status byte, event; split where a packet is full.
+
+use kingbus_base::planted::{Bug, planted};
+use kingbus_binlog::event::event_len;
+
+use super::packets::Extent;
+use super::semi_sync::{self, Asking};
+
+/// Longest payload of one packet; a payload of this length is followed by another packet.
+const PACKET_PAYLOAD_MAX: usize = 0xff_ffff;
+/// Length of a packet's own header: 3 bytes of length, 1 of sequence number.
+pub(super) const PACKET_HEADER_LEN: usize = 4;
+/// What a packet has in front of an event: its header, and the status byte.
+pub(super) const BEFORE_EVENT_LEN: usize = PACKET_HEADER_LEN + 1;
+/// Status byte before each event of a dump: OK.
+const STATUS_OK: u8 = 0;
+
+/// Room that packets are put into; with less left, there is no place for the headers of one more.
+pub const PACKETS_ROOM_MIN: usize = 64;
+
+/// Pieces of events from this length on are not copied.
+pub const DIRECT_BYTES_MIN: usize = 16 << 10;
+
+/// What became of events that were to be put into packets.
+#[derive(Clone, Copy, Debug)]
+pub struct Framed<'a> {
+    /// Bytes that were put into the room; they go to the client first.
+    pub filled: usize,
+    /// Goes to the client then, as it is, and before anything else does.
+    pub direct: &'a [u8],
+    /// To be given next. It is all done when both are empty.
+    pub rest: &'a [u8],
+}
+
+impl Framed<'_> {
+    /// Whether there is nothing left to do.
+    pub fn is_done(&self) -> bool {
+        self.direct.is_empty() && self.rest.is_empty()
+    }
+}
+
+/// Puts a stream of events into packets. The stream may be cut anywhere, except inside the 19-byte
+/// header of an event.
+#[derive(Debug, Default)]
+pub(super) struct Framer {
+    /// Sequence number of the next packet.
+    seq: u8,
+    /// Bytes of the current event that have not come yet.
+    event_left: u64,
+    /// Its length.
+    event_len: usize,
+    /// Bytes that the current packet still takes; 0 also between events.
+    packet_left: usize,
+    /// The current packet is of full length, so another one has to follow it.
+    packet_full: bool,
+    /// For a semi-synchronous replica.
+    asking: Option<Asking>,
+}
+
+impl Framer {
+    /// A framer whose first packet has the number `seq`.
+    pub(super) fn new(seq: u8) -> Framer {
+        Framer {
+            seq,
+            ..Framer::default()
+        }
+    }
+
+    /// The same for a semi-synchronous replica, which may compress.
+    pub(super) fn semi_sync(seq: u8, compresses: bool) -> Framer {
+        Framer {
+            asking: Some(Asking::new(compresses)),
+            ..Framer::new(seq)
+        }
+    }
+
+    /// Whether the client acknowledges transactions.
+    pub(super) fn is_semi_sync(&self) -> bool {
+        self.asking.is_some()
+    }
+
+    /// Whether the last event is complete, so that something else may be sent.
+    pub(super) fn between_events(&self) -> bool {
+        self.event_left == 0 && !self.packet_full
+    }
+
+    /// Length of the event of which bytes are still to come; 0 if there is none.
+    pub(super) fn open_len(&self) -> usize {
+        if self.event_left > 0 {
+            self.event_len
+        } else {
+            0
+        }
+    }
+
+    /// Number for the next packet, between events.
+    pub(super) fn seq(&self) -> u8 {
+        match &self.asking {
+            Some(asking) if asking.has_asked() && !planted(Bug::NumberedOn) => 1,
+            Some(_) | None => self.seq,
+        }
+    }
+
+    /// The next packet has this number, whatever the last one had.
+    pub(super) fn number_from(&mut self, seq: u8) {
+        assert!(self.between_events(), "the packets of an event count on");
+        self.seq = seq;
+    }
+
+    /// Whether the compressed packet that is being filled has to end here, for the sake of a semi-synchronous
+    /// replica.
+    pub(super) fn ends_block(&self) -> bool {
+        let ends = self.asking.as_ref().is_some_and(Asking::ends_block);
+        ends && self.between_events()
+    }
+
+    /// The compressed packet that [`ends_block`](Self::ends_block) is made.
+    pub(super) fn block_ended(&mut self) {
+        if let Some(asking) = &mut self.asking {
+            asking.block_ended();
+        }
+    }
+
+    /// Whether what was put into packets is all in the room: so it is known which event a compressed packet
+    /// ends with.
+    fn copies_all(&self) -> bool {
+        self.asking.as_ref().is_some_and(Asking::compresses)
+    }
+
+    /// Puts `events` into packets in `room`, as far as they fit, or until a long piece of an event is next.
+    pub(super) fn frame<'a>(&mut self, mut events: &'a [u8], room: &mut [u8]) -> Framed<'a> {
+        assert!(room.len() >= PACKETS_ROOM_MIN, "there is room for headers");
+        // Of an event whose last piece was not copied.
+        let mut filled = self.end(room);
+        loop {
+            let whole = self.whole_events(events, &mut room[filled..]);
+            filled += whole.bytes;
+            events = &events[whole.event_bytes()..];
+            let left = &mut room[filled..];
+            if events.is_empty() || left.len() < PACKETS_ROOM_MIN || self.ends_block() {
+                break;
+            }
+            if self.event_left == 0 {
+                filled += self.begin(events, left);
+            } else if self.packet_left == 0 {
+                filled += self.open(self.event_left as usize, left);
+            }
+            let (piece, rest) = events.split_at(events.len().min(self.packet_left));
+            if piece.len() >= DIRECT_BYTES_MIN && !self.copies_all() {
+                self.took(piece);
+                return Framed {
+                    filled,
+                    direct: piece,
+                    rest,
+                };
+            }
+            let left = &mut room[filled..];
+            // Behind an event that ends here goes the header of an empty packet, perhaps.
+            let piece = &piece[..piece.len().min(left.len() - PACKET_HEADER_LEN)];
+            left[..piece.len()].copy_from_slice(piece);
+            self.took(piece);
+            filled += piece.len();
+            filled += self.end(&mut room[filled..]);
+            events = &events[piece.len()..];
+        }
+        Framed {
+            filled,
+            direct: &[],
+            rest: events,
+        }
+    }
+
+    /// The usual case, and so a loop of its own: short events of which all is here, one packet each.
+    pub(super) fn whole_events(&mut self, mut events: &[u8], room: &mut [u8]) -> Extent {
+        let mut filled = Extent::default();
+        let between = self.between_events() && !self.is_semi_sync();
+        while between && !events.is_empty() {
+            let len = event_len(events);
+            let packet = room.get_mut(filled.bytes..filled.bytes + BEFORE_EVENT_LEN + len);
+            let (Some(packet), Some(event)) = (packet, events.get(..len)) else {
+                break;
+            };
+            if len >= DIRECT_BYTES_MIN {
+                break;
+            }
+            let head = ((len + 1) as u32 | u32::from(self.seq) << 24).to_le_bytes();
+            packet[..PACKET_HEADER_LEN].copy_from_slice(&head);
+            packet[PACKET_HEADER_LEN] = STATUS_OK;
+            packet[BEFORE_EVENT_LEN..].copy_from_slice(event);
+            self.seq = self.seq.wrapping_add(1);
+            filled.bytes += BEFORE_EVENT_LEN + len;
+            filled.packets += 1;
+            events = &events[len..];
+        }
+        filled
+    }
+
+    /// Writes what the event at the front of `events` has before it; returns the length of that.
+    fn begin(&mut self, events: &[u8], room: &mut [u8]) -> usize {
+        self.seq = self.seq();
+        let before = match &mut self.asking {
+            None => &[STATUS_OK][..],
+            Some(asking) => &[STATUS_OK, semi_sync::MAGIC, u8::from(asking.asks(events))],
+        };
+        let len = event_len(events);
+        let at = self.open(before.len() + len, room);
+        room[at..at + before.len()].copy_from_slice(before);
+        self.packet_left -= before.len();
+        (self.event_len, self.event_left) = (len, len as u64);
+        at + before.len()
+    }
+
+    /// So many packets of whole events go to the client without this.
+    pub(super) fn passed(&mut self, packets: usize) {
+        assert!(self.between_events(), "nothing comes into an event");
+        self.seq = self.seq.wrapping_add(packets as u8);
+    }
+
+    /// A full packet that ends with its event is followed by an empty one; returns the length of that.
+    fn end(&mut self, room: &mut [u8]) -> usize {
+        if self.event_left > 0 || !self.packet_full {
+            return 0;
+        }
+        assert!(self.packet_left == 0, "a full packet ends with its event");
+        self.open(0, room)
+    }
+
+    /// This much of the event is on its way.
+    fn took(&mut self, piece: &[u8]) {
+        self.packet_left -= piece.len();
+        self.event_left -= piece.len() as u64;
+    }
+
+    /// Writes the header of a packet for the first part of `payload` bytes; returns its length.
+    fn open(&mut self, payload: usize, room: &mut [u8]) -> usize {
+        let len = payload.min(PACKET_PAYLOAD_MAX);
+        let head = (len as u32 | u32::from(self.seq) << 24).to_le_bytes();
+        room[..PACKET_HEADER_LEN].copy_from_slice(&head);
+        self.seq = self.seq.wrapping_add(1);
+        self.packet_left = len;
+        self.packet_full = len == PACKET_PAYLOAD_MAX;
+        PACKET_HEADER_LEN
+    }
+}

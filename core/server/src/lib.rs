@@ -1,0 +1,43 @@
+//! The server side of the MySQL protocol, as far as replicas and binlog readers need it.
+//!
+//! [`Session`] is one client connection without its socket: bytes come in with
+//! [`Input::Received`], answers come out of [`Session::poll`]. After a COM_BINLOG_DUMP_GTID the
+//! node's events are put into packets by [`Session::frame`].
+//!
+//! Facts on the wire (orders, texts, column definitions) are those of MySQL 9.7.4; recorded
+//! conversations lie in `corpus/conversations`.
+
+#![forbid(unsafe_code)]
+
+mod accounts;
+mod answer;
+mod command;
+mod event_rows;
+mod frame;
+mod handshake;
+mod login;
+mod packed;
+mod packets;
+mod prepared;
+mod question;
+mod refusal;
+mod result;
+mod semi_sync;
+mod session;
+mod sql;
+mod time;
+mod variables;
+
+pub use accounts::StoredAccounts;
+pub use command::Registration;
+pub use event_rows::EventRows;
+pub use frame::{DIRECT_BYTES_MIN, Framed, PACKETS_ROOM_MIN};
+pub use handshake::{Greeting, Tls};
+pub use login::{Account, ServerKey};
+pub use packets::{Extent, Packets};
+pub use question::{
+    Client, ClientDump, Clients, EventRow, FileSize, NewSource, Question, Secret, Told,
+};
+pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, Session};
+pub use sql::Events;
+pub use time::text as time_text;

@@ -1,0 +1,284 @@
+//! Who is there: the exchange from the client's first answer to OK or to error 1045.
+
+use std::hint;
+use std::sync::Arc;
+
+use kingbus_protocol::accounts::{self, Requires, Rights};
+use kingbus_protocol::auth::{self, Password, Plugin, Verifier, crypt};
+use rsa::RsaPrivateKey;
+use rsa::pkcs8::{EncodePublicKey, LineEnding};
+
+use super::accounts::StoredAccounts;
+use super::handshake::{Greeting, Response};
+
+/// Who may log in: the accounts of the configuration, and those of the log.
+#[derive(Clone, Debug)]
+pub struct Account {
+    user: String,
+    verifier: Verifier,
+    operator: Option<(String, Verifier)>,
+    stored: Arc<StoredAccounts>,
+}
+
+impl Account {
+    /// This user with this password.
+    pub fn new(user: impl Into<String>, password: &Password) -> Account {
+        Account {
+            user: user.into(),
+            verifier: Verifier::new(password),
+            operator: None,
+            stored: Arc::default(),
+        }
+    }
+
+    /// With another account, which may change something, too.
+    pub fn and_operator(self, user: impl Into<String>, password: &Password) -> Account {
+        Account {
+            operator: Some((user.into(), Verifier::new(password))),
+            ..self
+        }
+    }
+
+    /// With those of the log.
+    pub fn and_stored(self, stored: Arc<StoredAccounts>) -> Account {
+        Account { stored, ..self }
+    }
+
+    /// Those of the log.
+    pub fn stored(&self) -> &StoredAccounts {
+        &self.stored
+    }
+
+    /// The names of those in the configuration.
+    pub(super) fn configured(&self) -> Vec<String> {
+        let operator = self.operator.iter().map(|(name, _)| name);
+        [&self.user].into_iter().chain(operator).cloned().collect()
+    }
+
+    /// Whose name this is. Those of the configuration come first.
+    fn find(&self, name: &[u8]) -> Who {
+        match &self.operator {
+            Some((user, verifier)) if user.as_bytes() == name => {
+                Who::Configured(verifier.clone(), Rights::ALL)
+            }
+            _ if self.user.as_bytes() == name => {
+                Who::Configured(self.verifier.clone(), Rights::OF_REPLICA)
+            }
+            _ => self
+                .stored
+                .named(name)
+                .map_or(Who::Nobody, |account| Who::Stored(Box::new(account))),
+        }
+    }
+}
+
+/// Who wants to log in.
+#[derive(Debug)]
+enum Who {
+    Configured(Verifier, Rights),
+    Stored(Box<accounts::Account>),
+    Nobody,
+}
+
+/// The key that clients encrypt their password with when the scramble did not do.
+pub struct ServerKey {
+    private: RsaPrivateKey,
+    public_pem: String,
+}
+
+impl ServerKey {
+    /// From the private key. Error: it has no public part that could be encoded.
+    pub fn new(private: RsaPrivateKey) -> Result<ServerKey, rsa::pkcs8::spki::Error> {
+        let public_pem = private.to_public_key().to_public_key_pem(LineEnding::LF)?;
+        Ok(ServerKey {
+            private,
+            public_pem,
+        })
+    }
+}
+
+impl std::fmt::Debug for ServerKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("(secret)")
+    }
+}
+
+/// Some clients send an empty password with its final NUL.
+const NO_PASSWORD: &[u8] = &[0];
+
+/// Length of an answer by `mysql_native_password`.
+const NATIVE_ANSWER_LEN: usize = 20;
+
+/// One login. An unknown user and a wrong password take the same way.
+#[derive(Debug)]
+pub(super) struct Login {
+    account: Arc<Account>,
+    key: Option<Arc<ServerKey>>,
+    scramble: auth::Nonce,
+    seed: [u8; 32],
+    who: Who,
+    /// What the connection has of what accounts may require.
+    secured: Requires,
+    state: State,
+}
+
+/// What the client sends next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// Its answer to the challenge by another plugin.
+    Answer(Plugin),
+    /// The password itself: the connection is encrypted.
+    Password,
+    /// The encrypted password, or a request for the key before it.
+    KeyRequestOrPassword,
+    /// The encrypted password.
+    EncryptedPassword,
+}
+
+/// What follows from a packet of the client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Send this and wait for the client.
+    Ask(Vec<u8>),
+    /// Logged in; `fast` says that [`auth::FAST_AUTH_OK`] goes before the OK.
+    Accepted { fast: bool },
+    /// Error 1045.
+    Denied { with_password: bool },
+}
+
+impl Login {
+    /// The login that begins with this answer to the greeting.
+    pub(super) fn begin(
+        account: Arc<Account>,
+        key: Option<Arc<ServerKey>>,
+        greeting: &Greeting,
+        response: &Response<'_>,
+        secured: Requires,
+    ) -> (Login, Step) {
+        let mut login = Login {
+            who: account.find(response.user),
+            account,
+            key,
+            scramble: greeting.scramble,
+            seed: greeting.seed,
+            secured,
+            state: State::Answer(Plugin::CachingSha2),
+        };
+        let step = login.first(response);
+        (login, step)
+    }
+
+    /// What the account may do.
+    pub(super) fn rights(&self) -> Rights {
+        match &self.who {
+            Who::Configured(_, rights) => *rights,
+            Who::Stored(account) => account.rights,
+            Who::Nobody => Rights::default(),
+        }
+    }
+
+    fn first(&mut self, response: &Response<'_>) -> Step {
+        let Some(name) = response.plugin else {
+            return self.check(Plugin::Native, response.answer);
+        };
+        let named = Plugin::from_name(name);
+        let kept = match &self.who {
+            Who::Stored(account) => Some(account.password.plugin),
+            Who::Configured(..) | Who::Nobody => None,
+        };
+        match (named, kept) {
+            (_, Some(kept)) if named != Some(kept) => self.switch(kept),
+            // Without an answer when it saw that the challenge is one of another plugin.
+            (Some(Plugin::Native), _) if response.answer.len() != NATIVE_ANSWER_LEN => {
+                self.switch(Plugin::Native)
+            }
+            (Some(plugin), _) => self.check(plugin, response.answer),
+            (None, _) => self.switch(Plugin::CachingSha2),
+        }
+    }
+
+    /// Another packet of the client.
+    pub(super) fn receive(&mut self, payload: &[u8]) -> Step {
+        match (self.state, &self.key) {
+            (State::Answer(plugin), _) => self.check(plugin, payload),
+            (State::Password, _) => {
+                let password = payload.strip_suffix(&[0]).unwrap_or(payload);
+                let right = self.is_password(&Password::new(password));
+                self.verdict(right, false, true)
+            }
+            (State::KeyRequestOrPassword, Some(key)) if payload == auth::PUBLIC_KEY_REQUEST => {
+                let packet = auth::public_key(&key.public_pem);
+                self.state = State::EncryptedPassword;
+                Step::Ask(packet)
+            }
+            (State::KeyRequestOrPassword | State::EncryptedPassword, Some(key)) => {
+                let password =
+                    auth::decrypt_password(&key.private, &self.scramble, payload, self.seed);
+                let right = password.is_ok_and(|p| self.is_password(&p));
+                self.verdict(right, false, true)
+            }
+            (State::KeyRequestOrPassword | State::EncryptedPassword, None) => {
+                unreachable!("this exchange begins only with a key")
+            }
+        }
+    }
+
+    fn is_password(&self, password: &Password) -> bool {
+        match &self.who {
+            Who::Configured(verifier, _) => verifier.check_password(password),
+            Who::Stored(account) => self.account.stored.proves(account, password),
+            Who::Nobody => {
+                // It takes as long.
+                hint::black_box(crypt::make(password.as_bytes(), [0; crypt::SALT_LEN]));
+                false
+            }
+        }
+    }
+
+    fn switch(&mut self, plugin: Plugin) -> Step {
+        self.state = State::Answer(plugin);
+        Step::Ask(auth::switch_request(plugin, &self.scramble))
+    }
+
+    /// Checks an answer to the challenge.
+    fn check(&mut self, plugin: Plugin, answer: &[u8]) -> Step {
+        let answer = if answer == NO_PASSWORD { &[] } else { answer };
+        let right = match &self.who {
+            Who::Configured(verifier, _) => verifier.check(plugin, &self.scramble, answer),
+            Who::Stored(account) => {
+                let stored = &self.account.stored;
+                stored.answered(account, plugin, &self.scramble, answer)
+            }
+            Who::Nobody => {
+                let verifier = &self.account.verifier;
+                hint::black_box(verifier.check(plugin, &self.scramble, answer));
+                false
+            }
+        };
+        let fast = plugin == Plugin::CachingSha2 && !answer.is_empty();
+        if fast && !right {
+            // As a MySQL server does that cannot tell yet.
+            let exchange = match (&self.key, self.secured >= Requires::Tls) {
+                (_, true) if self.account.stored.need_exchange() => Some(State::Password),
+                (Some(_), false) => Some(State::KeyRequestOrPassword),
+                _ => None,
+            };
+            if let Some(state) = exchange {
+                self.state = state;
+                return Step::Ask(auth::FULL_AUTH_NEEDED.to_vec());
+            }
+        }
+        self.verdict(right, fast, !answer.is_empty())
+    }
+
+    fn verdict(&self, right: bool, fast: bool, with_password: bool) -> Step {
+        let requires = match &self.who {
+            Who::Stored(account) => account.requires,
+            Who::Configured(..) | Who::Nobody => Requires::Nothing,
+        };
+        match right && self.secured >= requires {
+            true => Step::Accepted { fast },
+            false => Step::Denied { with_password },
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Statements about accounts.
+
+use kingbus_protocol::accounts::{Requires, Rights};
+use kingbus_protocol::auth::Plugin;
+
+use super::Parser;
+use super::statement::{Identified, Spoken, Statement};
+use super::token::Kind;
+use crate::question::Secret;
+use crate::result::SqlError;
+
+/// Rights that people grant readers, and that mean nothing here: there are no tables.
+const OF_TABLES: &str = "USAGE, SELECT, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, TRIGGER, SHOW VIEW, \
+    BACKUP_ADMIN, REPLICATION_APPLIER";
+
+impl Parser<'_> {
+    /// A statement about an account.
+    pub(super) fn of_account(&mut self) -> Result<Option<Statement>, SqlError> {
+        if self.words(&["grant"]) {
+            return self.grant("to");
+        }
+        if self.words(&["revoke"]) {
+            return self.grant("from");
+        }
+        Ok(self.user_statement())
+    }
+
+    fn user_statement(&mut self) -> Option<Statement> {
+        if self.words(&["create", "user"]) {
+            let unless_there = self.words(&["if", "not", "exists"]);
+            let name = self.user()?;
+            let password = self.identified()?;
+            let requires = self.requires()?.unwrap_or_default();
+            self.defaults();
+            return Some(Statement::Account(
+                name,
+                Spoken::Create {
+                    password,
+                    requires,
+                    unless_there,
+                },
+            ));
+        }
+        if self.words(&["alter", "user"]) {
+            let _ = self.words(&["if", "exists"]);
+            let name = self.user()?;
+            return self.alter(name);
+        }
+        if self.words(&["drop", "user"]) {
+            let if_there = self.words(&["if", "exists"]);
+            return Some(Statement::Account(self.user()?, Spoken::Drop { if_there }));
+        }
+        if self.words(&["set", "password"]) {
+            let name = match self.word("for") {
+                true => self.user()?,
+                false => None,
+            };
+            self.assign()?;
+            let password = Identified {
+                plugin: None,
+                text: Secret(self.text()?),
+                copied: false,
+            };
+            let retain = self.retains();
+            return Some(Statement::Account(
+                name,
+                Spoken::Alter {
+                    password: Some((password, retain)),
+                    discard_old: false,
+                    requires: None,
+                },
+            ));
+        }
+        None
+    }
+
+    fn alter(&mut self, name: Option<String>) -> Option<Statement> {
+        let discard_old = self.words(&["discard", "old", "password"]);
+        let is_given = |word: &str| word.eq_ignore_ascii_case("identified");
+        let password = match matches!(self.peek(), Some(Kind::Word(word)) if is_given(word)) {
+            true => {
+                let password = self.identified()?;
+                if self.word("replace") {
+                    // Whoever is logged in knows it.
+                    self.text()?;
+                }
+                Some((password, self.retains()))
+            }
+            false => None,
+        };
+        let requires = self.requires()?;
+        self.defaults();
+        Some(Statement::Account(
+            name,
+            Spoken::Alter {
+                password,
+                discard_old,
+                requires,
+            },
+        ))
+    }
+
+    fn retains(&mut self) -> bool {
+        self.words(&["retain", "current", "password"])
+    }
+
+    /// A user with its host, which can be `%` alone; the inner None is USER().
+    pub(super) fn user(&mut self) -> Option<Option<String>> {
+        let at = self.at;
+        let is_current = self.word("current_user");
+        if is_current || self.word("user") {
+            let called = self.symbol('(') && self.symbol(')');
+            if is_current || called {
+                return Some(None);
+            }
+            // Somebody is called so.
+            self.at = at;
+        }
+        let name = self.name()?.to_owned();
+        match self.peek() {
+            Some(Kind::UserVariable(host)) if host == "%" => self.at += 1,
+            Some(Kind::UserVariable(_)) => return None,
+            _ => {}
+        }
+        Some(Some(name))
+    }
+
+    /// IDENTIFIED, which has to be there.
+    fn identified(&mut self) -> Option<Identified> {
+        self.word("identified").then_some(())?;
+        let plugin = match self.word("with") {
+            true => Some(Plugin::from_name(self.name()?.as_bytes())?),
+            false => None,
+        };
+        let copied = self.word("as");
+        if !copied {
+            self.word("by").then_some(())?;
+        }
+        let text = match self.peek()? {
+            Kind::Number(zero) if copied && zero == "0" => self.hexadecimal()?,
+            _ => self.text()?,
+        };
+        Some(Identified {
+            plugin,
+            text: Secret(text),
+            copied,
+        })
+    }
+
+    /// `0x...`, as SHOW CREATE USER has it with `print_identified_with_as_hex`.
+    fn hexadecimal(&mut self) -> Option<String> {
+        self.at += 1;
+        let Kind::Word(word) = self.next()? else {
+            return None;
+        };
+        let digits = word.strip_prefix(['x', 'X'])?;
+        let digits = digits.is_ascii().then_some(digits.as_bytes())?;
+        let bytes = digits.chunks(2).map(|pair| {
+            let pair = std::str::from_utf8(pair).ok()?;
+            u8::from_str_radix(pair, 16).ok()
+        });
+        String::from_utf8(bytes.collect::<Option<Vec<u8>>>()?).ok()
+    }
+
+    /// REQUIRE, if it is there.
+    fn requires(&mut self) -> Option<Option<Requires>> {
+        if !self.word("require") {
+            return Some(None);
+        }
+        if self.word("none") {
+            Some(Some(Requires::Nothing))
+        } else if self.word("ssl") {
+            Some(Some(Requires::Tls))
+        } else if self.word("x509") {
+            Some(Some(Requires::Certificate))
+        } else {
+            None
+        }
+    }
+
+    /// What SHOW CREATE USER prints at its end, if nothing of it is special.
+    fn defaults(&mut self) {
+        const WORDS: &str =
+            "password expire default account unlock history reuse interval require current";
+        while let Some(Kind::Word(word)) = self.peek()
+            && WORDS
+                .split(' ')
+                .any(|known| word.eq_ignore_ascii_case(known))
+        {
+            self.at += 1;
+        }
+    }
+
+    /// GRANT or REVOKE.
+    fn grant(&mut self, of: &str) -> Result<Option<Statement>, SqlError> {
+        let mut rights = Rights::default();
+        loop {
+            let mut named = Vec::new();
+            while let Some(Kind::Word(word)) = self.peek()
+                && !word.eq_ignore_ascii_case("on")
+            {
+                named.push(word.to_uppercase());
+                self.at += 1;
+            }
+            let named = named.join(" ");
+            match named.as_str() {
+                "REPLICATION SLAVE" => rights.replicate = true,
+                "REPLICATION CLIENT" | "PROCESS" => rights.monitor = true,
+                "SUPER"
+                | "CREATE USER"
+                | "BINLOG_ADMIN"
+                | "CONNECTION_ADMIN"
+                | "REPLICATION_SLAVE_ADMIN" => rights.admin = true,
+                "ALL" | "ALL PRIVILEGES" => rights = Rights::ALL,
+                "" => return Ok(None),
+                other if OF_TABLES.split(", ").any(|known| known == other) => {}
+                other => {
+                    let text = format!(
+                        "kingbus has no privilege {other}: REPLICATION SLAVE reads the binlog, REPLICATION \
+                         CLIENT sees the status, SUPER administers"
+                    );
+                    return Err(SqlError::new(1235, "42000", text));
+                }
+            }
+            if !self.symbol(',') {
+                break;
+            }
+        }
+        let for_all = self.word("on") && self.symbol('*') && self.symbol('.') && self.symbol('*');
+        if !for_all || !self.word(of) {
+            return Ok(None);
+        }
+        let Some(name) = self.user() else {
+            return Ok(None);
+        };
+        let _ = self.words(&["with", "grant", "option"]);
+        let spoken = match of {
+            "to" => Spoken::Grant(rights),
+            _ => Spoken::Revoke(rights),
+        };
+        Ok(Some(Statement::Account(name, spoken)))
+    }
+}

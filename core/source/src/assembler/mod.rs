@@ -1,0 +1,452 @@
+//! From events to chunks: checks each event and finds files, positions and transactions.
+
+mod files;
+
+use bytes::Bytes;
+use bytes::buf::Limit;
+use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::Epoch;
+use kingbus_binlog::event::boundary::{Boundary, Step};
+use kingbus_binlog::event::crc::{self, Crc};
+use kingbus_binlog::event::{
+    Checksum, FormatDescription, Header, Heartbeat, Rotate, checksum_ok, flags, kind, with_checksum,
+};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::meta::LastTransaction;
+
+use self::files::{FIRST_POSITION, FileHead, FileHeader};
+use super::chunks::Chunks;
+use super::history::{Finding, History};
+use super::stored::StoredFile;
+use super::{Failure, lost_text};
+
+/// Longest event that must be given in one piece.
+pub const WHOLE_EVENT_BYTES_MAX: usize = 128 * 1024;
+/// Bytes of a longer event that must be given at once, from its header on.
+pub const PREFIX_BYTES: usize = 66 * 1024;
+
+/// Makes chunks of the events of one connection. After an error it takes no more events.
+#[derive(Debug)]
+pub struct Assembler {
+    /// The source's file.
+    file: Option<String>,
+    /// The last file that the store has, or will have.
+    stored: Option<StoredFile>,
+    /// Behind the last event, in the file.
+    position: u64,
+    /// Known from the file's format description on.
+    checksum: Option<Checksum>,
+    header: FileHeader,
+    /// The file's head, as much of it as was read: FORMAT_DESCRIPTION and PREVIOUS_GTIDS.
+    head: FileHead,
+    history: History,
+    /// No head of a file was read on this connection.
+    first: bool,
+    /// The last file of the store is the source's.
+    of_source: bool,
+    /// The transaction that must come first, as the store has it.
+    last: Option<LastTransaction>,
+    /// It is coming.
+    passes_over: bool,
+    boundary: Boundary,
+    long: Option<Long>,
+    chunks: Chunks,
+}
+
+/// An event of which not all bytes are here.
+#[derive(Debug)]
+struct Long {
+    head: Header,
+    start: u64,
+    left: usize,
+    crc: Option<Crc>,
+    step: Step,
+    stored: bool,
+}
+
+impl Assembler {
+    /// For one connection, and a store whose last binlog file is `stored`.
+    pub fn new(epoch: Epoch, stored: Option<StoredFile>, history: History) -> Assembler {
+        Assembler {
+            file: None,
+            of_source: stored.as_ref().is_some_and(|last| last.of_source),
+            last: stored.as_ref().and_then(|stored| stored.last),
+            passes_over: false,
+            stored,
+            position: 0,
+            checksum: None,
+            header: FileHeader::Stored,
+            head: FileHead::default(),
+            history,
+            first: true,
+            boundary: Boundary::new(),
+            long: None,
+            chunks: Chunks::new(epoch),
+        }
+    }
+
+    /// Whether more events are taken; else not until enough is committed.
+    pub fn wants_input(&self) -> bool {
+        self.chunks.wants_input()
+    }
+
+    /// File and position behind the last event.
+    pub fn place(&self) -> (&str, u64) {
+        (self.file.as_deref().unwrap_or(""), self.position)
+    }
+
+    /// Whether a transaction is open after the last event.
+    pub fn in_transaction(&self) -> bool {
+        self.chunks.in_transaction()
+    }
+
+    /// Number of the chunk that has, or will have, the last event. No transaction is open.
+    pub fn last_seq(&self) -> u64 {
+        self.chunks.last_seq()
+    }
+
+    /// Whether every event so far is in a committed chunk.
+    pub fn settled(&self) -> bool {
+        self.chunks.settled()
+    }
+
+    /// The next chunk, with its number. To be asked until None after events and after `committed`.
+    pub fn poll(&mut self) -> Option<(u64, Bytes)> {
+        let hold_back = self.header == FileHeader::Begun && !planted(Bug::FileHeaderAlone);
+        self.chunks.poll(hold_back)
+    }
+
+    /// All chunks up to and with `seq` are committed.
+    pub fn committed(&mut self, seq: u64) {
+        self.chunks.committed(seq);
+    }
+
+    /// Takes a whole event, of any length.
+    pub fn event(&mut self, event: &[u8]) -> Result<(), Failure> {
+        assert!(self.long.is_none(), "the event before is whole");
+        let Some(head) = Header::parse(event).filter(|head| head.len as usize == event.len())
+        else {
+            return Err(self.wrong("an event's length is not that in its header"));
+        };
+        if event.len() > WHOLE_EVENT_BYTES_MAX {
+            return self.start_long(&head, event);
+        }
+        match head.kind {
+            kind::ROTATE if head.flags & flags::ARTIFICIAL != 0 => self.rotate(event),
+            kind::HEARTBEAT | kind::HEARTBEAT_V2 => self.heartbeat(&head, event),
+            kind::FORMAT_DESCRIPTION => self.format_description(&head, event),
+            _ => self.of_file(&head, event),
+        }
+    }
+
+    /// Takes the first bytes, at least [`PREFIX_BYTES`], of an event that is longer than
+    /// [`WHOLE_EVENT_BYTES_MAX`].
+    pub fn begin_long(&mut self, prefix: &[u8]) -> Result<(), Failure> {
+        assert!(self.long.is_none(), "the event before is whole");
+        let head = Header::parse(prefix).expect("the caller has seen the header");
+        assert!(head.len as usize > WHOLE_EVENT_BYTES_MAX && prefix.len() >= PREFIX_BYTES);
+        self.start_long(&head, prefix)
+    }
+
+    /// Takes further bytes of the long event.
+    pub fn go_on(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        let long = self.long.as_mut().expect("a long event was begun");
+        long.pass(bytes, &mut self.head);
+        if long.stored {
+            self.chunks.append(bytes);
+        }
+        self.behind_piece()
+    }
+
+    /// Where the next bytes of the long event can be put, at most `len`, so that they need not be copied.
+    /// To be followed by [`arrived`](Self::arrived). None for an event that the store has.
+    pub fn memory(&mut self, len: usize) -> Option<Limit<&mut Vec<u8>>> {
+        let long = self.long.as_ref().expect("a long event was begun");
+        long.stored.then(|| self.chunks.memory(len))
+    }
+
+    /// Takes what was put there, and returns how much that is.
+    pub fn arrived(&mut self) -> Result<usize, Failure> {
+        let long = self.long.as_mut().expect("a long event was begun");
+        let bytes = self.chunks.arrived();
+        let len = bytes.len();
+        long.pass(bytes, &mut self.head);
+        self.chunks.keep_arrived();
+        self.behind_piece()?;
+        Ok(len)
+    }
+
+    fn behind_piece(&mut self) -> Result<(), Failure> {
+        match self.long.take_if(|long| long.left == 0) {
+            Some(long) => self.end_long(long),
+            None => Ok(()),
+        }
+    }
+
+    /// The file that the events to come are from.
+    fn rotate(&mut self, event: &[u8]) -> Result<(), Failure> {
+        let rotate = Rotate::parse(event, crc::of_made_up(event))
+            .map_err(|error| self.wrong(&format!("malformed ROTATE: {error}")))?;
+        if let Some(gtid) = self.boundary.open() {
+            return Err(self.wrong(&format!("the file ends inside of transaction {gtid}")));
+        }
+        self.header = self.begin_file(&rotate.file);
+        self.file = Some(rotate.file);
+        self.position = rotate.position;
+        self.checksum = None;
+        Ok(())
+    }
+
+    /// Where the source is now; stands also for transactions that it leaves out.
+    fn heartbeat(&mut self, head: &Header, event: &[u8]) -> Result<(), Failure> {
+        let beat = Heartbeat::parse(event, crc::of_made_up(event))
+            .map_err(|error| self.wrong(&format!("malformed heartbeat: {error}")))?;
+        if self.boundary.open().is_none() && self.file.as_deref() == Some(&beat.file) {
+            self.position = match head.kind {
+                kind::HEARTBEAT_V2 => self.position.max(beat.position),
+                _ => at_or_after(self.position, head.next_position),
+            };
+        }
+        Ok(())
+    }
+
+    fn format_description(&mut self, head: &Header, event: &[u8]) -> Result<(), Failure> {
+        let format = FormatDescription::parse(event)
+            .map_err(|error| self.wrong(&format!("format description: {error}")))?;
+        self.head.format = event.to_vec();
+        if !checksum_ok(event) {
+            match format.checksum {
+                Checksum::Crc32 => return Err(self.damaged(head, self.position)),
+                Checksum::None => self.head.format = with_checksum(event.to_vec()),
+            }
+        }
+        self.head.previous.clear();
+        if self.file.is_none() {
+            return Err(self.wrong("no ROTATE event names the file"));
+        }
+        self.step(head, event, Checksum::Crc32)?;
+        self.checksum = Some(format.checksum);
+        self.say_file(format.checksum);
+        // One that is made up, where a dump begins inside of a file, ends at position 0.
+        if self.header == FileHeader::Wanted && head.next_position != 0 {
+            if self.position != FIRST_POSITION {
+                return Err(self.wrong("a new file begins elsewhere than at position 4"));
+            }
+            self.put_format();
+            self.header = FileHeader::Begun;
+            self.position += u64::from(head.len);
+        } else {
+            self.position = at_or_after(self.position, head.next_position);
+        }
+        Ok(())
+    }
+
+    /// An event of the file that is here as a whole.
+    fn of_file(&mut self, head: &Header, event: &[u8]) -> Result<(), Failure> {
+        let checksum = self.checksum()?;
+        let start = self.locate(head)?;
+        if checksum == Checksum::Crc32 && !crc::matches(event) {
+            return Err(self.damaged(head, start));
+        }
+        let step = self.step(head, event, checksum)?;
+        let stored = !self.is_in_store(head, step, start)?;
+        if stored {
+            self.chunks.begin_event(start, begins(step));
+            match head.kind {
+                kind::ROTATE if self.raise() > 0 => {
+                    let next = self.raised_rotate(event, checksum)?;
+                    self.chunks.append(&next);
+                }
+                _ => self.chunks.append(event),
+            }
+            self.chunks.end_event(step == Step::End);
+        }
+        self.head.add(head, event);
+        self.behind(head, start)
+    }
+
+    /// Whether the store has this event. A file that it has in part goes on behind that part.
+    fn is_in_store(&mut self, head: &Header, step: Step, start: u64) -> Result<bool, Failure> {
+        if self.is_last(step)? {
+            return Ok(true);
+        }
+        if self.header == FileHeader::Before {
+            if step == Step::Control {
+                return Ok(true);
+            }
+            // The source lost nothing but files without a transaction, and has given their names again.
+            self.replace_file()?;
+        }
+        match &self.stored {
+            Some(stored) if self.header == FileHeader::Stored => stored
+                .has(head, step, start)
+                .map_err(|text| self.lost(&text, GtidSet::new())),
+            Some(_) | None => Ok(false),
+        }
+    }
+
+    /// Whether this is of the transaction that the store has and the source was to send once more. Nothing
+    /// may come before it.
+    fn is_last(&mut self, step: Step) -> Result<bool, Failure> {
+        if let Step::Begin {
+            gtid,
+            commit_timestamp,
+        } = step
+            && let Some(last) = self.last.take()
+        {
+            if (gtid, commit_timestamp) != (last.gtid, last.committed_us) {
+                let lost = GtidSet::of(last.gtid);
+                return Err(self.lost("the store's last transaction is another one there", lost));
+            }
+            self.passes_over = true;
+        }
+        let passes_over = self.passes_over;
+        self.passes_over &= step != Step::End;
+        Ok(passes_over)
+    }
+
+    fn start_long(&mut self, head: &Header, prefix: &[u8]) -> Result<(), Failure> {
+        let checksum = self.checksum()?;
+        let start = self.locate(head)?;
+        let step = self.step(head, prefix, checksum)?;
+        let stored = !self.is_in_store(head, step, start)?;
+        let len = head.len as usize;
+        // The head of a file lies in one chunk.
+        let before = match self.header {
+            FileHeader::Begun => start as usize,
+            FileHeader::Stored | FileHeader::Before | FileHeader::Wanted | FileHeader::Done => 0,
+        };
+        let made_up = matches!(
+            head.kind,
+            kind::FORMAT_DESCRIPTION | kind::HEARTBEAT | kind::HEARTBEAT_V2
+        ) || head.flags & flags::ARTIFICIAL != 0;
+        let kept = stored || head.kind == kind::PREVIOUS_GTIDS;
+        if made_up || (kept && step == Step::Control && before + len > CHUNK_BYTES_MAX) {
+            let what = format!("an event of kind {} has {len} bytes: too many", head.kind);
+            return Err(self.wrong(&what));
+        }
+        let crc = (checksum == Checksum::Crc32).then(|| Crc::new(len));
+        if stored {
+            self.chunks.begin_event(start, begins(step));
+        }
+        self.long = Some(Long {
+            head: *head,
+            start,
+            left: len,
+            crc,
+            step,
+            stored,
+        });
+        self.go_on(prefix)
+    }
+
+    fn end_long(&mut self, long: Long) -> Result<(), Failure> {
+        if long.crc.is_some_and(|crc| !crc.finish()) {
+            return Err(self.damaged(&long.head, long.start));
+        }
+        if long.stored {
+            self.chunks.end_event(long.step == Step::End);
+        }
+        self.behind(&long.head, long.start)
+    }
+
+    /// The event is dealt with.
+    fn behind(&mut self, head: &Header, start: u64) -> Result<(), Failure> {
+        if head.kind == kind::PREVIOUS_GTIDS {
+            self.judge_head()?;
+        }
+        self.position = start + u64::from(head.len);
+        if self.header == FileHeader::Begun {
+            self.header = FileHeader::Done;
+        }
+        Ok(())
+    }
+
+    fn checksum(&self) -> Result<Checksum, Failure> {
+        self.checksum
+            .ok_or_else(|| self.wrong("no format description comes before the events"))
+    }
+
+    fn step(&mut self, head: &Header, event: &[u8], checksum: Checksum) -> Result<Step, Failure> {
+        let step = self
+            .boundary
+            .event(head, event, checksum)
+            .map_err(|error| self.wrong(&error.to_string()))?;
+        if let Step::Begin { gtid, .. } = step {
+            self.history.goes_on(gtid);
+        }
+        Ok(step)
+    }
+
+    /// Where the event begins. The source says where it ends, modulo 2^32. That is farther on where
+    /// transactions were left out, which cannot be inside of one.
+    fn locate(&self, head: &Header) -> Result<u64, Failure> {
+        let counted = self.position + u64::from(head.len);
+        let end = at_or_after(counted, head.next_position);
+        if end != counted && self.boundary.open().is_some() {
+            return Err(self.wrong(&format!(
+                "bytes are missing inside of a transaction: an event of kind {} should end at \
+                 {counted} and ends at {} (modulo 2^32)",
+                head.kind, head.next_position
+            )));
+        }
+        Ok(end - u64::from(head.len))
+    }
+
+    fn damaged(&self, head: &Header, start: u64) -> Failure {
+        let file = self.place().0;
+        let text = format!(
+            "an event does not match its checksum: {file}:{start}, kind {}, {} bytes. It was \
+             damaged on the source's disk or on the way; look at the file on the source with \
+             mysqlbinlog --verify-binlog-checksum",
+            head.kind, head.len
+        );
+        text.into()
+    }
+
+    fn wrong(&self, what: &str) -> Failure {
+        let (file, position) = self.place();
+        format!("cannot follow the source's binlog after {file}:{position}: {what}").into()
+    }
+
+    /// The source is not what it was.
+    fn lost(&self, seen: &str, lost: GtidSet) -> Failure {
+        let text = self.wrong(&format!("{seen}: {}", lost_text(&lost))).text;
+        Failure {
+            finding: Some(Finding::Lost(lost)),
+            ..text.into()
+        }
+    }
+}
+
+impl Long {
+    /// Its next bytes.
+    fn pass(&mut self, bytes: &[u8], file: &mut FileHead) {
+        assert!(bytes.len() <= self.left, "bytes of one event only");
+        self.left -= bytes.len();
+        if let Some(crc) = &mut self.crc {
+            crc.update(bytes);
+        }
+        file.add(&self.head, bytes);
+    }
+}
+
+fn begins(step: Step) -> Option<(kingbus_binlog::gtid::Gtid, u64)> {
+    match step {
+        Step::Begin {
+            gtid,
+            commit_timestamp,
+        } => Some((gtid, commit_timestamp)),
+        Step::Control | Step::Inside | Step::End => None,
+    }
+}
+
+/// The first position from `position` on that an event's 32-bit field can mean; `position` itself
+/// where the field is 0, as in made-up events.
+fn at_or_after(position: u64, field: u32) -> u64 {
+    match field {
+        0 => position,
+        field => position + u64::from(field.wrapping_sub(position as u32)),
+    }
+}

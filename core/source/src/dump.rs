@@ -1,0 +1,367 @@
+//! The stream of events: packets with a status byte, from a semi-synchronous source with two more,
+//! then the event; long events go on over packets of 2^24 - 1 bytes.
+
+use std::collections::VecDeque;
+
+use bytes::buf::Limit;
+use kingbus_binlog::event::{HEADER_LEN as EVENT_HEADER_LEN, Header, kind};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, parse_header};
+
+use super::assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
+use super::reply::{ServerError, is_eof};
+use super::{Failure, Finding, Retry};
+
+const COM_BINLOG_DUMP_GTID: u8 = 0x1e;
+/// Heartbeats as HEARTBEAT_V2, with positions of 64 bits; older sources do not look at it.
+const HEARTBEAT_V2: u16 = 0x0002;
+const FIRST_POSITION: u64 = 4;
+
+const OK: u8 = 0x00;
+const ERR: u8 = 0xff;
+const SEMI_SYNC_MAGIC: u8 = 0xef;
+/// Longest error packet; MySQL cuts the text at 511 bytes.
+const ERROR_BYTES_MAX: usize = 64 * 1024;
+
+/// Cannot replicate: the text says why.
+const FATAL_ERROR_READING_BINLOG: u16 = 1236;
+const NO_PRIVILEGE: u16 = 1227;
+
+const MALFORMED: &str = "the source's stream of events is malformed: its packets do not fit";
+
+/// The command that asks for all but these transactions.
+pub(super) fn command(server_id: u32, executed: &GtidSet) -> Vec<u8> {
+    let set = executed.encode();
+    let mut out = vec![COM_BINLOG_DUMP_GTID];
+    out.extend_from_slice(&HEARTBEAT_V2.to_le_bytes());
+    out.extend_from_slice(&server_id.to_le_bytes());
+    out.extend_from_slice(&0u32.to_le_bytes());
+    out.extend_from_slice(&FIRST_POSITION.to_le_bytes());
+    out.extend_from_slice(&(set.len() as u32).to_le_bytes());
+    out.extend_from_slice(&set);
+    out
+}
+
+/// What was agreed before the stream began.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Asked {
+    /// Events come with the bytes of semi-sync.
+    pub(super) semi_sync: bool,
+    /// The source may be sent acknowledgements that it did not ask for.
+    pub(super) acks_unasked: bool,
+    /// The source is to send a transaction once more that the store has.
+    pub(super) last: bool,
+}
+
+/// The state of the stream.
+#[derive(Debug)]
+pub(super) struct Dump {
+    asked: Asked,
+    /// An event came.
+    begun: bool,
+    long: Option<Long>,
+    /// The event that is being read is to be acknowledged.
+    ack_wanted: bool,
+    /// Its source waits for that.
+    awaited: bool,
+    /// A transaction is open.
+    inside: bool,
+    /// Whether the source waited with the last transaction.
+    waits: Option<bool>,
+    /// Acknowledgements to be sent, with the chunk that must be committed before; the last of each
+    /// chunk stands for all.
+    acks: VecDeque<(u64, Vec<u8>)>,
+    /// The last of them. A source that does not wait for us may not read them: of a place that a heartbeat
+    /// names again and again it is told once.
+    last_ack: Vec<u8>,
+    /// The last one that was sent.
+    sent_ack: Vec<u8>,
+}
+
+/// Where the stream is inside of a long event.
+#[derive(Clone, Copy, Debug)]
+struct Long {
+    event_left: usize,
+    packet_left: usize,
+    /// Whether another packet of the same payload follows.
+    goes_on: bool,
+}
+
+impl Dump {
+    pub(super) fn new(asked: Asked) -> Dump {
+        Dump {
+            asked,
+            begun: false,
+            long: None,
+            ack_wanted: false,
+            awaited: false,
+            inside: false,
+            waits: None,
+            acks: VecDeque::new(),
+            last_ack: Vec::new(),
+            sent_ack: Vec::new(),
+        }
+    }
+
+    /// Whether the source has begun to send.
+    pub(super) fn is_begun(&self) -> bool {
+        self.begun
+    }
+
+    /// Whether the source waited for an acknowledgement with the last transaction that it sent; None: it does
+    /// not say.
+    pub(super) fn waits(&self) -> Option<bool> {
+        self.waits
+    }
+
+    /// Takes one event, or a piece of a long one, from the front of `input`. Returns its length
+    /// there; 0 when more bytes are needed.
+    pub(super) fn take(&mut self, input: &[u8], to: &mut Assembler) -> Result<usize, Failure> {
+        match self.long {
+            Some(long) => self.take_more(long, input, to),
+            None => self.take_event(input, to),
+        }
+    }
+
+    /// How many bytes `input` should have room for, so that the next `take` finds an event.
+    pub(super) fn wants(&self, input: &[u8]) -> usize {
+        let len = parse_header(input).map_or(0, |(len, _)| len);
+        HEADER_LEN + len.min(WHOLE_EVENT_BYTES_MAX + EVENT_HEADER_LEN)
+    }
+
+    /// The acknowledgement to send now that all chunks up to `seq` are committed.
+    pub(super) fn committed(&mut self, seq: u64) -> Option<Vec<u8>> {
+        let mut ack = None;
+        while let Some((_, covered)) = self.acks.pop_front_if(|(needed, _)| *needed <= seq) {
+            ack = Some(covered);
+        }
+        if let Some(ack) = &ack {
+            self.sent_ack.clone_from(ack);
+        }
+        ack
+    }
+
+    /// The acknowledgement that was sent last.
+    pub(super) fn sent_ack(&self) -> Option<&[u8]> {
+        Some(&*self.sent_ack).filter(|ack| !ack.is_empty())
+    }
+
+    fn take_event(&mut self, input: &[u8], to: &mut Assembler) -> Result<usize, Failure> {
+        let Some((len, _)) = parse_header(input) else {
+            return Ok(0);
+        };
+        let payload = &input[HEADER_LEN..];
+        let before = if self.asked.semi_sync { 3 } else { 1 };
+        match payload.first() {
+            None if len == 0 => return Err(MALFORMED.into()),
+            None => return Ok(0),
+            Some(&OK) => {}
+            Some(_) => return ended(payload, len, self.asked.last),
+        }
+        if len < before + EVENT_HEADER_LEN {
+            return Err(MALFORMED.into());
+        }
+        if payload.len() < before + EVENT_HEADER_LEN {
+            return Ok(0);
+        }
+        let head = Header::parse(&payload[before..]).ok_or(MALFORMED)?;
+        let event_len = head.len as usize;
+        let fits = match len {
+            PACKET_BYTES_MAX => before + event_len >= len,
+            _ => before + event_len == len,
+        };
+        if !fits || (self.asked.semi_sync && payload[1] != SEMI_SYNC_MAGIC) {
+            return Err(MALFORMED.into());
+        }
+        let needed = match event_len {
+            ..=WHOLE_EVENT_BYTES_MAX => event_len,
+            _ => PREFIX_BYTES,
+        };
+        let Some(event) = payload.get(before..before + needed) else {
+            return Ok(0);
+        };
+        self.begun = true;
+        let unasked = self.asked.acks_unasked && is_heartbeat(&head);
+        self.awaited = self.asked.semi_sync && payload[2] != 0;
+        self.ack_wanted = self.awaited || (self.asked.semi_sync && unasked);
+        if needed == event_len {
+            to.event(event)?;
+            self.behind_event(to);
+        } else {
+            to.begin_long(event)?;
+            self.long = Some(Long {
+                event_left: event_len - needed,
+                packet_left: len - before - needed,
+                goes_on: len == PACKET_BYTES_MAX,
+            });
+        }
+        Ok(HEADER_LEN + before + needed)
+    }
+
+    /// Where at most `len` of the next bytes can be put without a copy later, if they are of a long
+    /// event. To be followed by [`arrived`](Self::arrived).
+    pub(super) fn memory<'a>(
+        &self,
+        len: usize,
+        to: &'a mut Assembler,
+    ) -> Option<Limit<&'a mut Vec<u8>>> {
+        let long = self.long.filter(|long| long.packet_left > 0)?;
+        to.memory(long.packet_left.min(len))
+    }
+
+    /// Takes what was put there.
+    pub(super) fn arrived(&mut self, to: &mut Assembler) -> Result<(), Failure> {
+        if let Some(long) = self.long.filter(|long| long.packet_left > 0) {
+            let len = to.arrived()?;
+            self.behind_piece(long, len, to);
+        }
+        Ok(())
+    }
+
+    fn take_more(
+        &mut self,
+        long: Long,
+        input: &[u8],
+        to: &mut Assembler,
+    ) -> Result<usize, Failure> {
+        if long.packet_left > 0 {
+            let piece = &input[..input.len().min(long.packet_left)];
+            to.go_on(piece)?;
+            self.behind_piece(long, piece.len(), to);
+            return Ok(piece.len());
+        }
+        let Some((len, _)) = parse_header(input) else {
+            return Ok(0);
+        };
+        let goes_on = len == PACKET_BYTES_MAX;
+        let fits = match goes_on {
+            true => len <= long.event_left,
+            false => len == long.event_left,
+        };
+        if !fits {
+            return Err(MALFORMED.into());
+        }
+        let next = Long {
+            event_left: long.event_left,
+            packet_left: len,
+            goes_on,
+        };
+        self.behind_piece(next, 0, to);
+        Ok(HEADER_LEN)
+    }
+
+    /// So many bytes of the long event were taken.
+    fn behind_piece(&mut self, mut long: Long, len: usize, to: &Assembler) {
+        long.packet_left -= len;
+        long.event_left -= len;
+        if long.packet_left > 0 || long.goes_on {
+            self.long = Some(long);
+        } else {
+            assert_eq!(long.event_left, 0, "the last packet ends with the event");
+            self.long = None;
+            self.behind_event(to);
+        }
+    }
+
+    /// Remembers what to acknowledge, once it is known in which chunk it is: at the end of the
+    /// transaction.
+    fn behind_event(&mut self, to: &Assembler) {
+        let was_inside = std::mem::replace(&mut self.inside, to.in_transaction());
+        if was_inside && !self.inside && self.asked.semi_sync {
+            self.waits = Some(self.awaited);
+        }
+        if !self.ack_wanted || self.inside {
+            return;
+        }
+        self.ack_wanted = false;
+        let (file, position) = to.place();
+        let place = (&position.to_le_bytes()[..], file.as_bytes());
+        if self
+            .last_ack
+            .split_at_checked(9)
+            .is_some_and(|(head, name)| (&head[1..], name) == place)
+        {
+            return;
+        }
+        let seq = to.last_seq();
+        let before = self.acks.pop_back_if(|(last, _)| *last == seq);
+        let mut ack = before.map_or_else(Vec::new, |(_, ack)| ack);
+        ack.clear();
+        ack.reserve(1 + 8 + file.len());
+        ack.push(SEMI_SYNC_MAGIC);
+        ack.extend_from_slice(&position.to_le_bytes());
+        ack.extend_from_slice(file.as_bytes());
+        self.last_ack.clone_from(&ack);
+        self.acks.push_back((seq, ack));
+    }
+}
+
+/// A heartbeat says that everything before its place was sent, or left out because we have it. It is
+/// acknowledged too: the acknowledgement of a transaction may have been lost with a connection, and the
+/// source does not send that transaction again.
+fn is_heartbeat(head: &Header) -> bool {
+    matches!(head.kind, kind::HEARTBEAT | kind::HEARTBEAT_V2)
+}
+
+/// The packet that ends the stream, at the front of `payload`. `asked_last`: the source was to send a
+/// transaction once more.
+fn ended(payload: &[u8], len: usize, asked_last: bool) -> Result<usize, Failure> {
+    if len > ERROR_BYTES_MAX {
+        return Err(MALFORMED.into());
+    }
+    let Some(whole) = payload.get(..len) else {
+        return Ok(0);
+    };
+    if is_eof(whole) {
+        return Err(
+            "the source ended the stream of events: it shuts down, or another replica \
+                    with our server_uuid connected to it"
+                .into(),
+        );
+    }
+    match whole.first() {
+        Some(&ERR) => {
+            let error = ServerError::parse(whole).ok_or(MALFORMED)?;
+            Err(refused(&error, asked_last))
+        }
+        _ => Err(MALFORMED.into()),
+    }
+}
+
+fn refused(error: &ServerError, asked_last: bool) -> Failure {
+    let has = |words| error.message.contains(words);
+    let text = match error.code {
+        FATAL_ERROR_READING_BINLOG if has("same server_uuid") => {
+            let text = format!(
+                "another replica with this cluster's server_uuid follows the source, and they throw each \
+                 other off: {error}. If that is an old copy of this cluster, stop it; else begin one of the \
+                 two anew, with empty data folders and without identity.server_uuid in its configuration. It \
+                 is tried again after some minutes"
+            );
+            let retry = Retry::Late;
+            return Failure {
+                retry,
+                ..text.into()
+            };
+        }
+        FATAL_ERROR_READING_BINLOG if has("purged") && asked_last => {
+            let text = "the source has no more the last transaction that the store has; going on without it";
+            let finding = Some(Finding::LastIsGone);
+            return Failure {
+                finding,
+                ..text.into()
+            };
+        }
+        FATAL_ERROR_READING_BINLOG if has("anonymous transaction") => format!(
+            "the source has binlog from before gtid_mode=ON: {error}. Begin after it with start = \"now\", \
+             or delete those files there with PURGE BINARY LOGS"
+        ),
+        FATAL_ERROR_READING_BINLOG => format!("the source cannot send its binlog: {error}"),
+        NO_PRIVILEGE => format!(
+            "the source does not send its binlog to this account: {error}; \
+             GRANT REPLICATION SLAVE ON *.* to it"
+        ),
+        _ => format!("the source ended the stream of events: {error}"),
+    };
+    text.into()
+}

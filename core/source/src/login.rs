@@ -1,0 +1,360 @@
+//! The handshake: greeting, answer, and what the authentication plugin has to say.
+//!
+//! The greeting has a reader of its own: that of `mysql_common` computes with a length byte of the
+//! server in 8 bits, and can overflow.
+
+use kingbus_base::reader::Reader;
+use kingbus_protocol::auth::{self, NONCE_LEN, Nonce, Plugin};
+use kingbus_protocol::compression::{Algorithm, Method, Wanted};
+use kingbus_protocol::encryption::{PublicKey, SslMode};
+use mysql_common::constants::CapabilityFlags;
+
+use super::reply::ServerError;
+use super::{Failure, Retry, Settings};
+
+const PROTOCOL: u8 = 10;
+const OK: u8 = 0x00;
+const MORE_DATA: u8 = 0x01;
+const SWITCH: u8 = 0xfe;
+const ERR: u8 = 0xff;
+
+/// utf8mb4_general_ci, which 5.6 knows too.
+const COLLATION: u8 = 45;
+/// What a replica says; events may be as long as 1 GiB.
+const PACKET_BYTES_MAX: u32 = 1 << 30;
+
+/// The answer to a greeting begins with so many bytes that the request for encryption consists of.
+const REQUEST_LEN: usize = 32;
+
+const MALFORMED: &str = "the source's part of the handshake is malformed: is it a MySQL server?";
+
+const NO_KEY: &str = "the source asks for the password itself, and the connection is not encrypted, so \
+    whoever answers in its place would get it. Give the source a certificate (ssl_cert, ssl_key), or name it \
+    again with --public-key and its public_key.pem, or with --get-public-key on a network that you trust";
+
+const TLS: CapabilityFlags = CapabilityFlags::CLIENT_SSL;
+const ZLIB: CapabilityFlags = CapabilityFlags::CLIENT_COMPRESS;
+const ZSTD: CapabilityFlags = CapabilityFlags::CLIENT_ZSTD_COMPRESSION_ALGORITHM;
+
+const COMPRESSION_REMEDY: &str = "name the source again with --compression-algorithms that its \
+                                  protocol_compression_algorithms has";
+
+/// Error codes on which more can be said.
+const ACCESS_DENIED: u16 = 1045;
+const ACCESS_DENIED_WITHOUT_PASSWORD: u16 = 1698;
+const HOST_BLOCKED: u16 = 1129;
+const HOST_DENIED: u16 = 1130;
+const PASSWORD_EXPIRED: u16 = 1862;
+const ACCOUNT_LOCKED: u16 = 3118;
+const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
+const ACCOUNT_BLOCKED: u16 = 3955;
+const WRONG_COMPRESSION_ALGORITHM: u16 = 3922;
+
+/// The login of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Login {
+    challenge: Option<(Plugin, Nonce)>,
+    switched: bool,
+    key_asked: bool,
+    encrypted: bool,
+    compression: Option<Method>,
+}
+
+/// What comes next.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    Wait,
+    Send(Vec<u8>),
+    /// Send the request, encrypt the connection, then send the answer.
+    Encrypt {
+        request: Vec<u8>,
+        answer: Vec<u8>,
+    },
+    Done,
+}
+
+impl Login {
+    /// Whether a server spoke.
+    pub(super) fn is_greeted(&self) -> bool {
+        self.challenge.is_some()
+    }
+
+    /// How both sides compress once the login is over.
+    pub(super) fn compression(&self) -> Option<Method> {
+        self.compression
+    }
+
+    /// Takes a payload of the server.
+    pub(super) fn payload(&mut self, settings: &Settings, bytes: &[u8]) -> Result<Next, Failure> {
+        if bytes.first() == Some(&ERR) {
+            let error = ServerError::parse(bytes).ok_or(MALFORMED)?;
+            return Err(refused(&error, settings, self.encrypted));
+        }
+        let Some((plugin, nonce)) = self.challenge else {
+            let greeting = Greeting::parse(bytes).ok_or(MALFORMED)?;
+            return Ok(self.greeted(settings, greeting)?);
+        };
+        match bytes.first() {
+            Some(&OK) => Ok(Next::Done),
+            Some(&SWITCH) if !self.switched => Ok(Next::Send(self.switch(settings, &bytes[1..])?)),
+            Some(&MORE_DATA) if plugin == Plugin::CachingSha2 => {
+                Ok(self.more(settings, &nonce, bytes)?)
+            }
+            _ => Err(MALFORMED.into()),
+        }
+    }
+
+    fn greeted(&mut self, settings: &Settings, greeting: Greeting<'_>) -> Result<Next, String> {
+        let required = required();
+        if !greeting.capabilities.contains(required) {
+            let version = String::from_utf8_lossy(greeting.version);
+            return Err(format!(
+                "the source ({version}) is too old or not MySQL: it lacks {:?} of the protocol",
+                required.difference(greeting.capabilities)
+            ));
+        }
+        // An account of another plugin brings a switch request, whatever is answered here.
+        let plugin = Plugin::from_name(greeting.plugin).unwrap_or(Plugin::CachingSha2);
+        self.challenge = Some((plugin, greeting.nonce));
+        self.compression = compression(&settings.compression, greeting.capabilities)?;
+        self.encrypted = encrypted(settings.ssl_mode, greeting.capabilities)?;
+        let answer = response(settings, plugin, &greeting, self)?;
+        Ok(match self.encrypted {
+            true => Next::Encrypt {
+                request: answer[..REQUEST_LEN].to_vec(),
+                answer,
+            },
+            false => Next::Send(answer),
+        })
+    }
+
+    fn switch(&mut self, settings: &Settings, request: &[u8]) -> Result<Vec<u8>, String> {
+        self.switched = true;
+        let mut reader = Reader::new(request);
+        let name = reader.nul_str().ok_or(MALFORMED)?;
+        let plugin = Plugin::from_name(name).ok_or_else(|| unknown_plugin(name, settings))?;
+        let nonce = reader.rest().first_chunk::<NONCE_LEN>().ok_or(MALFORMED)?;
+        self.challenge = Some((plugin, *nonce));
+        Ok(auth::scramble(plugin, nonce, &settings.password))
+    }
+
+    fn more(&mut self, settings: &Settings, nonce: &Nonce, bytes: &[u8]) -> Result<Next, String> {
+        if self.key_asked {
+            return encrypted_password(&bytes[1..], nonce, settings);
+        }
+        if bytes == auth::FAST_AUTH_OK {
+            Ok(Next::Wait)
+        } else if bytes == auth::FULL_AUTH_NEEDED && self.encrypted {
+            let password = settings.password.as_bytes();
+            Ok(Next::Send([password, &[0]].concat()))
+        } else if bytes == auth::FULL_AUTH_NEEDED {
+            match &settings.public_key {
+                PublicKey::None => Err(NO_KEY.to_owned()),
+                PublicKey::Given(key) => encrypted_password(key.as_bytes(), nonce, settings),
+                PublicKey::Fetched => {
+                    self.key_asked = true;
+                    Ok(Next::Send(auth::PUBLIC_KEY_REQUEST.to_vec()))
+                }
+            }
+        } else {
+            Err(MALFORMED.to_owned())
+        }
+    }
+}
+
+fn encrypted_password(key: &[u8], nonce: &Nonce, settings: &Settings) -> Result<Next, String> {
+    auth::encrypt_password(key, nonce, &settings.password, settings.random)
+        .map(Next::Send)
+        .map_err(|error| format!("the password cannot be sent to the source: {error}"))
+}
+
+/// What is needed of a server's first packet.
+struct Greeting<'a> {
+    version: &'a [u8],
+    capabilities: CapabilityFlags,
+    nonce: Nonce,
+    plugin: &'a [u8],
+}
+
+impl<'a> Greeting<'a> {
+    fn parse(payload: &'a [u8]) -> Option<Greeting<'a>> {
+        let mut reader = Reader::new(payload);
+        if reader.u8()? != PROTOCOL {
+            return None;
+        }
+        let version = reader.nul_str()?;
+        reader.u32()?;
+        let mut nonce = [0; NONCE_LEN];
+        nonce[..8].copy_from_slice(reader.bytes(8)?);
+        reader.u8()?;
+        let low = reader.u16()?;
+        reader.bytes(3)?;
+        let high = reader.u16()?;
+        let nonce_len = reader.u8()?;
+        reader.bytes(10)?;
+        let second = reader.bytes(
+            usize::from(nonce_len)
+                .saturating_sub(8)
+                .max(NONCE_LEN - 8 + 1),
+        )?;
+        nonce[8..].copy_from_slice(&second[..NONCE_LEN - 8]);
+        Some(Greeting {
+            version,
+            capabilities: CapabilityFlags::from_bits_retain(u32::from(high) << 16 | u32::from(low)),
+            nonce,
+            plugin: reader.rest(),
+        })
+    }
+}
+
+fn required() -> CapabilityFlags {
+    CapabilityFlags::CLIENT_PROTOCOL_41
+        | CapabilityFlags::CLIENT_SECURE_CONNECTION
+        | CapabilityFlags::CLIENT_PLUGIN_AUTH
+}
+
+/// The first of the wanted algorithms that the source has.
+fn compression(wanted: &Wanted, has: CapabilityFlags) -> Result<Option<Method>, String> {
+    let mut algorithms = wanted.algorithms.iter();
+    let found = algorithms.find_map(|algorithm| match algorithm {
+        Algorithm::Uncompressed => Some(None),
+        Algorithm::Zlib => has.contains(ZLIB).then_some(Some(Method::Zlib)),
+        Algorithm::Zstd => has.contains(ZSTD).then_some(Some(Method::Zstd {
+            level: wanted.zstd_level,
+        })),
+    });
+    found.ok_or_else(|| {
+        format!(
+            "the source has none of the wanted compression algorithms ({}): {COMPRESSION_REMEDY}",
+            wanted.algorithms
+        )
+    })
+}
+
+/// Whether the connection to a source with these capabilities is encrypted.
+fn encrypted(mode: SslMode, has: CapabilityFlags) -> Result<bool, String> {
+    match mode {
+        SslMode::Disabled => Ok(false),
+        SslMode::Preferred => Ok(has.contains(TLS)),
+        SslMode::Required | SslMode::VerifyCa | SslMode::VerifyIdentity if has.contains(TLS) => {
+            Ok(true)
+        }
+        SslMode::Required | SslMode::VerifyCa | SslMode::VerifyIdentity => Err(format!(
+            "the source does not encrypt connections, and ssl_mode = {mode} asks for it: give the source a \
+             certificate (ssl_cert, ssl_key), or name it again with --ssl-mode preferred"
+        )),
+    }
+}
+
+fn response(
+    settings: &Settings,
+    plugin: Plugin,
+    to: &Greeting<'_>,
+    login: &Login,
+) -> Result<Vec<u8>, String> {
+    if settings.user.contains('\0') {
+        return Err("the source's user must not contain a NUL".to_owned());
+    }
+    let (compressed, zstd_level) = match login.compression {
+        None => (CapabilityFlags::empty(), None),
+        Some(Method::Zlib) => (ZLIB, None),
+        Some(Method::Zstd { level }) => (ZSTD, Some(level)),
+    };
+    let encrypted = match login.encrypted {
+        true => TLS,
+        false => CapabilityFlags::empty(),
+    };
+    let wanted = required()
+        | compressed
+        | encrypted
+        | CapabilityFlags::CLIENT_LONG_PASSWORD
+        | CapabilityFlags::CLIENT_LONG_FLAG
+        | CapabilityFlags::CLIENT_TRANSACTIONS
+        | CapabilityFlags::CLIENT_CONNECT_ATTRS;
+    let capabilities = wanted & to.capabilities;
+    let answer = auth::scramble(plugin, &to.nonce, &settings.password);
+    let mut out = Vec::with_capacity(200);
+    out.extend_from_slice(&capabilities.bits().to_le_bytes());
+    out.extend_from_slice(&PACKET_BYTES_MAX.to_le_bytes());
+    out.push(COLLATION);
+    out.extend_from_slice(&[0; 23]);
+    out.extend_from_slice(settings.user.as_bytes());
+    out.push(0);
+    put_short(&mut out, &answer);
+    out.extend_from_slice(plugin.name().as_bytes());
+    out.push(0);
+    if capabilities.contains(CapabilityFlags::CLIENT_CONNECT_ATTRS) {
+        let mut attributes = Vec::new();
+        for text in [
+            "program_name",
+            "kingbus",
+            "_client_role",
+            "binary_log_listener",
+        ] {
+            put_short(&mut attributes, text.as_bytes());
+        }
+        put_short(&mut out, &attributes);
+    }
+    out.extend(zstd_level);
+    Ok(out)
+}
+
+/// A string with its length before it, in one byte.
+fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
+    assert!(bytes.len() <= 250, "longer ones have a longer length");
+    out.push(bytes.len() as u8);
+    out.extend_from_slice(bytes);
+}
+
+/// For an account that is not there, a source names any of its plugins.
+fn unknown_plugin(name: &[u8], settings: &Settings) -> String {
+    format!(
+        "the account '{}' is not there, or uses the authentication plugin '{}', which kingbus does not \
+         know: make it, or give it caching_sha2_password with ALTER USER .. IDENTIFIED WITH \
+         caching_sha2_password BY '..'",
+        settings.user,
+        String::from_utf8_lossy(name)
+    )
+}
+
+/// What a refusal means, and what to do. Accounts are tried seldom: a source may count refusals.
+fn refused(error: &ServerError, settings: &Settings, encrypted: bool) -> Failure {
+    let user = &settings.user;
+    let (remedy, retry) = match error.code {
+        ACCESS_DENIED | ACCESS_DENIED_WITHOUT_PASSWORD if encrypted => (
+            "correct the user or the password with `kingbus source set`. If both are right, look at the \
+             account with SHOW CREATE USER: one with REQUIRE X509 gets this error, too, unless the source is \
+             named with --ssl-cert and --ssl-key",
+            Retry::Seldom,
+        ),
+        ACCESS_DENIED | ACCESS_DENIED_WITHOUT_PASSWORD => (
+            "correct the user or the password with `kingbus source set`. If both are right, look at the \
+             account with SHOW CREATE USER: one with REQUIRE SSL gets this error, too, and this connection \
+             is not encrypted, since the source has no TLS or ssl_mode is disabled",
+            Retry::Seldom,
+        ),
+        PASSWORD_EXPIRED => (
+            "reset the account's password there, ALTER USER .. IDENTIFIED BY .. PASSWORD EXPIRE NEVER",
+            Retry::Seldom,
+        ),
+        ACCOUNT_LOCKED | ACCOUNT_BLOCKED => ("ALTER USER .. ACCOUNT UNLOCK there", Retry::Seldom),
+        SECURE_TRANSPORT_REQUIRED => (
+            "this connection is not encrypted: name the source again with --ssl-mode preferred",
+            Retry::Seldom,
+        ),
+        HOST_BLOCKED => (
+            "FLUSH HOSTS there, or TRUNCATE TABLE performance_schema.host_cache, lets it in again",
+            Retry::Seldom,
+        ),
+        HOST_DENIED => (
+            "let the account connect from this node's address",
+            Retry::Soon,
+        ),
+        WRONG_COMPRESSION_ALGORITHM => (COMPRESSION_REMEDY, Retry::Seldom),
+        _ => return format!("the source refused the connection: {error}").into(),
+    };
+    Failure {
+        retry,
+        ..format!("the source refused the login of '{user}': {error}; {remedy}").into()
+    }
+}

@@ -1,0 +1,479 @@
+//! One connection to a source, from its greeting to its end.
+
+use std::collections::VecDeque;
+
+use bytes::buf::Limit;
+use bytes::{Buf, BytesMut};
+use kingbus_base::planted::{Bug, planted};
+use kingbus_base::types::Epoch;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_protocol::compression::{Method, pack, unpack};
+use kingbus_protocol::packet::{Inbound, PACKET_BYTES_MAX, write_packet};
+
+use super::assembler::Assembler;
+use super::dump::{self, Dump};
+use super::login::{self, Login};
+use super::release::Release;
+use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
+use super::setup::{self, Setup, UNKNOWN_SYSTEM_VARIABLE};
+use super::{Failure, History, Input, Output, Retry, Settings, StoredFile};
+
+const COM_QUIT: u8 = 0x01;
+const COM_QUERY: u8 = 0x03;
+/// Longest time for a statement: to make a server read-only, the commits under way have to end.
+const STATEMENT_MS_MAX: u64 = 30_000;
+/// Longest answer to a command; the longest are GTID sets.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
+/// A source may take so long until it greets: it looks up the name of our address first.
+const GREETING_MS_MAX: u64 = 30_000;
+/// It may answer a login late, too: the plugin `connection_control` delays that after wrong passwords.
+const LOGIN_MS_MAX: u64 = 30_000;
+/// It may look so long for the place to begin at: it opens its binlog files from the newest back, and says
+/// nothing meanwhile. Replicas wait as long.
+const FIRST_EVENT_MS_MAX: u64 = 60_000;
+/// Longest compressed packet that is taken, as it comes and as it was: any that MySQL can send.
+const PACKED_BYTES_MAX: usize = PACKET_BYTES_MAX;
+/// Room for one read of the socket: little enough to be in the processor's cache when it is checked.
+const READ_BYTES: usize = 256 * 1024;
+
+/// The state machine of a connection.
+#[derive(Debug)]
+pub struct Session {
+    settings: Settings,
+    epoch: Epoch,
+    phase: Phase,
+    encrypted: bool,
+    input: BytesMut,
+    /// Compressed packets, where the source and this side compress.
+    packed: Option<Packed>,
+    inbound: Inbound,
+    assembler: Assembler,
+    outputs: VecDeque<Output>,
+    failed: Option<Failure>,
+    now_ms: u64,
+    /// When something came last, or was not waited for.
+    heard_ms: u64,
+}
+
+/// From the login's OK on.
+#[derive(Debug)]
+struct Packed {
+    method: Method,
+    /// What has come and is not unpacked yet.
+    input: BytesMut,
+}
+
+/// What a server is told to do, one after the other.
+#[derive(Debug, Default)]
+struct Running {
+    now: String,
+    left: VecDeque<String>,
+    reader: AnswerReader,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Login(Login),
+    Setup(Setup),
+    /// Waits for the order to dump.
+    Ready {
+        semi_sync: bool,
+        server_uuid: Uuid,
+        release: Release,
+    },
+    Dump(Dump),
+    /// Statements are carried out.
+    Running(Running),
+    Over,
+}
+
+impl Session {
+    /// For a connection that is made or being made.
+    pub fn new(settings: Settings, epoch: Epoch) -> Session {
+        Session {
+            settings,
+            epoch,
+            phase: Phase::Login(Login::default()),
+            encrypted: false,
+            input: BytesMut::new(),
+            packed: None,
+            inbound: Inbound::new(ANSWER_BYTES_MAX),
+            assembler: Assembler::new(epoch, None, History::default()),
+            outputs: VecDeque::new(),
+            failed: None,
+            now_ms: 0,
+            heard_ms: 0,
+        }
+    }
+
+    /// Where the shell appends what it reads from the socket (with room for one read), to be
+    /// followed by [`Input::Received`]. Only to be filled while [`wants_input`](Self::wants_input).
+    pub fn buffer(&mut self) -> &mut BytesMut {
+        let packed = self.packed.as_mut().map(|packed| &mut packed.input);
+        let input = packed.unwrap_or(&mut self.input);
+        input.reserve(READ_BYTES);
+        input
+    }
+
+    /// Where the shell may put it instead, without a copy later: inside of a long event.
+    pub fn memory(&mut self) -> Option<Limit<&mut Vec<u8>>> {
+        match &self.phase {
+            Phase::Dump(dump) if self.input.is_empty() && self.packed.is_none() => {
+                dump.memory(READ_BYTES, &mut self.assembler)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the socket is to be read. Changes only by `step`.
+    pub fn wants_input(&self) -> bool {
+        match &self.phase {
+            Phase::Login(_) | Phase::Setup(_) | Phase::Ready { .. } | Phase::Running(_) => true,
+            Phase::Dump(_) => self.assembler.wants_input(),
+            Phase::Over => false,
+        }
+    }
+
+    /// Tells what happened. To be followed by `poll` until None.
+    pub fn step(&mut self, input: Input) {
+        if matches!(self.phase, Phase::Over) {
+            return;
+        }
+        let done = match input {
+            Input::Received => {
+                self.heard_ms = self.now_ms;
+                self.read()
+            }
+            Input::Tick(now_ms) => self.tick(now_ms),
+            Input::Dump {
+                executed,
+                doubtful,
+                stored,
+            } => self.dump(executed, doubtful, stored),
+            Input::Committed { seq } => self.committed(seq),
+            Input::Run(statements) => {
+                self.phase = Phase::Running(Running {
+                    left: statements.into(),
+                    ..Running::default()
+                });
+                self.run_next();
+                Ok(())
+            }
+            Input::Remind => {
+                if let Phase::Dump(dump) = &self.phase
+                    && let Some(ack) = dump.sent_ack().map(<[u8]>::to_vec)
+                {
+                    self.send(0, &ack);
+                }
+                Ok(())
+            }
+            Input::Quit => {
+                self.send(0, &[COM_QUIT]);
+                self.phase = Phase::Over;
+                Ok(())
+            }
+            Input::ConnectionLost(text) => Err(Failure::from(match &self.phase {
+                Phase::Login(login) if !login.is_greeted() => {
+                    format!("no connection to the source: {text}")
+                }
+                _ => format!(
+                    "the connection to the source is lost {}: {text}",
+                    self.during()
+                ),
+            })),
+        };
+        if let Err(failure) = done {
+            self.phase = Phase::Over;
+            self.input = BytesMut::new();
+            self.packed = None;
+            self.failed = Some(failure);
+        }
+    }
+
+    /// The next thing to do.
+    pub fn poll(&mut self) -> Option<Output> {
+        if let Some(output) = self.outputs.pop_front() {
+            return Some(output);
+        }
+        if let Some((seq, body)) = self.assembler.poll() {
+            return Some(Output::Chunk { seq, body });
+        }
+        self.failed.take().map(Output::Failed)
+    }
+
+    fn tick(&mut self, now_ms: u64) -> Result<(), Failure> {
+        self.now_ms = now_ms;
+        if matches!(self.phase, Phase::Ready { .. }) || !self.wants_input() {
+            self.heard_ms = now_ms;
+        }
+        let silent_ms = now_ms.saturating_sub(self.heard_ms);
+        let silence_ms_max = match &self.phase {
+            Phase::Login(login) if !login.is_greeted() => GREETING_MS_MAX,
+            Phase::Login(_) => LOGIN_MS_MAX,
+            Phase::Dump(dump) if !dump.is_begun() => FIRST_EVENT_MS_MAX,
+            Phase::Running(_) => STATEMENT_MS_MAX,
+            Phase::Setup(_) | Phase::Ready { .. } | Phase::Dump(_) | Phase::Over => {
+                self.settings.timeout_ms
+            }
+        };
+        if silent_ms <= silence_ms_max || planted(Bug::SilenceUnnoticed) {
+            return Ok(());
+        }
+        let text = match &self.phase {
+            Phase::Login(login) if login.is_greeted() => {
+                let text = format!(
+                    "the source did not answer for {silent_ms} ms while logging in: it hangs, or has the \
+                     plugin connection_control, which delays answers after wrong passwords"
+                );
+                return Err(Failure {
+                    retry: Retry::Seldom,
+                    ..text.into()
+                });
+            }
+            Phase::Dump(dump) if !dump.is_begun() => format!(
+                "the source was asked for its binlog and sent nothing for {silent_ms} ms: it has very many \
+                 binlog files to look through, or hangs"
+            ),
+            Phase::Dump(_) => format!(
+                "nothing came from the source for {silent_ms} ms, not even the heartbeats it \
+                 should send every {} ms: the connection or the source hangs",
+                self.settings.heartbeat_ms
+            ),
+            _ => format!(
+                "the source did not answer for {silent_ms} ms {}",
+                self.during()
+            ),
+        };
+        Err(text.into())
+    }
+
+    fn dump(
+        &mut self,
+        executed: GtidSet,
+        doubtful: GtidSet,
+        stored: Option<StoredFile>,
+    ) -> Result<(), Failure> {
+        let Phase::Ready {
+            semi_sync,
+            server_uuid,
+            release,
+        } = self.phase
+        else {
+            return Ok(());
+        };
+        self.heard_ms = self.now_ms;
+        self.send(0, &dump::command(self.settings.server_id, &executed));
+        let last = stored.as_ref().and_then(|stored| stored.last);
+        let asked = dump::Asked {
+            semi_sync,
+            acks_unasked: release.reads_any_acknowledgement(),
+            last: last.is_some(),
+        };
+        let history = History::new(server_uuid, executed, doubtful, last);
+        self.assembler = Assembler::new(self.epoch, stored, history);
+        self.phase = Phase::Dump(Dump::new(asked));
+        self.read()
+    }
+
+    fn committed(&mut self, seq: u64) -> Result<(), Failure> {
+        self.assembler.committed(seq);
+        if let Phase::Dump(dump) = &mut self.phase
+            && let Some(ack) =
+                dump.committed(seq + u64::from(planted(Bug::AcknowledgedUncommitted)))
+        {
+            self.send(0, &ack);
+        }
+        self.read()
+    }
+
+    /// Takes what is in the buffer, as far as it goes.
+    fn read(&mut self) -> Result<(), Failure> {
+        while !matches!(self.phase, Phase::Dump(_) | Phase::Over) {
+            let Some(payload) = self.inbound.feed(&mut self.input) else {
+                if self.unpack()? {
+                    continue;
+                }
+                return Ok(());
+            };
+            let payload = payload.map_err(|error| {
+                format!(
+                    "the source's answer cannot be read {}: {error}",
+                    self.during()
+                )
+            })?;
+            self.payload(payload.seq.wrapping_add(1), &payload.bytes)?;
+        }
+        self.read_events()?;
+        while self.wants_input() && self.unpack()? {
+            self.read_events()?;
+        }
+        Ok(())
+    }
+
+    /// Adds what is in the next compressed packet to the input; false when it is not all there.
+    fn unpack(&mut self) -> Result<bool, Failure> {
+        let Some(Packed { method, input }) = &mut self.packed else {
+            return Ok(false);
+        };
+        match unpack(*method, PACKED_BYTES_MAX, input, &mut self.input) {
+            None => Ok(false),
+            Some(Ok(())) => Ok(true),
+            Some(Err(error)) => {
+                let during = self.during();
+                Err(format!("what the source sends cannot be read {during}: {error}").into())
+            }
+        }
+    }
+
+    fn read_events(&mut self) -> Result<(), Failure> {
+        let Phase::Dump(dump) = &mut self.phase else {
+            return Ok(());
+        };
+        dump.arrived(&mut self.assembler)?;
+        let mut at = 0;
+        let (was_begun, waited) = (dump.is_begun(), dump.waits());
+        while self.assembler.wants_input() {
+            match dump.take(&self.input[at..], &mut self.assembler)? {
+                0 => break,
+                taken => at += taken,
+            }
+        }
+        if dump.is_begun() && !was_begun {
+            self.outputs.push_back(Output::Begun);
+        }
+        if let Some(waits) = dump.waits().filter(|waits| Some(*waits) != waited) {
+            self.outputs.push_back(Output::Waits(waits));
+        }
+        self.input.advance(at);
+        let wants = dump.wants(&self.input);
+        if wants > self.input.capacity() {
+            self.input.reserve(wants - self.input.len());
+        }
+        if self.assembler.settled()
+            && let Some(ack) = dump.committed(u64::MAX)
+        {
+            self.send(0, &ack);
+        }
+        Ok(())
+    }
+
+    fn payload(&mut self, seq: u8, bytes: &[u8]) -> Result<(), Failure> {
+        match &mut self.phase {
+            Phase::Login(login) => match login.payload(&self.settings, bytes)? {
+                login::Next::Wait => {}
+                login::Next::Send(answer) => self.send(seq, &answer),
+                login::Next::Encrypt { request, answer } => {
+                    if !self.input.is_empty() {
+                        return Err(
+                            "something was put into the connection before it was encrypted".into(),
+                        );
+                    }
+                    self.encrypted = true;
+                    self.send(seq, &request);
+                    self.outputs.push_back(Output::Encrypt);
+                    self.send(seq.wrapping_add(1), &answer);
+                }
+                login::Next::Done => {
+                    self.packed = login.compression().map(|method| Packed {
+                        method,
+                        input: self.input.split(),
+                    });
+                    let (setup, command) = Setup::new(&self.settings);
+                    self.phase = Phase::Setup(setup);
+                    self.send(0, &command);
+                }
+            },
+            Phase::Setup(setup) => match setup.payload(&self.settings, bytes)? {
+                setup::Next::Wait => {}
+                setup::Next::Send(command) => self.send(0, &command),
+                setup::Next::Done(mut facts) => {
+                    facts.encrypted = self.encrypted;
+                    let release = Release::of(&facts.version);
+                    self.settings.heartbeat_ms = release.heartbeat_ms(&self.settings);
+                    self.settings.timeout_ms = release.timeout_ms(&self.settings);
+                    self.phase = Phase::Ready {
+                        semi_sync: facts.semi_sync,
+                        server_uuid: facts.server_uuid,
+                        release,
+                    };
+                    self.outputs.push_back(Output::Established(facts));
+                }
+            },
+            Phase::Ready { .. } => {
+                let text = match ServerError::parse(bytes) {
+                    Some(error) => format!("the source ended the connection: {error}"),
+                    None => "the source speaks without being asked".to_owned(),
+                };
+                return Err(text.into());
+            }
+            Phase::Running(Running { now, reader, .. }) => match reader.feed(bytes) {
+                None => {}
+                Some(Ok(Answer::Done)) => self.run_next(),
+                Some(Ok(Answer::Rows(rows))) => {
+                    let text = |value: &Value| {
+                        String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned()
+                    };
+                    let rows = rows.iter().map(|row| row.iter().map(text).collect());
+                    self.outputs.push_back(Output::Rows(rows.collect()));
+                    self.run_next();
+                }
+                // An older server does without it.
+                Some(Ok(Answer::Refused(error))) if error.code == UNKNOWN_SYSTEM_VARIABLE => {
+                    self.run_next();
+                }
+                Some(Ok(Answer::Refused(error))) => {
+                    // What comes in quotes may be a password.
+                    let what = now.split('\'').next().unwrap_or_default();
+                    return Err(format!("`{what}` was refused: {error}").into());
+                }
+                Some(Err(Malformed)) => return Err("its answer to a statement is malformed".into()),
+            },
+            Phase::Dump(_) | Phase::Over => unreachable!("payloads are read before the dump only"),
+        }
+        Ok(())
+    }
+
+    /// Sends the next statement.
+    fn run_next(&mut self) {
+        let Phase::Running(running) = &mut self.phase else {
+            return;
+        };
+        match running.left.pop_front() {
+            Some(statement) => {
+                let command = [&[COM_QUERY], statement.as_bytes()].concat();
+                running.now = statement;
+                self.heard_ms = self.now_ms;
+                self.send(0, &command);
+            }
+            None => {
+                self.send(0, &[COM_QUIT]);
+                self.phase = Phase::Over;
+                self.outputs.push_back(Output::Ran);
+            }
+        }
+    }
+
+    fn send(&mut self, mut seq: u8, payload: &[u8]) {
+        let mut out = Vec::new();
+        write_packet(&mut out, &mut seq, payload);
+        if let Some(packed) = &self.packed {
+            let packets = std::mem::take(&mut out);
+            pack(packed.method, &mut 0, &packets, &mut out);
+        }
+        self.outputs.push_back(Output::Send(out.into()));
+    }
+
+    fn during(&self) -> String {
+        match &self.phase {
+            Phase::Login(_) => "while logging in".to_owned(),
+            Phase::Setup(setup) => format!("during {}", setup.what()),
+            Phase::Ready { .. } => "before the dump".to_owned(),
+            Phase::Dump(_) => {
+                let (file, position) = self.assembler.place();
+                format!("at {file}:{position}")
+            }
+            Phase::Running(_) => "while it carries out a statement".to_owned(),
+            Phase::Over => "after its end".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,374 @@
+//! What is said between login and dump: who the source is, and who we are.
+
+use std::sync::Arc;
+
+use kingbus_api::facts::{MIRRORED_VARIABLES, SourceFacts, SourceVariables};
+use kingbus_binlog::gtid::GtidSet;
+
+use super::Settings;
+use super::release::Release;
+use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
+
+const COM_QUERY: u8 = 0x03;
+const COM_REGISTER_SLAVE: u8 = 0x15;
+
+pub(super) const UNKNOWN_SYSTEM_VARIABLE: u16 = 1193;
+
+/// The owned GTIDs come first: what moves from there to the executed ones in between is in both.
+const FACTS: &str = "SELECT VERSION(), @@GLOBAL.SERVER_ID, @@GLOBAL.SERVER_UUID, @@GLOBAL.GTID_MODE, \
+                     @@GLOBAL.BINLOG_CHECKSUM, @@GLOBAL.GTID_OWNED, @@GLOBAL.GTID_EXECUTED, \
+                     @@GLOBAL.GTID_PURGED";
+
+/// Whether a server lets nobody write; `super_read_only` sets it, too.
+const READ_ONLY: &str = "read_only";
+
+/// Longest value of such a variable that is kept.
+const VARIABLE_BYTES_MAX: usize = 1024;
+
+/// Longest version; real ones have up to 50 bytes.
+const VERSION_BYTES_MAX: usize = 255;
+
+/// The exchanges, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Facts,
+    Variables,
+    /// What a server is that does not know the facts.
+    Kind,
+    Heartbeat,
+    Checksum,
+    Uuid,
+    Register,
+    /// Whether the source can be semi-synchronous, by the variable's name since 8.0.26 ...
+    SemiSyncSource,
+    /// ... and before.
+    SemiSyncMaster,
+    SemiSync(&'static str),
+}
+
+/// The set-up of one connection.
+#[derive(Debug)]
+pub(super) struct Setup {
+    step: Step,
+    reader: AnswerReader,
+    facts: Option<SourceFacts>,
+    /// Why the server cannot be followed, whatever it is.
+    lacks: Option<ServerError>,
+}
+
+/// What comes next.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    Wait,
+    Send(Vec<u8>),
+    Done(SourceFacts),
+}
+
+impl Setup {
+    /// With the first command.
+    pub(super) fn new(settings: &Settings) -> (Setup, Vec<u8>) {
+        let setup = Setup {
+            step: Step::Facts,
+            reader: AnswerReader::default(),
+            facts: None,
+            lacks: None,
+        };
+        let command = setup.command(settings);
+        (setup, command)
+    }
+
+    /// Takes a payload of the server.
+    pub(super) fn payload(&mut self, settings: &Settings, bytes: &[u8]) -> Result<Next, String> {
+        let Some(answer) = self.reader.feed(bytes) else {
+            return Ok(Next::Wait);
+        };
+        let answer = answer
+            .map_err(|Malformed| format!("the source's answer to {} is malformed", self.what()))?;
+        match self.next(settings, answer)? {
+            Some(step) => {
+                self.step = step;
+                Ok(Next::Send(self.command(settings)))
+            }
+            None => Ok(Next::Done(
+                self.facts.take().expect("the first step brings them"),
+            )),
+        }
+    }
+
+    /// What the source is asked for just now.
+    pub(super) fn what(&self) -> &'static str {
+        match self.step {
+            Step::Facts => "the question for its version and GTIDs",
+            Step::Variables => "the question for the form of its binlog",
+            Step::Kind => "the question for its kind",
+            Step::Heartbeat => "the setting of the heartbeat period",
+            Step::Checksum => "the setting of the checksum",
+            Step::Uuid => "the setting of the replica's UUID",
+            Step::Register => "the registration as a replica",
+            Step::SemiSyncSource | Step::SemiSyncMaster => "the question for semi-sync",
+            Step::SemiSync(_) => "the setting of semi-sync",
+        }
+    }
+
+    fn command(&self, settings: &Settings) -> Vec<u8> {
+        let text = match self.step {
+            Step::Facts => FACTS.to_owned(),
+            Step::Variables => {
+                let names = source_variables().chain([READ_ONLY]);
+                let names = names.collect::<Vec<_>>().join("', '");
+                format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')")
+            }
+            Step::Kind => "SELECT @@GLOBAL.VERSION_COMMENT".to_owned(),
+            Step::Heartbeat => {
+                let version = self.facts.as_ref().map_or("", |facts| &facts.version);
+                let ms = Release::of(version).heartbeat_ms(settings);
+                let ns = ms.saturating_mul(1_000_000);
+                format!("SET @master_heartbeat_period = {ns}, @source_heartbeat_period = {ns}")
+            }
+            Step::Checksum => "SET @master_binlog_checksum = @@global.binlog_checksum, \
+                               @source_binlog_checksum = @@global.binlog_checksum"
+                .to_owned(),
+            Step::Uuid => {
+                let uuid = settings.uuid;
+                format!("SET @slave_uuid = '{uuid}', @replica_uuid = '{uuid}'")
+            }
+            Step::Register => return register(settings),
+            Step::SemiSyncSource => "SELECT @@global.rpl_semi_sync_source_enabled".to_owned(),
+            Step::SemiSyncMaster => "SELECT @@global.rpl_semi_sync_master_enabled".to_owned(),
+            Step::SemiSync(variable) => format!("SET @{variable} = 1"),
+        };
+        [&[COM_QUERY], text.as_bytes()].concat()
+    }
+
+    /// The step after the present one; None at the end.
+    fn next(&mut self, settings: &Settings, answer: Answer) -> Result<Option<Step>, String> {
+        if let Some(lacks) = &self.lacks {
+            return Err(not_followed(lacks, &answer));
+        }
+        let error = match (self.step, answer) {
+            (Step::Facts, Answer::Rows(rows)) if !rows.is_empty() => {
+                self.facts = Some(facts(settings, &rows[0])?);
+                return Ok(Some(Step::Variables));
+            }
+            // Readers do without what a source does not tell.
+            (Step::Variables, answer) => {
+                if let Answer::Rows(rows) = answer {
+                    let facts = self.facts.as_mut().expect("the first step brings them");
+                    facts.read_only = rows.iter().any(|row| is_on(row, READ_ONLY));
+                    facts.variables = Arc::new(rows.into_iter().filter_map(variable).collect());
+                }
+                return Ok(Some(Step::Heartbeat));
+            }
+            (Step::SemiSyncSource, Answer::Rows(_)) => {
+                return Ok(Some(Step::SemiSync("rpl_semi_sync_replica")));
+            }
+            (Step::SemiSyncMaster, Answer::Rows(_)) => {
+                return Ok(Some(Step::SemiSync("rpl_semi_sync_slave")));
+            }
+            (Step::Heartbeat, Answer::Done) => return Ok(Some(Step::Checksum)),
+            (Step::Checksum, Answer::Done) => return Ok(Some(Step::Uuid)),
+            (Step::Uuid, Answer::Done) => return Ok(Some(Step::Register)),
+            (Step::Register, Answer::Done) => {
+                return Ok(settings.semi_sync.then_some(Step::SemiSyncSource));
+            }
+            (Step::SemiSync(_), Answer::Done) => {
+                self.facts
+                    .as_mut()
+                    .expect("the first step brings them")
+                    .semi_sync = true;
+                return Ok(None);
+            }
+            (_, Answer::Refused(error)) => error,
+            (_, Answer::Done | Answer::Rows(_)) => {
+                return Err(format!(
+                    "the source answers {} with something else",
+                    self.what()
+                ));
+            }
+        };
+        match self.step {
+            Step::Facts if error.code == UNKNOWN_SYSTEM_VARIABLE => {
+                self.lacks = Some(error);
+                Ok(Some(Step::Kind))
+            }
+            Step::SemiSyncSource if error.code == UNKNOWN_SYSTEM_VARIABLE => {
+                Ok(Some(Step::SemiSyncMaster))
+            }
+            Step::SemiSyncMaster if error.code == UNKNOWN_SYSTEM_VARIABLE => Ok(None),
+            step => Err(refused(step, self.what(), &error)),
+        }
+    }
+}
+
+/// Whether a row of SHOW VARIABLES says that this one is on.
+fn is_on(row: &[Value], name: &str) -> bool {
+    let is = |value: &Value, text: &str| value.as_deref() == Some(text.as_bytes());
+    matches!(row, [variable, value] if is(variable, name) && is(value, "ON"))
+}
+
+/// A row of SHOW VARIABLES; None for one that is not kept.
+fn variable(row: Vec<Value>) -> Option<(String, String)> {
+    let [Some(name), Some(value)] = <[Value; 2]>::try_from(row).ok()? else {
+        return None;
+    };
+    let (name, value) = (
+        String::from_utf8(name).ok()?,
+        String::from_utf8(value).ok()?,
+    );
+    let is_wanted =
+        source_variables().any(|wanted| wanted == name) && value.len() <= VARIABLE_BYTES_MAX;
+    is_wanted.then_some((name, value))
+}
+
+fn register(settings: &Settings) -> Vec<u8> {
+    let mut out = vec![COM_REGISTER_SLAVE];
+    out.extend_from_slice(&settings.server_id.to_le_bytes());
+    // Host, user and password are empty.
+    out.extend_from_slice(&[0, 0, 0]);
+    out.extend_from_slice(&settings.port.to_le_bytes());
+    // Rank and the source's server id.
+    out.extend_from_slice(&[0; 8]);
+    out
+}
+
+fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
+    let [
+        version,
+        server_id,
+        uuid,
+        gtid_mode,
+        checksum,
+        owned,
+        executed,
+        purged,
+    ] = row
+    else {
+        return Err("the source's answer to the question for its version is malformed".to_owned());
+    };
+    let text = |name: &str, value: &Value| match value {
+        Some(bytes) => String::from_utf8(bytes.clone()).map_err(|_| strange(name, bytes)),
+        None => Err(strange(name, b"NULL")),
+    };
+    let set = |name: &str, value: &Value| {
+        let text = text(name, value)?;
+        text.parse::<GtidSet>()
+            .map_err(|_| strange(name, text.as_bytes()))
+    };
+    let owned = text("gtid_owned", owned)?;
+    let gtid_mode = text("gtid_mode", gtid_mode)?;
+    if gtid_mode != "ON" {
+        return Err(format!(
+            "the source has gtid_mode={gtid_mode}, and only transactions with GTIDs can be \
+             followed: set gtid_mode=ON there (with enforce_gtid_consistency=ON)"
+        ));
+    }
+    let server_id = text("server_id", server_id)?;
+    let uuid = text("server_uuid", uuid)?;
+    let checksum = text("binlog_checksum", checksum)?;
+    let version = text("version", version)?;
+    if version.len() > VERSION_BYTES_MAX {
+        return Err(strange("version", version.as_bytes()));
+    }
+    let facts = SourceFacts {
+        version,
+        encrypted: false,
+        server_id: server_id
+            .parse()
+            .map_err(|_| strange("server_id", server_id.as_bytes()))?,
+        server_uuid: uuid
+            .parse()
+            .map_err(|_| strange("server_uuid", uuid.as_bytes()))?,
+        owned: without_owners(&owned)
+            .parse()
+            .map_err(|_| strange("gtid_owned", owned.as_bytes()))?,
+        executed: set("gtid_executed", executed)?,
+        purged: set("gtid_purged", purged)?,
+        binlog_checksum: match checksum.as_str() {
+            "CRC32" | "NONE" => checksum,
+            _ => return Err(strange("binlog_checksum", checksum.as_bytes())),
+        },
+        semi_sync: false,
+        variables: SourceVariables::default(),
+        read_only: false,
+    };
+    if facts.server_id == settings.server_id {
+        return Err(format!(
+            "the source has our server_id, {}: set another one in [identity]",
+            settings.server_id
+        ));
+    }
+    if facts.server_uuid == settings.uuid {
+        return Err(format!(
+            "the source has our server_uuid, {}: set another one in [identity]",
+            settings.uuid
+        ));
+    }
+    Ok(facts)
+}
+
+/// `@@gtid_owned` as a GTID set: `UUID:GNO#THREAD:GNO#THREAD, ...` without the threads.
+fn without_owners(owned: &str) -> String {
+    let mut set = String::with_capacity(owned.len());
+    let mut owner = false;
+    for c in owned.chars() {
+        owner = c == '#' || (owner && c.is_ascii_digit());
+        if !owner {
+            set.push(c);
+        }
+    }
+    set
+}
+
+fn strange(name: &str, value: &[u8]) -> String {
+    let value: String = String::from_utf8_lossy(value).chars().take(200).collect();
+    format!("the source's {name} cannot be understood: '{value}'")
+}
+
+/// Why a server cannot be followed that lacks a variable, by what it calls itself.
+fn not_followed(lacks: &ServerError, kind: &Answer) -> String {
+    let kind = match kind {
+        Answer::Rows(rows) => rows.iter().flatten().flatten().next().cloned(),
+        Answer::Done | Answer::Refused(_) => None,
+    };
+    let kind = kind.unwrap_or_default();
+    let kind: String = String::from_utf8_lossy(&kind).chars().take(200).collect();
+    if kind.starts_with("kingbus") {
+        return format!(
+            "the source is another kingbus, of a version that cannot be followed ({lacks}): upgrade it, or \
+             follow the MySQL server that it follows"
+        );
+    }
+    format!("the source ('{kind}') is not MySQL 5.6 or later ({lacks}); MariaDB cannot be followed")
+}
+
+fn refused(step: Step, what: &str, error: &ServerError) -> String {
+    match step {
+        Step::Register => format!(
+            "the source refused {what}: {error}; GRANT REPLICATION SLAVE ON *.* to the account"
+        ),
+        _ => format!("the source refused {what}: {error}"),
+    }
+}
+
+/// Returns the names of the variables that are read from a source: the mirrored ones and its identity.
+fn source_variables() -> impl Iterator<Item = &'static str> {
+    MIRRORED_VARIABLES
+        .iter()
+        .copied()
+        .chain(["server_id", "server_uuid"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_owners;
+
+    #[test]
+    fn owned_gtids_are_read_without_their_threads() {
+        let owned = "ddfd611a-e510-11f1-a339-02fc00000001:20#17:21#103,\n\
+                     ebdc4ef0-e510-11f1-a339-02fc00000001:tag:7#9";
+        let set = "ddfd611a-e510-11f1-a339-02fc00000001:20:21,\n\
+                   ebdc4ef0-e510-11f1-a339-02fc00000001:tag:7";
+        assert_eq!(without_owners(owned), set);
+        assert_eq!(without_owners(""), "");
+    }
+}
