@@ -7,9 +7,7 @@ use std::time::Duration;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::port::{DiskInput, Input};
-use kingbus_sim::oracles::{
-    Violation, a_damaged_node_is_silent, a_damaged_node_says_so, a_sound_disk_is_trusted,
-};
+use kingbus_sim::oracles::{Violation, a_damaged_node_is_silent, a_damaged_node_says_so, a_sound_disk_is_trusted};
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::Hardware;
 use kingbus_sim::trace::Note;

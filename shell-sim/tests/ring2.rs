@@ -6,7 +6,7 @@ use std::process::Command;
 use std::rc::Rc;
 
 use kingbus::disk::Files;
-use kingbus::opening::{Trouble, log_folder, open};
+use kingbus::disk::open::{Trouble, log_folder, open};
 use kingbus_core::base::types::SegmentId;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_sim::ring2::plan::{ArchivePlan, Plan};

@@ -66,7 +66,7 @@ fn main() -> ExitCode {
     match command {
         Command::Run { seed, calm, log } => {
             if log {
-                kingbus::log_lines::start(&kingbus::config::Log::default());
+                kingbus::serve::logging::start(&kingbus::config::Log::default());
             }
             let plan = plan(seed);
             let outcome = play(if calm { plan.calm() } else { plan });

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kingbus::config::{Archive, Config, Key};
-use kingbus::folder::Folder;
+use kingbus::disk::data_dir::Folder;
 use kingbus::serve;
-use kingbus::service_manager::ServiceManager;
+use kingbus::serve::systemd::ServiceManager;
 use tokio::sync::{Notify, watch};
 
 use super::plan::{NODES, node_host};

@@ -12,7 +12,8 @@ use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
 
 use super::Trouble;
 use super::place::{self, Requests};
-use crate::{config, moment};
+use crate::config;
+use crate::os::timestamp as moment;
 
 /// Endings of objects: what is in a file, its bytes, and its encrypted bytes.
 const MANIFEST: &str = ".json";

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 use super::blocks::{self, BLOCK_BYTES_MAX, Table};
 use super::key::sealed_len;
 use super::{Bucket, Trouble, hex};
-use crate::counted::Counted;
-use crate::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
+use crate::metrics::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
+use crate::metrics::gauge::Counted;
 use crate::os;
 
 /// Files that are read at once. Each takes about 8 MiB of memory on its way to a client.

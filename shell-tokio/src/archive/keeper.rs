@@ -20,11 +20,11 @@ use tracing::info;
 
 use super::upload::Upload;
 use super::{Archive, Bucket, Download, Key, Seen, Trouble, hex, locked, noted};
-use crate::admin::requests::{Requests, SILENT};
-use crate::admin::v1::FILES_MAX;
-use crate::counters::ARCHIVED_BYTES;
+use crate::http::v1::FILES_MAX;
+use crate::metrics::counters::ARCHIVED_BYTES;
+use crate::node::handle::{Requests, SILENT};
+use crate::os::{self, timestamp as moment};
 use crate::replicas::own_dump::{OwnDumps, OwnFile};
-use crate::{moment, os};
 
 /// Pause between two looks whether there is something to do, and after a failure.
 const PAUSE: Duration = Duration::from_millis(500);

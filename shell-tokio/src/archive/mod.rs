@@ -31,8 +31,8 @@ pub use self::key::Key;
 pub use self::recall::recall;
 pub use self::spares::give_spares;
 pub use self::watch::{Waiting, watch};
-use crate::admin::requests::{Requests, SILENT};
 use crate::config::{self, Config};
+use crate::node::handle::{Requests, SILENT};
 
 /// A node knows and serves so many files, the newest ones. Each takes about 2 kB of its memory.
 const FILES_MAX: usize = 100_000;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
 use super::{Archive, Bucket, Download, Trouble};
-use crate::admin::requests::{Requests, SILENT};
+use crate::node::handle::{Requests, SILENT};
 use crate::replicas::feed::Outlet;
 
 /// Sends a client what it wants and only the archive has. Returns the request for the rest. None: the archive

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::{Archive, Download, Trouble};
-use crate::admin::requests::{Requests, SILENT};
+use crate::node::handle::{Requests, SILENT};
 
 /// A file stays open so long: large damage is asked for piece by piece.
 const OPEN_MAX: Duration = Duration::from_secs(10);

@@ -12,11 +12,11 @@ use tracing::{debug, info, warn};
 
 use super::keeper::Keeper;
 use super::{Archive, locked, noted};
-use crate::admin::requests::Requests;
-use crate::admin::v1::FILES_MAX;
-use crate::counters::{ARCHIVE_WAITING, ARCHIVE_WAITING_S};
+use crate::http::v1::FILES_MAX;
+use crate::metrics::counters::{ARCHIVE_WAITING, ARCHIVE_WAITING_S};
+use crate::node::handle::Requests;
+use crate::os::{self, timestamp as moment};
 use crate::replicas::own_dump::OwnDumps;
-use crate::{moment, os};
 
 /// Pause between two looks at the node.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -136,7 +136,7 @@ pub struct ChangeReader {
 }
 
 /// Who the cluster is to its replicas and to the source, as far as an operator says it. The rest is in
-/// [`identity::Identity`](crate::identity::Identity).
+/// [`identity::Identity`](crate::node::identity::Identity).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// `@@server_id`.

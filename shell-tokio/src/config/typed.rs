@@ -144,7 +144,7 @@ pub fn host(text: &str) -> Result<(String, Option<u16>), String> {
 pub fn name_servers(texts: &[String]) -> Result<Vec<std::net::SocketAddr>, String> {
     let read = |text: &String| {
         let wrong = || format!("`{text}` is no address such as 10.0.0.2 or 127.0.0.1:8600");
-        crate::srv::name_server(text.trim()).ok_or_else(wrong)
+        crate::os::srv::name_server(text.trim()).ok_or_else(wrong)
     };
     texts.iter().map(read).collect()
 }

@@ -9,7 +9,7 @@ use kingbus_core::base::types::{SegmentId, Span};
 use kingbus_core::log::{Kind, RecordHeader};
 
 use super::Stored;
-use crate::counters::CACHE_BYTES;
+use crate::metrics::counters::CACHE_BYTES;
 
 /// Bytes kept of what is in the files already.
 pub const CACHE_BYTES_MAX: usize = 32 << 20;

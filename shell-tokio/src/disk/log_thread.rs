@@ -20,8 +20,8 @@ use super::cache::Cache;
 use super::direct::Direct;
 use super::files::{self, Files};
 use super::space::{Full, Space};
+use crate::metrics::histogram as times;
 use crate::os::{self, File};
-use crate::times;
 
 /// Pause before a full disk is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(500);

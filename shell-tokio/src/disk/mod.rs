@@ -7,12 +7,14 @@
 
 mod ahead;
 mod cache;
+pub mod data_dir;
 mod direct;
 pub(crate) mod files;
 pub mod index;
 mod index_thread;
 mod log_thread;
 mod next_thread;
+pub mod open;
 mod purge_thread;
 mod reader;
 pub(crate) mod shelf;

@@ -13,7 +13,7 @@ use super::cache::Cache;
 use super::files::{self, Files};
 use super::windows::{Buffer, Found, Reading, WINDOWS_MAX, Windows, record_bytes, start_of};
 use super::{Answers, Stored};
-use crate::counters::READ_BYTES;
+use crate::metrics::counters::READ_BYTES;
 use crate::os;
 
 /// A span that could not be read: purged, or damaged. The node knows of it already.

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 use super::files::{self, Files};
 use super::index::Index;
 use super::shortage::patiently;
-use crate::folder::Note;
+use crate::disk::data_dir::Note;
 use crate::os::{self, File};
 
 /// Files beside the log whose loss does no harm: what a node noted of damage and of its scrub, and a recent

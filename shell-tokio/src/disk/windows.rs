@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use super::Stored;
-use crate::counted::Counted;
+use crate::metrics::gauge::Counted;
 
 /// Bytes read at once, for those who read on from there; a longer record is read whole. Who has read nothing
 /// before waits for its record alone.

@@ -18,7 +18,7 @@ use super::handshake::{self, Credentials};
 use super::heard::Heard;
 use super::unknown::Unknown;
 use super::{CONNECT_TIMEOUT, frame};
-use crate::driver::Inbox;
+use crate::node::driver::Inbox;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::tls::{HANDSHAKE, Stream};
 

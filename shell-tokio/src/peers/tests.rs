@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::disk::{Cache, Files};
-use crate::driver::{self, Inputs};
+use crate::node::driver::{self, Inputs};
 use crate::secret::{Keys, Secret};
 
 const OLD: &str = "the secret before";

@@ -9,7 +9,7 @@ use toml::{Table, Value};
 use super::fields::{self, Field};
 use super::table;
 use crate::config::Config;
-use crate::reload;
+use crate::serve::reload;
 
 const SECTIONS: &str = include_str!("../config/sections.rs");
 

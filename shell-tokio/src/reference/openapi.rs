@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 
 use super::fields::{self, Field};
 use super::requests::{BODY, SOURCES, known, named};
-use crate::admin::admission::OPEN;
-use crate::admin::routes::{self, BYTES, DONE, LINES, Route, TEXT};
+use crate::http::auth::OPEN;
+use crate::http::routes::{self, BYTES, DONE, LINES, Route, TEXT};
 
 /// The types that are used, by name.
 #[derive(Default)]

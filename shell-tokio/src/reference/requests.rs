@@ -2,25 +2,25 @@
 
 use super::fields::{self, Field};
 use super::table;
-use crate::admin::admission::OPEN;
-use crate::admin::routes::{self, Route};
+use crate::http::auth::OPEN;
+use crate::http::routes::{self, Route};
 
 /// Where the types of bodies and answers are.
 pub const SOURCES: [&str; 19] = [
-    include_str!("../admin/files.rs"),
-    include_str!("../admin/schema.rs"),
-    include_str!("../admin/databus.rs"),
-    include_str!("../admin/http.rs"),
-    include_str!("../admin/source_body.rs"),
-    include_str!("../admin/users.rs"),
-    include_str!("../admin/retention.rs"),
-    include_str!("../admin/succession.rs"),
+    include_str!("../http/files.rs"),
+    include_str!("../http/schema.rs"),
+    include_str!("../http/databus.rs"),
+    include_str!("../http/mod.rs"),
+    include_str!("../http/source_body.rs"),
+    include_str!("../http/users.rs"),
+    include_str!("../http/retention.rs"),
+    include_str!("../http/failover.rs"),
     include_str!("../../../core/api/src/limits.rs"),
-    include_str!("../admin/v1.rs"),
-    include_str!("../admin/changes.rs"),
-    include_str!("../admin/consumers.rs"),
-    include_str!("../admin/operations.rs"),
-    include_str!("../admin/history.rs"),
+    include_str!("../http/v1.rs"),
+    include_str!("../http/changes.rs"),
+    include_str!("../http/consumers.rs"),
+    include_str!("../http/operations.rs"),
+    include_str!("../metrics/history.rs"),
     include_str!("../../../core/api/src/status.rs"),
     include_str!("../../../core/api/src/search.rs"),
     include_str!("../../../core/api/src/finding.rs"),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::strangers::Origin;
-use crate::counters::REFUSED;
+use crate::metrics::counters::REFUSED;
 
 /// So many wrong logins of an address are answered without a delay.
 const AT_ONCE_MAX: u32 = 5;
@@ -34,7 +34,7 @@ const LINE_PAUSE: Duration = Duration::from_secs(60);
 /// Lines about all addresses meanwhile.
 const LINES_MAX: u32 = 20;
 
-/// What was refused, as [`REASONS`](crate::counters::REASONS) names it.
+/// What was refused, as [`REASONS`](crate::metrics::counters::REASONS) names it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Refused {
     /// A user, or its password.

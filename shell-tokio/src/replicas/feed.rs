@@ -11,9 +11,9 @@ use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
 use tokio::sync::{oneshot, watch};
 
 use super::Registry;
-use crate::admin::requests::Requests;
 use crate::archive::{self, Archive, Trouble};
-use crate::driver::{Inbox, NodeGone};
+use crate::node::driver::{Inbox, NodeGone};
+use crate::node::handle::Requests;
 
 /// MySQL's ER_SERVER_SHUTDOWN. A replica connects again after it.
 const TRY_AGAIN: (u16, &str) = (1053, "08S01");

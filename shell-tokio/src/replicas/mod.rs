@@ -39,15 +39,15 @@ use self::own_dump::OwnDumps;
 use self::shared::Shared;
 use self::strangers::{Stranger, Strangers};
 use self::threads::{Accepted, Threads};
-use crate::admin::requests::Requests;
 use crate::archive::Archive;
-use crate::counted::Counted;
-use crate::counters::CLIENTS;
 use crate::disk::Reader;
-use crate::driver::Inbox;
+use crate::metrics::counters::CLIENTS;
+use crate::metrics::gauge::Counted;
+use crate::node::driver::Inbox;
+use crate::node::handle::Requests;
+use crate::node::serving::ServingState;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::secret::Keys;
-use crate::serving::ServingState;
 
 /// Clients with a dump, by the number that the node knows them by.
 #[derive(Clone, Debug, Default)]
@@ -304,7 +304,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::driver::{self, Inputs};
+    use crate::node::driver::{self, Inputs};
     use crate::secret::Secret;
 
     /// A port without a log behind it, and what keeps its node's queues open.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 use super::halves::ToClient;
-use crate::counters::SENT_BYTES;
+use crate::metrics::counters::SENT_BYTES;
 use crate::os;
 
 /// A client that takes nothing for so long holds no stored bytes while it is waited for.

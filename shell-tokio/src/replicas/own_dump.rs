@@ -11,9 +11,9 @@ use kingbus_core::node::port::ReplicaEffect;
 
 use super::feed::{Feed, Feeds};
 use super::line;
-use crate::admin::requests::SILENT;
 use crate::archive::Archive;
 use crate::disk::{Reader, Stored};
+use crate::node::handle::SILENT;
 
 /// A file is given out in pieces of this length or more.
 const FILE_PIECE_BYTES: usize = 256 << 10;

@@ -13,8 +13,8 @@ use tracing::info;
 
 use super::Port;
 use super::own_dump::{Ended, Piece};
-use crate::admin::requests::Requests;
-use crate::admin::{source_body, v1};
+use crate::http::{source_body, v1};
+use crate::node::handle::Requests;
 
 const GONE: &str = "the node does not answer";
 /// `ER_UNKNOWN_TARGET_BINLOG`.

@@ -134,7 +134,7 @@ mod tests {
 
     use super::super::outbox::tests::connection;
     use super::*;
-    use crate::counters::SENT_BYTES;
+    use crate::metrics::counters::SENT_BYTES;
     use crate::os::TcpStream;
 
     const EVENT_LEN: usize = 250;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Strangers besides those who may use places that are free. The process has files for so many, see
-/// [`open_files`](crate::open_files).
+/// [`open_files`](crate::os::open_files).
 const STRANGERS_MAX: usize = 128;
 
 /// One address has at most this part of the strangers that there may be.

@@ -1,0 +1,252 @@
+//! The files that are to be imported.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::archive::{Manifest, Survey};
+use kingbus_core::binlog::event::Checksum;
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
+use kingbus_core::source::number;
+
+use crate::archive::{Bucket, Download};
+use crate::cli::archive::{EMPTY, listed, open};
+use crate::config::{self, Config};
+
+/// Read at once.
+const READ_BYTES: u64 = 1 << 20;
+
+/// At least one, in the order of the log.
+pub(super) struct Files {
+    pub(super) all: Vec<File>,
+    /// What their manifests say that the store has to do without. None: the head of the first file says it.
+    purged: Option<GtidSet>,
+}
+
+pub(super) struct File {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    origin: Origin,
+}
+
+enum Origin {
+    Plain(PathBuf),
+    Archived(Bucket, Arc<Manifest>),
+}
+
+pub(super) enum Reader {
+    Plain(std::fs::File),
+    Archived(Box<Download>),
+}
+
+impl Files {
+    /// As the command line names them.
+    pub(super) async fn named(
+        said: &[String],
+        config: &Config,
+        key_file: Option<&Path>,
+    ) -> Result<Files, String> {
+        let url = match said {
+            [url] if url.contains("://") => url.clone(),
+            [folder] if Path::new(folder).is_dir() => {
+                let wrong = |error| format!("{folder}: {error}");
+                let folder = std::path::absolute(folder).map_err(wrong)?;
+                let paths = folder
+                    .read_dir()
+                    .map_err(wrong)?
+                    .map(|entry| Ok(entry?.path()));
+                let mut paths = paths.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
+                let is_manifest =
+                    |path: &PathBuf| name(path).strip_suffix(".json").and_then(number).is_some();
+                if !paths.iter().any(is_manifest) {
+                    paths.retain(|path| number(&name(path)).is_some());
+                    return Files::plain(paths);
+                }
+                folder.display().to_string()
+            }
+            // `binlog.*` names the list of the files, too.
+            _ => {
+                return Files::plain(
+                    said.iter()
+                        .filter(|one| !one.ends_with(".index"))
+                        .map(Into::into)
+                        .collect(),
+                );
+            }
+        };
+        let configured = config.archive.clone().filter(|given| given.url == url);
+        let bucket = open(
+            configured.map_or_else(|| config::Archive::at(&url), Ok)?,
+            key_file,
+        )?;
+        match listed(&bucket, None).await? {
+            (inventory, flaws) if flaws.is_empty() => Files::archived(&bucket, inventory.files()),
+            (_, flaws) => Err(format!(
+                "{}\nA store has no gaps: use --archive, or import files",
+                flaws.join("\n")
+            )),
+        }
+    }
+
+    /// The last file of the configured archive.
+    pub(super) async fn end_of_archive(
+        config: &Config,
+        key_file: Option<&Path>,
+    ) -> Result<Files, String> {
+        let none = format!(
+            "--archive: {} has no section [archive]",
+            config.file.display()
+        );
+        let bucket = open(config.archive.clone().ok_or(none)?, key_file)?;
+        let (inventory, flaws) = listed(&bucket, None).await?;
+        flaws
+            .iter()
+            .try_for_each(|text| crate::cli::say(&format!("{text}\n")))?;
+        Files::archived(
+            &bucket,
+            &inventory.files()[inventory.files().len().saturating_sub(1)..],
+        )
+    }
+
+    fn archived(bucket: &Bucket, manifests: &[Arc<Manifest>]) -> Result<Files, String> {
+        let mut purged = manifests.last().ok_or(EMPTY)?.before.clone();
+        manifests
+            .iter()
+            .for_each(|file| purged.subtract(&file.gtids));
+        let all = manifests.iter().map(|file| File {
+            name: file.name.clone(),
+            bytes: file.bytes,
+            origin: Origin::Archived(bucket.clone(), file.clone()),
+        });
+        Ok(Files {
+            all: all.collect(),
+            purged: Some(purged),
+        })
+    }
+
+    fn plain(paths: Vec<PathBuf>) -> Result<Files, String> {
+        let mut all = Vec::new();
+        for path in paths {
+            let bytes = path
+                .metadata()
+                .map_err(|error| format!("{}: {error}", path.display()))?
+                .len();
+            if number(&name(&path)).is_none() {
+                let advice = "unpack it if it is packed, and give it its name on the server, such as \
+                              binlog.000042";
+                return Err(format!(
+                    "{}: the name does not end in a number: {advice}",
+                    path.display()
+                ));
+            }
+            all.push(File {
+                name: name(&path),
+                bytes,
+                origin: Origin::Plain(path),
+            });
+        }
+        all.sort_by_key(|file| number(&file.name));
+        match all
+            .windows(2)
+            .find(|pair| number(&pair[0].name) == number(&pair[1].name))
+        {
+            Some([a, b]) => Err(format!(
+                "{} and {} have one number: name the files of one binlog",
+                a.name, b.name
+            )),
+            _ if all.is_empty() => Err("no binlog file is there, such as binlog.000042".to_owned()),
+            _ => Ok(Files { all, purged: None }),
+        }
+    }
+
+    /// What a source with these files would say of itself. Files do not name their server, so it has no UUID.
+    pub(super) async fn facts(&self) -> Result<SourceFacts, String> {
+        let first = self.all[0].head().await?;
+        let format = self.all[self.all.len() - 1]
+            .head()
+            .await?
+            .format
+            .expect("a head has one");
+        let purged = self.purged.clone().or(first.previous).unwrap_or_default();
+        Ok(SourceFacts {
+            version: format.server_version,
+            server_id: 0,
+            server_uuid: Uuid::default(),
+            binlog_checksum: if format.checksum == Checksum::Crc32 {
+                "CRC32"
+            } else {
+                "NONE"
+            }
+            .to_owned(),
+            owned: GtidSet::new(),
+            executed: purged.clone(),
+            purged,
+            semi_sync: false,
+            encrypted: false,
+            variables: Arc::default(),
+            read_only: false,
+        })
+    }
+}
+
+fn name(path: &Path) -> String {
+    path.file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}
+
+impl File {
+    pub(super) fn has_holes(&self) -> bool {
+        matches!(&self.origin, Origin::Archived(_, manifest) if !manifest.whole)
+    }
+
+    pub(super) fn open(&self) -> Result<Reader, String> {
+        Ok(match &self.origin {
+            Origin::Plain(path) => {
+                Reader::Plain(std::fs::File::open(path).map_err(|error| error.to_string())?)
+            }
+            Origin::Archived(bucket, file) => {
+                Reader::Archived(Box::new(Download::proving(bucket, file)?))
+            }
+        })
+    }
+
+    /// Reads until its first two events are known.
+    async fn head(&self) -> Result<Survey, String> {
+        let read = async {
+            let (mut reader, mut survey) = (self.open()?, Survey::verifying());
+            while survey.previous.is_none() {
+                let bytes = reader
+                    .next()
+                    .await?
+                    .ok_or("it has no head with GTIDs: leave it out")?;
+                // What is wrong behind the head is said when the import gets there.
+                survey
+                    .take(&bytes)
+                    .or_else(|text| survey.previous.as_ref().map(|_| ()).ok_or(text))?;
+            }
+            Ok(survey)
+        };
+        read.await
+            .map_err(|text: String| format!("{}: {text}", self.name))
+    }
+}
+
+impl Reader {
+    /// None: the file has ended.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
+        match self {
+            Reader::Archived(download) => Ok(download.next().await?),
+            Reader::Plain(file) => {
+                let mut bytes = Vec::with_capacity(READ_BYTES as usize);
+                let len = file
+                    .take(READ_BYTES)
+                    .read_to_end(&mut bytes)
+                    .map_err(|error| error.to_string())?;
+                Ok((len > 0).then_some(bytes))
+            }
+        }
+    }
+}

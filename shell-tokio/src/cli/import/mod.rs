@@ -1,0 +1,100 @@
+//! `kingbus import`: a store from binlog files or from an archive. A node without ports follows the files
+//! as it would follow a source.
+
+mod files;
+mod offline;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use kingbus_core::source::number;
+
+use self::files::{File, Files};
+use self::offline::OfflineNode;
+use crate::cli::archive::block_on;
+use crate::cli::progress::Progress;
+use crate::cli::say;
+use crate::config::Config;
+use crate::disk::data_dir::Folder;
+use crate::os;
+
+/// What, and for which node.
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// The configuration of a node that has not followed a source yet
+    #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
+    config: PathBuf,
+    /// Binlog files of one server, a folder with them, or the URL of an archive
+    #[arg(value_name = "FILES|FOLDER|URL", required_unless_present = "archive")]
+    from: Vec<String>,
+    /// Continue the archive of the configuration: take its end, and serve the rest from there
+    #[arg(long, conflicts_with = "from")]
+    archive: bool,
+    /// File with the keys of the archive, as archive.key_file
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+impl ImportArgs {
+    /// Does it. Error: one text for the user.
+    pub fn run(&self) -> Result<(), String> {
+        os::keep_files_private();
+        let config = Config::load(&self.config).map_err(|error| error.to_string())?;
+        let executed = block_on(async {
+            let files = match self.archive {
+                true => Files::end_of_archive(&config, self.key_file.as_deref()).await?,
+                false => Files::named(&self.from, &config, self.key_file.as_deref()).await?,
+            };
+            let facts = files.facts().await?;
+            let folder = Folder::open(&config.data)?;
+            let mut node = OfflineNode::open(&config, &folder)?;
+            let copied = match node.begin(facts).await {
+                Ok(stored) => copy(&files.all, stored, &mut node).await,
+                Err(text) => Err(text),
+            };
+            let executed = node.end().await;
+            copied.and(executed)
+        })?;
+        let others = match config.cluster {
+            Some(_) => ", add others with `kingbus members add`,",
+            None => "",
+        };
+        say(&format!(
+            "done: the store ends behind {executed}\n\
+             Start this node{others} and name a source with `kingbus source set`, if there is one\n"
+        ))
+    }
+}
+
+/// Goes on with the file that the store ends in.
+async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> Result<(), String> {
+    let from = match stored {
+        Some(stored) if number(&all[0].name) <= number(&stored) => {
+            let text =
+                format!("the store ends in {stored}: name that file too, or only later ones");
+            all.iter()
+                .position(|file| file.name == stored)
+                .ok_or(text)?
+        }
+        Some(_) | None => 0,
+    };
+    let mut progress = Progress::new(all[from..].iter().map(|file| file.bytes).sum(), None);
+    for (file, nth) in all.iter().zip(1..).skip(from) {
+        let copied = async {
+            let mut reader = file.open()?;
+            node.import().begin(&file.name, file.has_holes())?;
+            while let Some(bytes) = reader.next().await? {
+                progress.add(&file.name, bytes.len());
+                node.take(&bytes).await?;
+            }
+            node.import().end(nth == all.len())?;
+            node.settle().await
+        };
+        let again = "What came before stays; the same command goes on from there";
+        copied
+            .await
+            .map_err(|text| format!("{}: {text}. {again}", file.name))?;
+        progress.say(&format!("{}: {} bytes", file.name, file.bytes))?;
+    }
+    Ok(())
+}

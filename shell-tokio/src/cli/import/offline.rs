@@ -1,0 +1,243 @@
+//! A node with a disk and nothing else, whose source is an [`Import`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::status::Status;
+use kingbus_core::archive::Import;
+use kingbus_core::base::sealed::Sealed;
+use kingbus_core::base::types::{Epoch, TICK_MS};
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
+use kingbus_core::log::members::Members;
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_core::node::Node;
+use kingbus_core::node::port::{
+    AdminEffect, AdminInput, DiskInput, Effect, Input, SourceEffect, SourceInput,
+};
+use tokio::sync::mpsc::{self, UnboundedReceiver};
+use tokio::time::{Instant, timeout};
+
+use crate::config::Config;
+use crate::disk::data_dir::Folder;
+use crate::disk::open::{self as opening, Trouble};
+use crate::disk::{Cache, Disk, Reader};
+use crate::node::identity::Identity;
+use crate::serve;
+
+/// The node gets on in this time.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// What the log names as the source meanwhile, and the status after an import that was killed. Nothing can
+/// connect to it.
+const HOST: &str = "an unfinished import";
+
+pub(super) struct OfflineNode {
+    node: Node,
+    disk: Disk,
+    answers: UnboundedReceiver<DiskInput>,
+    status: Option<Box<Status>>,
+    /// The connection that the node wants.
+    epoch: Option<Epoch>,
+    import: Option<Import>,
+    /// Chunks that the node was given, and has committed.
+    given: u64,
+    committed: u64,
+    failure: Option<String>,
+}
+
+impl OfflineNode {
+    /// The only member of a store that has nothing but what was imported.
+    pub(super) fn open(config: &Config, folder: &Folder) -> Result<OfflineNode, String> {
+        let identity = Identity::find(config, folder)?;
+        let mut given = serve::node_config(config, &identity);
+        let own = given.members.get(given.id).cloned();
+        given.members = Members::new(vec![
+            own.ok_or("this node begins a store: remove cluster.join")?,
+        ]);
+        given.limits = Limits::default();
+        let opened =
+            opening::open(&config.data, identity.server_uuid).map_err(|trouble| match trouble {
+                Trouble::Damaged(damage) => damage.to_string(),
+                Trouble::Failed(text) => text,
+            })?;
+        let applied = &opened.recovered.applied;
+        let has_source = applied
+            .catalog
+            .source
+            .as_ref()
+            .is_some_and(|source| source.host != HOST)
+            || applied.file.is_some() && applied.file_source != Some(Uuid::default());
+        if has_source || applied.members.iter().any(|member| member.id != given.id) {
+            let data = config.data.display();
+            return Err(format!(
+                "data = {data}: this store has a source or other nodes: take an empty folder"
+            ));
+        }
+        let (to, answers) = mpsc::unbounded_channel();
+        let reader = Reader::new(
+            opened.shelf.files.clone(),
+            Arc::new(Cache::new(0)),
+            to.clone(),
+        );
+        Ok(OfflineNode {
+            disk: Disk::start(opened.shelf, &reader, to),
+            node: Node::new(given, opened.recovered),
+            answers,
+            status: None,
+            epoch: None,
+            import: None,
+            given: 0,
+            committed: 0,
+            failure: None,
+        })
+    }
+
+    /// Has the node ask for binlog. Returns the file that the store ends in.
+    pub(super) async fn begin(&mut self, mut facts: SourceFacts) -> Result<Option<String>, String> {
+        self.until(|this| {
+            let status = this.status();
+            status.role == "leader"
+                && status.applied == status.last
+                && status.speaks == status.knows
+        })
+        .await?;
+        let status = self.status();
+        let stored = status.first_file.is_some().then_some(status.binlog.file);
+        if stored.is_some() {
+            let missing = facts.purged.minus(&status.executed);
+            if !missing.is_empty() {
+                return Err(format!(
+                    "between the store and these files, this is missing: {missing}"
+                ));
+            }
+            facts.executed = status.executed;
+        }
+        if status.source.host.is_none() {
+            self.set_source(Some(SourceDefinition {
+                host: HOST.to_owned(),
+                port: 0,
+                user: String::new(),
+                password: Sealed(Vec::new()),
+                start: Start::Earliest,
+                semi_sync: false,
+                compression: Default::default(),
+                encryption: Default::default(),
+            }));
+        }
+        self.until(|this| this.epoch.is_some()).await?;
+        let epoch = self.epoch.expect("it has come");
+        self.step(Input::Source(SourceInput::Established { epoch, facts }));
+        self.until(|this| this.import.is_some()).await?;
+        Ok(stored)
+    }
+
+    pub(super) fn import(&mut self) -> &mut Import {
+        self.import.as_mut().expect("it has begun")
+    }
+
+    /// Takes bytes of the file, and waits until there is room for more.
+    pub(super) async fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.import().take(bytes)?;
+        self.until(|this| this.import().wants_input()).await
+    }
+
+    /// Waits until all complete transactions are durable.
+    pub(super) async fn settle(&mut self) -> Result<(), String> {
+        self.until(|this| this.committed == this.given).await
+    }
+
+    /// Leaves the store without a source. Returns what it has.
+    pub(super) async fn end(mut self) -> Result<GtidSet, String> {
+        let settled = self.settle().await;
+        self.epoch = None;
+        self.set_source(None);
+        let left = self.until(|this| this.status().source.host.is_none()).await;
+        let executed = self.status().executed;
+        self.disk.stop().await;
+        settled.and(left).map(|()| executed)
+    }
+
+    fn set_source(&mut self, definition: Option<SourceDefinition>) {
+        self.step(Input::Admin(AdminInput::SetSource {
+            token: 0,
+            definition,
+        }));
+    }
+
+    fn status(&mut self) -> Status {
+        self.step(Input::Admin(AdminInput::Status { token: 0 }));
+        *self.status.take().expect("it is answered at once")
+    }
+
+    async fn until(&mut self, is_done: impl Fn(&mut OfflineNode) -> bool) -> Result<(), String> {
+        let began = Instant::now();
+        loop {
+            while let Some(epoch) = self.epoch
+                && let Some((seq, body)) = self.import.as_mut().and_then(Import::poll)
+            {
+                self.given = seq + 1;
+                self.step(Input::Source(SourceInput::Chunk { epoch, seq, body }));
+            }
+            if is_done(self) {
+                return Ok(());
+            }
+            if began.elapsed() > PATIENCE {
+                let disk = self.status().disk;
+                self.failure = Some(format!(
+                    "the log takes nothing more; its disk is {}",
+                    disk.state
+                ));
+            }
+            if let Some(text) = self.failure.clone() {
+                return Err(self.status().source.error.unwrap_or(text));
+            }
+            match timeout(Duration::from_millis(TICK_MS), self.answers.recv()).await {
+                Ok(Some(DiskInput::Damaged { text } | DiskInput::IndexFailed(text))) => {
+                    self.failure = Some(text)
+                }
+                Ok(Some(answer)) => self.step(Input::Disk(answer)),
+                Ok(None) => self.failure = Some("the disk does not answer".to_owned()),
+                Err(_) => {
+                    self.disk.tick();
+                    self.step(Input::Tick);
+                }
+            }
+        }
+    }
+
+    fn step(&mut self, input: Input) {
+        self.node.step(input);
+        while let Some(effect) = self.node.poll() {
+            match effect {
+                Effect::Disk(effect) => {
+                    let is_taken = self.disk.carry_out(effect);
+                    if !is_taken {
+                        self.failure = Some("a thread of the disk ended".to_owned());
+                    }
+                }
+                Effect::Admin(AdminEffect::Status { status, .. }) => self.status = Some(status),
+                Effect::Admin(AdminEffect::Refused { text, .. }) => self.failure = Some(text),
+                Effect::Source(SourceEffect::Connect { epoch, .. }) => self.epoch = Some(epoch),
+                Effect::Source(SourceEffect::Dump {
+                    epoch,
+                    executed,
+                    stored,
+                    ..
+                }) => {
+                    self.import = Some(Import::new(epoch, executed, stored));
+                }
+                Effect::Source(SourceEffect::Committed { seq, .. }) => {
+                    self.committed = seq + 1;
+                    self.import().committed(seq);
+                }
+                Effect::Source(SourceEffect::Disconnect { .. }) if self.epoch.is_some() => {
+                    self.failure = Some("the log does not take it".to_owned());
+                }
+                // There is nobody else to tell anything.
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! `kingbus convert`: `kingbus init` with the answers that a configuration of kingbus 0.8 has.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::terminal::note;
+use super::{InitArgs, old};
+use crate::cli::text_of;
+use crate::config::typed;
+use crate::secret::Secret;
+
+/// What `kingbus convert` is told.
+#[derive(Debug, Args)]
+pub struct ConvertArgs {
+    /// The configuration of any node of kingbus 0.8
+    #[arg(value_name = "OLD.YAML")]
+    old: PathBuf,
+    /// What the old node answers to GET /binlog/syncer/status: has the source and its account
+    #[arg(long, value_name = "FILE")]
+    syncer: Option<PathBuf>,
+    /// What the old node answers to GET /binlog/server/status: has the account for replicas
+    #[arg(long, value_name = "FILE")]
+    server: Option<PathBuf>,
+    #[command(flatten)]
+    init: InitArgs,
+}
+
+/// An answer of the old node.
+#[derive(Deserialize)]
+struct Answer<T> {
+    data: T,
+}
+
+#[derive(Deserialize)]
+struct Syncer {
+    mysql_addr: String,
+    mysql_user: String,
+    mysql_password: String,
+}
+
+#[derive(Deserialize)]
+struct Server {
+    user: String,
+    password: String,
+}
+
+impl ConvertArgs {
+    /// Takes what there is, and goes on as `kingbus init`. Error: one text for the user.
+    pub fn run(self) -> Result<(), String> {
+        let mut init = self.init;
+        let text = text_of(&self.old, "OLD.YAML")?;
+        let keys = old::parse(&text).map_err(|text| format!("{}: {text}", self.old.display()))?;
+        for (key, value) in &keys {
+            if let Some(said) = take(&mut init, key, value)? {
+                note(&format!("{key}: {said}\n"));
+            }
+        }
+        if let Some(file) = &self.syncer {
+            let old: Syncer = answer(file, "--syncer", "/binlog/syncer/status")?;
+            init.source.source.get_or_insert(old.mysql_addr);
+            init.source.source_user.get_or_insert(old.mysql_user);
+            init.source.known_password = Some(Secret::new(old.mysql_password));
+        }
+        if let Some(file) = &self.server {
+            let old: Server = answer(file, "--server", "/binlog/server/status")?;
+            init.ports.replicas_user.get_or_insert(old.user);
+            init.ports.known_password = Some(Secret::new(old.password));
+        }
+        if init.source.source.is_none() {
+            note(
+                "The source is not in this file: kingbus 0.8 was told of it by HTTP. Name it with --source, \
+                 or save what the old node answers to GET /binlog/syncer/status, and name that file with \
+                 --syncer.\n",
+            );
+        }
+        init.run()
+    }
+}
+
+/// Takes one key of the old configuration; returns what a person should know of it.
+fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, String> {
+    let said = match key {
+        "name" | "peer-url" => return Ok(None),
+        "initial-cluster" => {
+            let urls: Vec<&str> = value.split(',').map(url_of).collect();
+            if urls.len() > 1 && init.nodes.is_none() {
+                let hosts: Result<Vec<_>, _> = urls.into_iter().map(typed::host).collect();
+                let hosts = hosts.map_err(|text| format!("{key}: {text}"))?;
+                let hosts: Vec<String> = hosts.into_iter().map(|(host, _)| host).collect();
+                init.nodes = Some(hosts.join(","));
+            }
+            "the nodes are numbered in this order; their port is 7307, unless --nodes says another"
+                .to_owned()
+        }
+        "initial-cluster-state" => return Ok(None),
+        "data-dir" => {
+            let folder = format!("{}-new", value.trim_end_matches('/'));
+            let data = init.place.data.get_or_insert(PathBuf::from(folder));
+            format!(
+                "the old binlog cannot be read; the new one goes to {}",
+                data.display()
+            )
+        }
+        "reserve-data-size" => {
+            let size = value.parse::<u64>();
+            let size = size.map_err(|_| format!("{key}: `{value}` is no number of GiB"))?;
+            init.retain_bytes = Some(format!("{size}GiB"));
+            return Ok(None);
+        }
+        "admin-url" => {
+            let at = &init.ports.admin_listen;
+            format!("operators connect to {at}, with a token; --admin-listen names another address")
+        }
+        "metrics-addr" => "GET /metrics on the port for operators has the figures".to_owned(),
+        "heartbeat-interval" | "election-timeout" => "needs no setting any more".to_owned(),
+        "log-dir" => "the log goes to standard error".to_owned(),
+        "log-level" => format!("write level = \"{}\" in [log]", value.to_lowercase()),
+        _ => "not known, and left out".to_owned(),
+    };
+    Ok(Some(said))
+}
+
+/// The address in `name=http://host:port`.
+fn url_of(node: &str) -> &str {
+    let url = node.rsplit_once('=').map_or(node, |(_, url)| url).trim();
+    let url = url.rsplit_once("://").map_or(url, |(_, rest)| rest);
+    url.trim_end_matches('/')
+}
+
+fn answer<T: DeserializeOwned>(file: &Path, option: &str, route: &str) -> Result<T, String> {
+    let text = text_of(file, option)?;
+    // What cannot be read may hold a password: the error shows where, and not what.
+    let wrong = |error: serde_json::Error| {
+        format!(
+            "{option} {}: line {} is not what GET {route} answers",
+            file.display(),
+            error.line()
+        )
+    };
+    let answer: Answer<T> = serde_json::from_str(&text).map_err(wrong)?;
+    Ok(answer.data)
+}

@@ -1,0 +1,191 @@
+//! `kingbus init`: writes the configuration of a new node or cluster, after it has tried the source.
+
+pub mod check;
+mod cluster;
+mod convert;
+mod old;
+mod outcome;
+mod place;
+mod questions;
+mod replica;
+mod source_args;
+mod terminal;
+mod text;
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use self::cluster::Cluster;
+pub use self::convert::ConvertArgs;
+use self::outcome::Outcome;
+use self::place::PlaceArgs;
+use self::questions::Questions;
+use self::source_args::SourceArgs;
+use self::terminal::{Terminal, note};
+use self::text::{Account, Answers};
+use crate::cli::secret;
+use crate::config::ADMIN_DEFAULT;
+use crate::os;
+use crate::secret::{Keys, Secret};
+
+/// What `kingbus init` is told.
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    #[command(flatten)]
+    place: PlaceArgs,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// All nodes of a cluster, with commas; writes a file for each [default: this node is alone]
+    #[arg(long, value_name = "HOST,HOST,HOST")]
+    nodes: Option<String>,
+    #[command(flatten)]
+    ports: PortArgs,
+    /// Of an old configuration.
+    #[arg(skip)]
+    retain_bytes: Option<String>,
+}
+
+/// The ports of a new node.
+#[derive(Debug, Args)]
+struct PortArgs {
+    /// Where the node listens for replicas
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:3307")]
+    listen: String,
+    /// The account that replicas log in with, which kingbus makes [default: repl]
+    #[arg(long, value_name = "NAME")]
+    replicas_user: Option<String>,
+    /// File with that account's password; or KINGBUS_REPLICAS_PASSWORD in the environment [default: a new
+    /// one, which is printed]
+    #[arg(long, value_name = "FILE")]
+    replicas_password_file: Option<PathBuf>,
+    /// Where the node listens for operators
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = ADMIN_DEFAULT)]
+    admin_listen: String,
+    /// Of an old node, if no other is given.
+    #[arg(skip)]
+    known_password: Option<Secret>,
+}
+
+impl InitArgs {
+    /// Asks, tries, writes, and says what comes next. Error: one text for the user.
+    pub fn run(self) -> Result<(), String> {
+        let owner = self.place.owner()?;
+        let file = self.place.file(owner.as_ref())?;
+        let is_enough = self.source.source.is_some() && self.source.password()?.is_some();
+        let questions = Questions(if is_enough { None } else { Terminal::open() });
+        terminal::end_cleanly(questions.0.as_ref());
+        if questions.0.is_some() {
+            note("Enter takes what is in brackets. Ctrl-C ends this, and nothing is written.\n\n");
+        }
+
+        let nodes = questions.text(
+            self.nodes,
+            "--nodes",
+            "Nodes of a cluster, HOST,HOST,HOST; empty: this one alone",
+            Some(""),
+            cluster::parse,
+        )?;
+        let data = self.place.data(&questions, owner.as_ref())?;
+        let (account, made_password) = self.ports.account(&questions)?;
+        let source = self.source.source(&questions, None)?;
+        let mut outcome = Outcome {
+            file,
+            owner,
+            answers: Answers {
+                data,
+                retain_bytes: self.retain_bytes,
+                listen: self.ports.listen.trim().to_owned(),
+                account,
+                admin_listen: self.ports.admin_listen.trim().to_owned(),
+                source: Some(source),
+                cluster: (!nodes.is_empty()).then(|| Cluster {
+                    nodes,
+                    secret: new_secret::<32>(),
+                }),
+            },
+            made_password,
+        };
+        outcome.try_source(&self.source, &questions)?;
+        outcome.write()
+    }
+}
+
+impl PortArgs {
+    /// The account for replicas, and whether its password was made here.
+    fn account(&self, questions: &Questions) -> Result<(Account, bool), String> {
+        let user = questions.text(
+            self.replicas_user.clone(),
+            "--replicas-user",
+            "Account for replicas, which kingbus makes",
+            Some("repl"),
+            |text| Ok(text.to_owned()),
+        )?;
+        let given = secret(
+            self.replicas_password_file.as_ref(),
+            "--replicas-password-file",
+            "KINGBUS_REPLICAS_PASSWORD",
+        )?;
+        let given = given.or_else(|| self.known_password.clone());
+        let given = match (given, &questions.0) {
+            (None, Some(terminal)) => {
+                let answer = terminal.ask_hidden("Its password; empty: a new one")?;
+                Some(answer).filter(|answer| !answer.reveal().is_empty())
+            }
+            (given, _) => given,
+        };
+        let made = given.is_none();
+        let password = given.unwrap_or_else(new_secret::<16>);
+        Ok((Account { user, password }, made))
+    }
+}
+
+impl Outcome {
+    /// Tries the source until it can be followed, or a person has it written as it is.
+    fn try_source(&mut self, args: &SourceArgs, questions: &Questions) -> Result<(), String> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| format!("the runtime cannot be started: {error}"))?;
+        loop {
+            let config = self.read()?;
+            let Some(source) = config.source.filter(|_| !args.no_check) else {
+                return Ok(());
+            };
+            let keys = Keys::new(&Secret::new(""));
+            let definition = source.definition(&keys);
+            let text = match runtime.block_on(check::check(&definition, &keys)) {
+                Ok((found, _)) => {
+                    note(&format!("\n{found}"));
+                    return Ok(());
+                }
+                Err(text) => text,
+            };
+            let Some(terminal) = &questions.0 else {
+                return Err(format!(
+                    "{text}\nNothing is written. To write the configuration all the same: --no-check"
+                ));
+            };
+            note(&format!("\n{text}\n\n"));
+            let question = "Try again (t), change the answers (c), or write it all the same (w)?";
+            let choice = terminal.ask(question, Some("t"), |text| match text {
+                "t" | "c" | "w" => Ok(text.to_owned()),
+                _ => Err("t, c or w".to_owned()),
+            })?;
+            match choice.as_str() {
+                "w" => return Ok(()),
+                "c" => {
+                    let before = self.answers.source.take();
+                    self.answers.source = Some(args.source(questions, before.as_ref())?);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Random bytes as hexadecimal digits.
+fn new_secret<const BYTES: usize>() -> Secret {
+    let digits = (0..BYTES).map(|_| format!("{:02x}", os::random::<u8>()));
+    Secret::new(digits.collect::<String>())
+}

@@ -1,0 +1,183 @@
+//! Reads the whole log of a node that does not run, and holds the index against it.
+
+use std::collections::VecDeque;
+
+use kingbus_core::archive::Oldest;
+use kingbus_core::base::types::Index as LogIndex;
+use kingbus_core::binlog::event::{Checksum, parse_previous_gtids};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::state::index::{BinlogFile, IndexOp, Row};
+
+use crate::cli::progress::Progress;
+use crate::config::Config;
+use crate::disk::data_dir::Folder;
+use crate::disk::files::{Files, read_at};
+use crate::disk::index::{Index, IndexError};
+use crate::disk::open::read_log;
+use crate::disk::{index_folder, log_folder};
+use crate::node::identity::Identity;
+
+/// Rows that are read from the index at once.
+const ROWS_MAX: usize = 4096;
+
+/// Returns what is wrong, and where the binlog begins if the log could be read.
+pub(crate) fn inspect(
+    config: &Config,
+    bytes_s_max: Option<u64>,
+) -> Result<(Vec<String>, Option<Oldest>), String> {
+    let (log, index) = (log_folder(&config.data), index_folder(&config.data));
+    let failed = |error: std::io::Error| format!("{}: {error}", log.display());
+    log.metadata().map_err(failed)?;
+    let folder = Folder::open(&config.data)?;
+    let cluster = Identity::find(config, &folder)?.server_uuid;
+    let files = Files::open(&log).map_err(failed)?;
+    let segments = files.list().map_err(failed)?;
+    let mut progress = Progress::new(segments.values().sum(), bytes_s_max);
+    // An index that is missing is no damage.
+    let mut compared = index
+        .exists()
+        .then(|| Index::open(&index).and_then(Comparison::new))
+        .transpose();
+    let (mut wrong, mut executed) = (Vec::new(), None);
+    let read = read_log(&files, &segments, cluster, (None, &[]), &mut |ops| {
+        for op in ops {
+            if let Ok(Some(comparison)) = &mut compared
+                && let Err(error) = comparison.take(&op)
+            {
+                compared = Err(error);
+            }
+            match op {
+                IndexOp::Row(row) => progress.add("the log", row.span.len as usize),
+                IndexOp::Checkpoint(state) => executed = Some(state.applied.executed),
+                IndexOp::File(file) => {
+                    wrong.extend(executed.as_ref().and_then(|had| gap(&files, &file, had)))
+                }
+                IndexOp::Forget(_) => {}
+            }
+        }
+    });
+    let last = compared
+        .as_ref()
+        .ok()
+        .and_then(|known| known.as_ref()?.last.as_ref());
+    let applied = match read.and_then(|recovery| recovery.finish(last)) {
+        Ok(recovered) => recovered.applied,
+        Err(damage) => {
+            wrong.push(format!(
+                "{}: {damage}",
+                files.path(damage.segment).display()
+            ));
+            return Ok((wrong, None));
+        }
+    };
+    progress.say(&format!(
+        "{}: all records are right, up to entry {}",
+        log.display(),
+        applied.index
+    ))?;
+    let differs = match compared {
+        Err(error) => Some(error.to_string()),
+        Ok(known) => {
+            let entry = known
+                .and_then(|known| known.differs)
+                .filter(|entry| *entry >= applied.first());
+            entry.map(|entry| format!("it differs from the log at entry {entry}"))
+        }
+    };
+    let advice = "Delete this folder: the next start makes it anew";
+    wrong.extend(differs.map(|text| format!("{}: {text}. {advice}", index.display())));
+    Ok((
+        wrong,
+        Some(Oldest {
+            scn: applied.first_scn(),
+            purged: applied.purged,
+            file: applied.first_file,
+        }),
+    ))
+}
+
+/// What the head of a file names, and the store did not have before it.
+fn gap(files: &Files, file: &BinlogFile, had: &GtidSet) -> Option<String> {
+    let body = read_at(
+        &*files.get(file.span.segment).ok()?,
+        file.span.offset,
+        file.span.len as usize,
+    )
+    .ok()?;
+    let checksum = if file.checksum {
+        Checksum::Crc32
+    } else {
+        Checksum::None
+    };
+    let missing = parse_previous_gtids(file.header_in(&body).1, checksum)
+        .ok()?
+        .minus(had);
+    (!missing.is_empty()).then(|| {
+        format!(
+            "{}: these transactions are missing before it: {missing}",
+            file.name
+        )
+    })
+}
+
+/// The index that is there, beside the one that the log would make.
+struct Comparison {
+    index: Index,
+    /// The index may end before the log does.
+    last: Option<Row>,
+    rows: VecDeque<Row>,
+    /// The last entry that differs. The log may have purged entries that the index has forgotten.
+    differs: Option<LogIndex>,
+}
+
+impl Comparison {
+    fn new(index: Index) -> Result<Comparison, IndexError> {
+        Ok(Comparison {
+            last: index.last_row()?,
+            index,
+            rows: VecDeque::new(),
+            differs: None,
+        })
+    }
+
+    fn take(&mut self, op: &IndexOp) -> Result<(), IndexError> {
+        let end = self
+            .last
+            .as_ref()
+            .map_or(LogIndex(0), |last| last.index.next());
+        let (entry, is_same) = match op {
+            IndexOp::Row(row) => {
+                if self.rows.is_empty() {
+                    self.rows = self.index.rows(row.index, end, ROWS_MAX)?.into();
+                }
+                (
+                    row.index,
+                    self.rows
+                        .pop_front_if(|known| known.index <= row.index)
+                        .as_ref()
+                        == Some(row),
+                )
+            }
+            IndexOp::File(file) => (
+                file.first,
+                self.index.file(file.first)?.as_ref() == Some(file),
+            ),
+            IndexOp::Checkpoint(state) => {
+                let (entry, executed) = (state.applied.index, &state.applied.executed);
+                let known = self
+                    .index
+                    .checkpoint(entry)?
+                    .filter(|known| known.applied.index == entry);
+                (
+                    entry,
+                    known.is_none_or(|known| known.applied.executed == *executed),
+                )
+            }
+            IndexOp::Forget(_) => return Ok(()),
+        };
+        if !is_same && entry < end {
+            self.differs = Some(entry);
+        }
+        Ok(())
+    }
+}

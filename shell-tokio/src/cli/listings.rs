@@ -1,0 +1,110 @@
+//! `kingbus binlogs` and `replicas`: what is in the store, and who reads it.
+
+use clap::Args;
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::Coordinate;
+use serde::de::DeserializeOwned;
+
+use super::client::{Client, Method, encoded};
+use super::node_args::NodeArgs;
+use super::status_text::table;
+use super::{pretty, say};
+use crate::http::v1::{Binlog, Replica, all_replicas};
+
+/// Which node, and how it is shown.
+#[derive(Debug, Args)]
+pub(super) struct LookArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// As JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl LookArgs {
+    /// Asks for something, and shows it by `text` unless it is to be JSON.
+    fn show<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        text: impl FnOnce(T) -> String,
+    ) -> Result<(), String> {
+        let value = self.node.client()?.ask(Method::Get, path)?;
+        if self.json {
+            return say(&pretty(&value));
+        }
+        let read = serde_json::from_value(value);
+        let read =
+            read.map_err(|error| format!("an answer of another version ({error}): use --json"));
+        say(&text(read?))
+    }
+
+    pub(super) fn binlogs(&self) -> Result<(), String> {
+        self.show("/v1/binlogs", |all: Vec<Binlog>| {
+            let rows = all.into_iter().map(|one| {
+                let committed = one.last_commit.unwrap_or_default();
+                let seconds = committed.split('.').next().unwrap_or_default().to_owned();
+                let gtids = one.gtids.to_string().replace('\n', "");
+                [one.name, one.bytes.to_string(), seconds, gtids]
+            });
+            table(
+                ["FILE", "BYTES", "LAST COMMIT (UTC)", "GTIDS"],
+                &rows.collect::<Vec<_>>(),
+            )
+        })
+    }
+
+    pub(super) fn replicas(&self) -> Result<(), String> {
+        // Nodes of version 0.1 know this request, too.
+        if self.json {
+            return self.show("/v1/replicas", |_: serde_json::Value| String::new());
+        }
+        self.show("/status", |status: Status| {
+            let rows = all_replicas(&status)
+                .into_iter()
+                .map(|Replica { node, report }| {
+                    let place = |at: Option<Coordinate>| {
+                        at.map_or_else(String::new, |at| format!("{}:{}", at.file, at.position))
+                    };
+                    [
+                        node.to_string(),
+                        report.client,
+                        report.server_id.to_string(),
+                        report.state,
+                        format!("{:.1} s", report.behind_ms as f64 / 1e3),
+                        report
+                            .lacks
+                            .map_or_else(|| "?".to_owned(), |gtids| gtids.count().to_string()),
+                        place(report.sent),
+                        place(report.acknowledged),
+                    ]
+                });
+            let heads = [
+                "NODE",
+                "CLIENT",
+                "SERVER ID",
+                "STATE",
+                "BEHIND",
+                "LACKS",
+                "SENT",
+                "ACKNOWLEDGED",
+            ];
+            table(heads, &rows.collect::<Vec<_>>())
+        })
+    }
+}
+
+/// Waits until something that was begun at a node is over. Error: why it failed, and what to do.
+pub fn over(client: &Client, begun: &serde_json::Value) -> Result<String, String> {
+    let id = begun["id"].as_str().ok_or("the node did not begin it")?;
+    let path = format!("/v1/operations/{}", encoded(id));
+    loop {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        let now = client.ask(Method::Get, &path)?;
+        let text = now["text"].as_str().unwrap_or_default().to_owned();
+        match now["state"].as_str() {
+            Some("running") => {}
+            Some("done") => return Ok(text),
+            Some(_) | None => return Err(text),
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! `kingbus members`: which nodes belong to the cluster.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use kingbus_core::api::status::{MemberStatus, Status};
+use kingbus_core::base::version::Version;
+
+use super::client::{Client, Method, note};
+use super::node_args::NodeArgs;
+use super::{pretty, say, status_text as show};
+use crate::http::Change;
+
+/// A node that catches up is looked at so often.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// A node that runs says how it is in this time.
+const HEARD_MAX: Duration = Duration::from_secs(10);
+
+/// Times that a change is tried again because the leader has made one itself.
+const OVERTAKEN_MAX: u32 = 5;
+
+/// A leader gives a new number to a node that it misses in this time.
+const RENUMBERED_MAX: Duration = Duration::from_secs(30);
+
+/// What is done with members.
+#[derive(Debug, Subcommand)]
+pub enum MembersCommand {
+    /// List the members
+    List {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// As JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Add a node as a learner: it gets the log and serves replicas, and has no vote
+    Add {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Its cluster.id
+        id: u64,
+        /// Where other nodes reach it
+        address: String,
+        /// Have the leader make it a voter when it has caught up, and wait for that
+        #[arg(long)]
+        voter: bool,
+    },
+    /// Make learners that have caught up voters
+    Promote {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Their numbers
+        #[arg(required = true)]
+        ids: Vec<u64>,
+        /// Remove this node in the same step; may be repeated
+        #[arg(long, value_name = "ID")]
+        remove: Vec<u64>,
+    },
+    /// Make voters learners
+    Demote {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Their numbers
+        #[arg(required = true)]
+        ids: Vec<u64>,
+    },
+    /// Remove nodes from the cluster
+    Remove {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Their numbers
+        #[arg(required = true)]
+        ids: Vec<u64>,
+    },
+    /// Put a new node in the place of another one: adds it, waits until it has caught up, then removes the
+    /// old one
+    Replace {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// The node that goes
+        old: u64,
+        /// The `cluster.id` of the new one, which runs already
+        new: u64,
+        /// Where other nodes reach the new one
+        address: String,
+    },
+    /// Bring back this node after its disk was replaced: it takes a new number, gets the log, and votes again
+    Rejoin {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+}
+
+impl MembersCommand {
+    /// Does it. Error: one text for the user.
+    pub fn run(self) -> Result<(), String> {
+        let (node, changes) = match self {
+            MembersCommand::List { node, json } => {
+                let value = node.client()?.ask(Method::Get, "/members")?;
+                if json {
+                    return say(&pretty(&value));
+                }
+                let members: Vec<MemberStatus> = serde_json::from_value(value)
+                    .map_err(|error| format!("members of another version ({error}): use --json"))?;
+                return say(&members.iter().map(show::member).collect::<String>());
+            }
+            MembersCommand::Replace {
+                node,
+                old,
+                new,
+                address,
+            } => return replace(&node.client()?, old, new, address),
+            MembersCommand::Rejoin { node } => return rejoin(&node.client()?),
+            MembersCommand::Add {
+                node,
+                id,
+                address,
+                voter: true,
+            } => return add_voter(&node.client()?, id, address),
+            MembersCommand::Add {
+                node, id, address, ..
+            } => (node, vec![add(id, address, false)]),
+            MembersCommand::Promote { node, ids, remove } => {
+                let promoted = ids.into_iter().map(Change::Promote);
+                let removed = remove.into_iter().map(Change::Remove);
+                (node, promoted.chain(removed).collect())
+            }
+            MembersCommand::Demote { node, ids } => {
+                (node, ids.into_iter().map(Change::Demote).collect())
+            }
+            MembersCommand::Remove { node, ids } => {
+                (node, ids.into_iter().map(Change::Remove).collect())
+            }
+        };
+        change(&node.client()?, changes)?;
+        say("done: a majority of the voters knows it\n")
+    }
+}
+
+fn add(node: u64, address: String, voter: bool) -> Change {
+    Change::Add {
+        node,
+        address,
+        voter,
+    }
+}
+
+fn change(client: &Client, changes: Vec<Change>) -> Result<(), String> {
+    let body = serde_json::to_value(changes).expect("changes are always encodable");
+    client.ask(Method::Post(body), "/members").map(drop)
+}
+
+fn members(client: &Client) -> Result<Vec<MemberStatus>, String> {
+    let value = client.ask(Method::Get, "/members")?;
+    serde_json::from_value(value).map_err(|error| format!("members of another version ({error})"))
+}
+
+fn find(members: &[MemberStatus], id: u64) -> Option<&MemberStatus> {
+    members.iter().find(|member| member.node == id)
+}
+
+fn is_to_vote(member: &MemberStatus) -> bool {
+    member.role == "voter" || member.becomes_voter
+}
+
+/// Goes on where an earlier try ended.
+fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
+    let before = members(client)?;
+    let speaks = client.ask(Method::Get, "/status")?["speaks"].as_u64();
+    let by_itself = match find(&before, id) {
+        Some(member) => is_to_vote(member),
+        None => speaks >= Some(Version::SECOND.0.into()),
+    };
+    add_missing(client, &before, id, add(id, address, by_itself))?;
+    if !by_itself {
+        note("only this command promotes the node: if it is interrupted, run it again");
+    }
+    when_caught_up(client, |members| match find(members, id) {
+        Some(member) if member.role == "voter" => Ok(Vec::new()),
+        Some(member) if by_itself && !is_to_vote(member) => Err(format!(
+            "node {id} was demoted meanwhile, and stays a learner"
+        )),
+        Some(_) | None => Ok(vec![Change::Promote(id)]),
+    })?;
+    say(&format!("done: node {id} is a voter\n"))
+}
+
+/// Goes on where an earlier try ended.
+fn replace(client: &Client, old: u64, new: u64, address: String) -> Result<(), String> {
+    let before = members(client)?;
+    let Some(leaves) = find(&before, old) else {
+        return Err(format!(
+            "node {old} is not a member: nothing is to be replaced"
+        ));
+    };
+    add_missing(client, &before, new, add(new, address, false))?;
+    when_caught_up(client, |members| {
+        let votes = find(members, new).is_some_and(|member| member.role == "voter");
+        let promoted = (is_to_vote(leaves) && !votes).then_some(Change::Promote(new));
+        Ok(promoted.into_iter().chain([Change::Remove(old)]).collect())
+    })?;
+    say(&format!(
+        "done: node {new} is there in the place of node {old}, which can be stopped\n"
+    ))
+}
+
+/// Waits until the node has its new number. It does the rest by itself.
+fn rejoin(client: &Client) -> Result<(), String> {
+    let (old, begun) = (client.get::<Status>("/status")?.node, Instant::now());
+    client.ask(Method::Post(serde_json::json!({})), "/v1/rejoin")?;
+    while begun.elapsed() < RENUMBERED_MAX {
+        sleep(PAUSE);
+        // It does not answer while it starts again.
+        if let Ok(Status { node, .. }) = client.get("/status")
+            && node != old
+        {
+            return say(&format!(
+                "done: node {old} is node {node} now. It gets the log and checks it; a former voter then \
+                 votes again. `kingbus status` shows how far it is\n"
+            ));
+        }
+    }
+    Err(format!(
+        "no leader has called for node {old} yet, and it goes on waiting. It must still be a member, at the \
+         same address, and a majority of the voters must run without it: look at `kingbus status` on \
+         another node"
+    ))
+}
+
+fn add_missing(
+    client: &Client,
+    members: &[MemberStatus],
+    id: u64,
+    add: Change,
+) -> Result<(), String> {
+    if find(members, id).is_some() {
+        return Ok(());
+    }
+    change(client, vec![add])?;
+    note(&format!("node {id} is added, and gets the log"));
+    Ok(())
+}
+
+/// Makes the changes that the members still lack, which have to wait for a new node. Says what that lacks
+/// meanwhile.
+fn when_caught_up(
+    client: &Client,
+    lacking: impl Fn(&[MemberStatus]) -> Result<Vec<Change>, String>,
+) -> Result<(), String> {
+    let (begun, mut told, mut overtaken) = (Instant::now(), String::new(), 0);
+    loop {
+        let changes = lacking(&members(client)?)?;
+        if changes.is_empty() {
+            return Ok(());
+        }
+        match change(client, changes) {
+            Ok(()) => return Ok(()),
+            Err(text)
+                if overtaken < OVERTAKEN_MAX
+                    && (text.contains("is running") || text.contains("is a voter already")) =>
+            {
+                overtaken += 1;
+            }
+            // It has not caught up, or was not heard of yet.
+            Err(text)
+                if text.contains("promote it when it has caught up")
+                    || (text.contains("is not heard of") && begun.elapsed() < HEARD_MAX) =>
+            {
+                if text != told {
+                    // The advice is for an operator who does not wait.
+                    note(text.split_once("; ").map_or(&text, |(lacks, _)| lacks));
+                }
+                told = text;
+            }
+            Err(text) => return Err(text),
+        }
+        sleep(PAUSE);
+    }
+}

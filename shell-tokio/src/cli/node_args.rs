@@ -1,0 +1,95 @@
+//! Which node the command line asks, on which way, and with which token.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::client::{Client, Encryption, note};
+use super::{local_node as own_node, secret, text_of};
+use crate::config::ADMIN_DEFAULT;
+use crate::http::cross_site as web;
+
+/// Which node to ask.
+#[derive(Debug, Args)]
+pub struct NodeArgs {
+    /// The node's admin.listen; after https:// nothing is sent there without encryption [default: that of
+    /// the configuration on this machine, or 127.0.0.1:9306]
+    #[arg(long, value_name = "ADDRESS", env = "KINGBUS_ADMIN")]
+    admin: Option<String>,
+    /// File with the node's admin.token; or KINGBUS_ADMIN_TOKEN in the environment [default: that of the
+    /// configuration, for its own address]
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// File with the authority that the node's certificate has to come from: ca.pem in the data folder of
+    /// each node, unless admin.ssl_cert is set
+    #[arg(long, value_name = "FILE", env = "KINGBUS_ADMIN_CA")]
+    ca: Option<PathBuf>,
+    /// Configuration of a node on this machine [default: kingbus.toml, here or in /etc/kingbus]
+    #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
+    config: Option<PathBuf>,
+}
+
+impl NodeArgs {
+    /// The configuration of the node on this machine.
+    pub(super) fn config(&self) -> PathBuf {
+        self.config.clone().unwrap_or_else(own_node::place)
+    }
+
+    /// The way to the node. Error: what is wrong with the arguments.
+    pub fn client(&self) -> Result<Client, String> {
+        let (scheme, named) = match self.admin.as_deref().map(|named| named.split_once("://")) {
+            Some(Some((scheme, named))) => (Some(scheme), Some(named)),
+            Some(None) => (None, self.admin.as_deref()),
+            None => (None, None),
+        };
+        let named = named.map(|named| named.trim_end_matches('/'));
+        // Who names a node need not hear of configurations that are not used.
+        let say = |text: &str| {
+            if named.is_none() {
+                note(text);
+            }
+        };
+        let own = own_node::find(self.config.as_deref(), say)?;
+        // A token that is found goes to the address beside it and nowhere else.
+        let own = own.filter(|own| named.is_none_or(|named| own_node::is_at(own.address, named)));
+        let at = match (&own, named) {
+            (Some(own), _) => own.address.to_string(),
+            (None, Some(named)) => named.to_owned(),
+            (None, None) => ADMIN_DEFAULT.to_owned(),
+        };
+        let ca = self.ca.as_ref().map(|file| text_of(file, "--ca"));
+        let ca = ca.transpose()?;
+        let encryption = match scheme {
+            Some("https") => Encryption::Always,
+            Some("http") if ca.is_some() => {
+                let text =
+                    "--ca: nothing is encrypted with http://: write https://, or leave out --ca";
+                return Err(text.to_owned());
+            }
+            Some("http") => Encryption::Never,
+            Some(other) => {
+                return Err(format!(
+                    "--admin: `{other}://` is neither http:// nor https://"
+                ));
+            }
+            None if ca.is_some() || own.as_ref().is_some_and(|own| own.requires_tls) => {
+                Encryption::Always
+            }
+            None if web::is_loopback(&at) => Encryption::Never,
+            None => Encryption::IfPossible,
+        };
+        let given = secret(
+            self.token_file.as_ref(),
+            "--token-file",
+            "KINGBUS_ADMIN_TOKEN",
+        )?;
+        let found = own.map_or(Ok(None), |own| own.token);
+        let (token, trouble) = match (given, found) {
+            (Some(given), _) => (Some(given), None),
+            (None, Ok(found)) => (found, None),
+            (None, Err(trouble)) => (None, Some(trouble)),
+        };
+        let address = named.map_or_else(|| at.clone(), str::to_owned);
+        Client::new(address, at, encryption, ca.as_deref(), token, trouble)
+    }
+}

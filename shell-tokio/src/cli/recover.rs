@@ -1,0 +1,209 @@
+//! `kingbus recover`: one node goes on alone after most voters are lost for good.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use kingbus_core::base::types::{DiskId, Index, Term};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::state::index::Checkpoint;
+use kingbus_core::node::go_on_alone;
+use kingbus_core::node::port::{DiskEffect, DiskInput};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::cli::say;
+use crate::cli::status_text::table;
+use crate::config::Config;
+use crate::disk::data_dir::Folder;
+use crate::disk::open::{self as opening, Opened, Trouble};
+use crate::disk::{Cache, Disk, Reader, log_folder};
+use crate::node::identity::Identity;
+use crate::os::{self, timestamp as moment};
+use crate::serve::{self, logging as log_lines};
+
+/// The disk takes the records in this time.
+const WRITTEN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Which node, and what else is left of the cluster.
+#[derive(Debug, Args)]
+pub struct RecoverArgs {
+    /// The configuration of the node that is to go on
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// Data folders of other nodes, or copies of them, to compare with
+    #[arg(value_name = "FOLDER")]
+    others: Vec<PathBuf>,
+    /// Begin a cluster of this node alone, with the binlog that it has. The other nodes of before cannot
+    /// come back
+    #[arg(long)]
+    begin: bool,
+}
+
+/// What is in a data folder.
+struct Found {
+    folder: PathBuf,
+    /// Of the last entry.
+    last: (Term, Index),
+    executed: GtidSet,
+    /// Where the binlog ends.
+    binlog: String,
+    /// The last transaction, as far as that is known.
+    commit: Option<String>,
+}
+
+impl RecoverArgs {
+    /// Does it. Error: one text for the user.
+    pub fn run(&self) -> Result<(), String> {
+        let config = Config::load(&self.config).map_err(|error| error.to_string())?;
+        log_lines::start(&config.log);
+        let folder = Folder::open(&config.data)?;
+        let identity = Identity::find(&config, &folder)?;
+        let uuid = identity.server_uuid;
+        let open = |path: &Path| match opening::open(path, uuid) {
+            Ok(opened) => Ok(opened),
+            Err(Trouble::Damaged(damage)) => Err(format!("{}: {damage}", path.display())),
+            Err(Trouble::Failed(text)) => Err(text),
+        };
+        let own = found(&config.data, &open(&config.data)?);
+        let mut all = vec![own];
+        for other in &self.others {
+            if !log_folder(other).is_dir() {
+                return Err(format!("{}: no data folder of kingbus", other.display()));
+            }
+            let _locked = Folder::open(other)?;
+            all.push(found(other, &open(other)?));
+        }
+        say(&shown(&all))?;
+        let best = all.iter().max_by_key(|found| found.last);
+        let best = best.expect("the node's own is there");
+        if best.last > all[0].last {
+            return Err(format!(
+                "{} has more: go on with that node, or copy its data folder here",
+                best.folder.display()
+            ));
+        }
+        say(&missing(&all[0]))?;
+        if !self.begin {
+            return say("No log was changed. With --begin, this node goes on alone\n");
+        }
+        let opened = open(&config.data)?;
+        if opened.recovered.disk.is_none() {
+            return Err(format!(
+                "{}: there is no log to go on with",
+                config.data.display()
+            ));
+        }
+        let founder = loop {
+            if let Some(founder) = DiskId::new(os::random()) {
+                break founder;
+            }
+        };
+        let node_config = serve::node_config(&config, &identity);
+        let runtime = tokio::runtime::Runtime::new();
+        let runtime = runtime.map_err(|error| format!("the runtime cannot be started: {error}"))?;
+        let effects = go_on_alone(&node_config, &opened.recovered, founder);
+        runtime.block_on(write(opened, effects))?;
+        say(
+            "done: start this node. Add others with `kingbus members add`, each with a new number and an \
+             empty data folder\n",
+        )
+    }
+}
+
+fn found(folder: &Path, opened: &Opened) -> Found {
+    let recovered = &opened.recovered;
+    // A node that goes on alone commits all that it has.
+    let mut applied = recovered.applied.clone();
+    for meta in &recovered.metas {
+        applied.apply(&mut meta.clone());
+    }
+    let terms = Checkpoint {
+        applied: recovered.applied.clone(),
+        segment: recovered.first_segment,
+        offset: 0,
+        terms: recovered.terms.clone(),
+    };
+    let term = recovered
+        .terms
+        .last()
+        .map_or(terms.term(), |(_, term)| *term);
+    let file = applied.file.as_ref().map(|file| file.name.clone());
+    Found {
+        folder: folder.to_owned(),
+        last: (term, applied.index),
+        executed: applied.executed.clone(),
+        binlog: file.map_or_else(
+            || "none".to_owned(),
+            |file| format!("{file}:{}", applied.complete_position()),
+        ),
+        commit: applied.last.map(|last| {
+            let at = moment::text(last.committed_us);
+            format!("{} of {at}", last.gtid)
+        }),
+    }
+}
+
+fn shown(all: &[Found]) -> String {
+    let rows = all.iter().map(|found| {
+        let (term, index) = found.last;
+        [
+            found.folder.display().to_string(),
+            format!("{index} of term {term}"),
+            found.executed.count().to_string(),
+            found.binlog.clone(),
+        ]
+    });
+    let heads = ["FOLDER", "LAST ENTRY", "TRANSACTIONS", "BINLOG UP TO"];
+    table(heads, &rows.collect::<Vec<_>>())
+}
+
+/// What nobody can know from these folders.
+fn missing(own: &Found) -> String {
+    let last = match &own.commit {
+        Some(last) => format!(
+            "This node has {}\nIts last transaction is {last}. ",
+            own.executed
+        ),
+        None => String::new(),
+    };
+    format!(
+        "{last}What the source committed later may have been on other nodes alone. If the source runs, it is \
+         fetched again; if not, it is lost\n"
+    )
+}
+
+/// Carries out the effects, each behind a durable one.
+async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
+    let (answers, mut answered) = mpsc::unbounded_channel();
+    let reader = Reader::new(
+        opened.shelf.files.clone(),
+        Arc::new(Cache::new(0)),
+        answers.clone(),
+    );
+    let mut disk = Disk::start(opened.shelf, &reader, answers);
+    let writing = async {
+        for effect in effects {
+            let mut waits = matches!(effect, DiskEffect::Write { .. });
+            disk.carry_out(effect);
+            while waits {
+                match answered.recv().await {
+                    Some(DiskInput::Written { .. }) => waits = false,
+                    Some(DiskInput::Full(true)) => return Err("the disk is full".to_owned()),
+                    Some(DiskInput::Damaged { text } | DiskInput::IndexFailed(text)) => {
+                        return Err(text);
+                    }
+                    None => return Err("the disk does not answer".to_owned()),
+                    Some(_) => {}
+                }
+            }
+        }
+        Ok(())
+    };
+    let written = timeout(WRITTEN_TIMEOUT, writing).await;
+    let written = written.unwrap_or_else(|_| Err("the disk is too slow".to_owned()));
+    written.map_err(|text| format!("{text}: see to that, and run this again"))?;
+    disk.stop().await;
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! The binlog files that the command line can get through a node: those of the archive, then its own.
+
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::source::number;
+
+use super::client::{Client, encoded};
+use crate::http::files::ArchivedFile;
+use crate::http::v1::Binlog;
+
+/// One copy of a file.
+pub(super) struct RemoteFile {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    pub(super) before: GtidSet,
+    pub(super) gtids: GtidSet,
+    /// What is missing behind it.
+    pub(super) gap: GtidSet,
+    /// What the manifest says. None: this is the node's own copy.
+    pub(super) sha256: Option<String>,
+}
+
+impl RemoteFile {
+    /// Those of the node, the last of which still grows.
+    pub(super) fn own(client: &Client) -> Result<Vec<RemoteFile>, String> {
+        let files: Vec<Binlog> = client.get("/v1/binlogs")?;
+        // A purge in between adds files of the list.
+        let mut had = client.get::<Status>("/status")?.purged;
+        files.iter().for_each(|file| had.subtract(&file.gtids));
+        let all = files.into_iter().map(
+            |Binlog {
+                 name, bytes, gtids, ..
+             }| {
+                let before = had.clone();
+                had.union(&gtids);
+                RemoteFile {
+                    name,
+                    bytes,
+                    before,
+                    gtids,
+                    gap: GtidSet::new(),
+                    sha256: None,
+                }
+            },
+        );
+        Ok(all.collect())
+    }
+
+    /// Those of the archive.
+    pub(super) fn archived(client: &Client) -> Result<Vec<RemoteFile>, String> {
+        let files: Vec<ArchivedFile> = client.get("/v1/archive/files")?;
+        let all = files.into_iter().map(
+            |ArchivedFile {
+                 name,
+                 bytes,
+                 sha256,
+                 before,
+                 gtids,
+                 gap,
+                 ..
+             }| {
+                RemoteFile {
+                    name,
+                    bytes,
+                    before,
+                    gtids,
+                    gap,
+                    sha256: Some(sha256),
+                }
+            },
+        );
+        Ok(all.collect())
+    }
+
+    /// Those of the archive that come before the node's own.
+    pub(super) fn older(client: &Client, own: &[RemoteFile]) -> Result<Vec<RemoteFile>, String> {
+        let Some(first) = own.first().filter(|first| !first.before.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let mut all = RemoteFile::archived(client)?;
+        all.retain(|file| {
+            number(&file.name) < number(&first.name) && first.before.contains_set(&file.gtids)
+        });
+        Ok(all)
+    }
+
+    /// Hands on its bytes. Error: its name, and what is wrong.
+    pub(super) fn read(
+        &self,
+        client: &Client,
+        each: impl FnMut(&[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let folder = if self.sha256.is_some() {
+            "/v1/archive/files"
+        } else {
+            "/v1/binlogs"
+        };
+        let read = client.download(&format!("{folder}/{}", encoded(&self.name)), each);
+        read.map_err(|text| self.with_name(&text))
+    }
+
+    pub(super) fn with_name(&self, text: &str) -> String {
+        let place = if self.sha256.is_some() {
+            " in the archive"
+        } else {
+            ""
+        };
+        format!("{}{place}: {text}", self.name)
+    }
+}

@@ -1,0 +1,129 @@
+//! `kingbus status`: once, again and again, or as an exit code.
+
+use std::io::IsTerminal as _;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use kingbus_core::api::finding::Urgency;
+
+use super::client::{Client, Method, note};
+use super::node_args::NodeArgs;
+use super::{pretty, say, status_text as show};
+use crate::http::NodeStatus;
+use crate::http::v1::source_after;
+
+/// Time between two looks.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// A new source is waited for so long, and looked at so often.
+const FOLLOWED_MAX: Duration = Duration::from_secs(10);
+const FOLLOWED_PAUSE: Duration = Duration::from_millis(300);
+
+/// Exit codes of `--check`.
+const FOUND: u8 = 1;
+const NO_ANSWER: u8 = 2;
+
+/// Moves to the upper left corner, and wipes what is below it.
+const WIPE: &str = "\x1b[H\x1b[J";
+
+/// What `kingbus status` is told.
+#[derive(Debug, Args)]
+pub(super) struct StatusArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// All there is, as JSON
+    #[arg(long)]
+    json: bool,
+    /// Only what is wrong, for scripts: ends with 0 if nothing is, 1 if something is, 2 without an answer.
+    /// Notices do not count
+    #[arg(long, conflicts_with = "json")]
+    check: bool,
+    /// Show it again every other second
+    #[arg(long, conflicts_with_all = ["json", "check"])]
+    watch: bool,
+}
+
+impl StatusArgs {
+    /// Does it. Returns the exit code.
+    pub(super) fn run(self) -> Result<u8, String> {
+        if self.check {
+            return Ok(self.checked());
+        }
+        let client = self.node.client()?;
+        if self.json {
+            return say(&pretty(&client.ask(Method::Get, "/status")?)).map(|()| 0);
+        }
+        let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+        if !self.watch {
+            return say(&show::status(&asked(&client)?, colours)).map(|()| 0);
+        }
+        loop {
+            // A node that does not answer may do so again.
+            let text = asked(&client).map(|status| show::status(&status, colours));
+            let text = text.unwrap_or_else(|error| error + "\n");
+            let wipe = if colours { WIPE } else { "\n" };
+            say(&format!("{wipe}{text}"))?;
+            sleep(PAUSE);
+        }
+    }
+
+    fn checked(&self) -> u8 {
+        let status = match self.node.client().and_then(|client| asked(&client)) {
+            Ok(status) => status,
+            Err(text) => {
+                note(&text);
+                return NO_ANSWER;
+            }
+        };
+        let findings = status.status.findings.iter();
+        let wrong = findings.filter(|finding| finding.urgency != Urgency::Notice);
+        let text: String = wrong.map(|one| show::finding_line(one) + "\n").collect();
+        if text.is_empty() {
+            return 0;
+        }
+        // Whoever closed the output wants the code alone.
+        let _ = say(&text);
+        FOUND
+    }
+}
+
+/// Waits a little until a new source streams, and says whether it does.
+pub(super) fn followed(client: &Client) -> String {
+    let until = Instant::now() + FOLLOWED_MAX;
+    // The leader says how it is once a second: what it said before the change does not count.
+    let mut named_at = None;
+    loop {
+        let Ok(NodeStatus { status, .. }) = asked(client) else {
+            return String::new();
+        };
+        let named_at = *named_at.get_or_insert(status.applied);
+        let source = source_after(&status, named_at);
+        let state = source.map_or("not followed yet", |source| source.state.as_str());
+        match (state, source.and_then(|source| source.error.as_ref())) {
+            ("streaming", None) => return "the source streams\n".to_owned(),
+            ("failed", Some(error)) => return format!("but it is not followed: {error}\n"),
+            (state, _) if Instant::now() >= until => {
+                return format!("the source is {state}: `kingbus status` says more\n");
+            }
+            (_, _) => sleep(FOLLOWED_PAUSE),
+        }
+    }
+}
+
+/// Whether a node serves replicas. Error: why not.
+pub(super) fn serves(client: &Client) -> Result<(), String> {
+    let status = asked(client)?.status;
+    if status.serving {
+        return Ok(());
+    }
+    let because = status.not_serving_because;
+    let because = because.unwrap_or_else(|| "not yet".to_owned());
+    Err(format!("replicas are not served: {because}"))
+}
+
+pub fn asked(client: &Client) -> Result<NodeStatus, String> {
+    let value = client.ask(Method::Get, "/status")?;
+    serde_json::from_value(value)
+        .map_err(|error| format!("a status of another version ({error}): use --json"))
+}

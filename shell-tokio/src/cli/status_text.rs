@@ -1,0 +1,355 @@
+//! The status for people.
+
+use std::fmt::Write as _;
+
+use kingbus_core::api::finding::{FindingStatus, Urgency};
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::report::Report;
+use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
+
+use crate::http::NodeStatus;
+use crate::http::v1::leaders_source;
+
+/// Members report once a second.
+const SILENT_MS_SHOWN: u64 = 2_500;
+/// What is behind for less is on its way.
+const BEHIND_MS_SHOWN: u64 = 2_000;
+
+/// A few lines that say what is going on, first what is wrong.
+pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
+    let NodeStatus { status, admin_open } = answer;
+    let mut out = String::new();
+    for finding in &status.findings {
+        let FindingStatus {
+            text,
+            for_s,
+            means,
+            todo,
+            ..
+        } = finding;
+        let (urgency, span) = (urgency(finding.urgency, colours), span(*for_s));
+        let indent = " ".repeat(10);
+        out += &format!("{urgency} {text} (for {span})\n{indent}{means}\n{indent}{todo}\n");
+    }
+    let mut line = |name: &str, text: String| {
+        writeln!(out, "{name:<9} {text}").expect("text can be written to a string");
+    };
+    let leader = status.leader.map_or("no leader known".to_owned(), |id| {
+        format!("leader: node {id}")
+    });
+    line(
+        "node",
+        format!(
+            "{}, {} ({leader}, term {})",
+            status.node, status.role, status.term
+        ),
+    );
+    line(
+        "replicas",
+        match &status.not_serving_because {
+            Some(because) => format!("not served: {because}"),
+            None => "served".to_owned(),
+        },
+    );
+    line("source", source(leaders_source(status)));
+    line(
+        "binlog",
+        match status.binlog.file.as_str() {
+            "" => "none yet".to_owned(),
+            file => format!("{file}:{}", status.binlog.position),
+        },
+    );
+    line("executed", or_none(&status.executed.to_string()));
+    let purged = or_none(&status.purged.to_string());
+    line(
+        "purged",
+        match &status.first_file {
+            Some(file) => format!("{purged}, begins with {file}"),
+            None => purged,
+        },
+    );
+    line(
+        "log",
+        format!(
+            "last {}, committed {}, applied {}, segment {}",
+            status.last, status.commit, status.applied, status.disk.segment
+        ),
+    );
+    line(
+        "disk",
+        match &status.disk.error {
+            Some(error) => format!("{}: {error}", status.disk.state),
+            None => status.disk.state.clone(),
+        },
+    );
+    if status.disk.scrub.within_s > 0 {
+        line("scrub", scrub(&status.disk));
+    }
+    // A program of the first version does not say.
+    if status.speaks > 0 {
+        line("keeps", retention(status));
+        line("speaks", version(status));
+    }
+    if let Some(text) = admin_open {
+        line("admin", text.clone());
+    }
+    if let Some(text) = &status.stranger {
+        line("stranger", text.clone());
+    }
+    if let Some(text) = &status.impostor {
+        line("impostor", text.clone());
+    }
+    for one in &status.replicas {
+        line("replica", replica(one));
+    }
+    out + "\n" + &nodes(status)
+}
+
+/// All nodes in one table, as they said last that they are.
+fn nodes(status: &Status) -> String {
+    let rows = status.members.iter().map(|member| {
+        let said = status.nodes.iter().find(|said| said.node == member.node);
+        let report = said.and_then(|said| said.report.as_ref());
+        let silent_ms = said.map_or(0, |said| said.silent_ms);
+        let is_own = member.node == status.node;
+        let is_silent = !is_own && silent_ms > SILENT_MS_SHOWN;
+        let role = match report {
+            _ if is_silent => format!("not heard of for {}", span(silent_ms / 1_000)),
+            // It said so before another one was elected.
+            Some(report) if report.role == "leader" && status.leader != Some(member.node) => {
+                "?".to_owned()
+            }
+            Some(report) => report.role.clone(),
+            None => "?".to_owned(),
+        };
+        let change = match (member.outgoing, member.becomes_voter) {
+            (true, _) => ", changing",
+            (false, true) => ", to vote",
+            (false, false) => "",
+        };
+        let text = |of: fn(&Report) -> String| report.map_or_else(String::new, of);
+        [
+            format!("{}{}", member.node, if is_own { "*" } else { "" }),
+            member.address.clone(),
+            member.role.clone() + change,
+            role,
+            match report {
+                Some(report) if !is_silent => match report.behind_ms {
+                    ..=BEHIND_MS_SHOWN => "no".to_owned(),
+                    ms => span(ms / 1_000),
+                },
+                Some(_) | None => "?".to_owned(),
+            },
+            text(|report| report.disk.clone()),
+            text(|report| bytes(report.kept_bytes)),
+            text(|report| report.free_bytes.map_or_else(String::new, bytes)),
+            text(|report| report.replicas.len().to_string()),
+        ]
+    });
+    let heads = [
+        "NODE", "ADDRESS", "MEMBER", "ROLE", "BEHIND", "DISK", "BINLOG", "FREE", "REPLICAS",
+    ];
+    table(heads, &rows.collect::<Vec<_>>())
+}
+
+/// Rows under their heads, each column as wide as it needs to be.
+pub(crate) fn table<const N: usize>(heads: [&str; N], rows: &[[String; N]]) -> String {
+    let heads = heads.map(str::to_owned);
+    let all: Vec<_> = std::iter::once(&heads).chain(rows).collect();
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        let each = all.iter().map(|row| row[column].chars().count());
+        each.max().unwrap_or(0)
+    });
+    let line = |row: &&[String; N]| {
+        let cells = row.iter().zip(widths);
+        let line: String = cells
+            .map(|(cell, width)| format!("{cell:<width$}  "))
+            .collect();
+        line.trim_end().to_owned() + "\n"
+    };
+    all.iter().map(line).collect()
+}
+
+/// A number of bytes, as people say it.
+fn bytes(count: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
+    let (mut count, mut unit) = (count as f64, 0);
+    while count >= 1_000.0 && unit < UNITS.len() - 1 {
+        (count, unit) = (count / 1_000.0, unit + 1);
+    }
+    let digits = usize::from(unit > 0 && count < 10.0);
+    format!("{count:.digits$} {}", UNITS[unit])
+}
+
+/// How urgent something is, in a colour of its own where there are colours.
+fn urgency(urgency: Urgency, colours: bool) -> String {
+    let (name, colour) = match urgency {
+        Urgency::Critical => ("CRITICAL", "1;31"),
+        Urgency::Warning => ("WARNING", "1;33"),
+        Urgency::Notice => ("notice", "1"),
+    };
+    match colours {
+        true => format!("\x1b[{colour}m{name:<9}\x1b[0m"),
+        false => format!("{name:<9}"),
+    }
+}
+
+/// What is wrong in one line.
+pub(crate) fn finding_line(finding: &FindingStatus) -> String {
+    let FindingStatus { text, for_s, .. } = finding;
+    let urgency = urgency(finding.urgency, false);
+    format!("{urgency} {text} (for {})", span(*for_s))
+}
+
+/// Seconds, as people say them.
+fn span(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// What the cluster writes, and what keeps it from writing the next version.
+fn version(status: &Status) -> String {
+    let Status { speaks, knows, .. } = status;
+    if speaks >= knows {
+        return format!("version {speaks}");
+    }
+    let older = status.members.iter().filter_map(|member| {
+        let is = member.knows.filter(|is| is < knows)?;
+        Some(format!("; node {} knows {is}", member.node))
+    });
+    let older: String = older.collect();
+    format!("version {speaks}, and {knows} when all members know it{older}")
+}
+
+fn scrub(disk: &DiskStatus) -> String {
+    let ended = match disk.scrub.ended_unix_s {
+        Some(unix_s) => format!(
+            "the last pass ended {:.19}Z",
+            crate::os::timestamp::text(unix_s * 1_000_000)
+        ),
+        None => "no pass has ended yet".to_owned(),
+    };
+    format!(
+        "{} % read, {ended}; repairs since the start: {}",
+        disk.scrub.percent, disk.repaired
+    )
+}
+
+/// How much binlog is kept, and who says so.
+pub(crate) fn retention(status: &Status) -> String {
+    let by = match status.retention_agreed {
+        true => "on all nodes",
+        false => "by this node's configuration",
+    };
+    format!("{}, {by}", limits(&status.retention))
+}
+
+/// How much binlog is kept.
+pub(crate) fn limits(limits: &Limits) -> String {
+    let kept = [
+        limits.bytes.map(bytes),
+        limits
+            .seconds
+            .map(|seconds| format!("{} long", span(seconds))),
+        limits
+            .free_bytes
+            .map(|free| format!("as long as {} are free", bytes(free))),
+    ];
+    let kept: Vec<String> = kept.into_iter().flatten().collect();
+    if kept.is_empty() {
+        return "all binlog is kept".to_owned();
+    }
+    let (held, longer) = (bytes(limits.held_bytes), span(limits.held_seconds));
+    format!(
+        "binlog is kept: {}; for who is behind up to {held} more and {longer} longer",
+        kept.join(", ")
+    )
+}
+
+/// A member of the cluster in one line.
+pub(crate) fn member(member: &MemberStatus) -> String {
+    let mut text = format!("{} {} {}", member.node, member.role, member.address);
+    if member.outgoing {
+        text.push_str(", a change is running");
+    }
+    if member.becomes_voter {
+        text.push_str(", votes when it has caught up");
+    }
+    if let Some(lacks) = member.lacks.filter(|lacks| *lacks > 0) {
+        write!(text, ", lacks {lacks} entries").expect("text can be written to a string");
+    }
+    text + "\n"
+}
+
+/// The source in one line.
+pub(crate) fn source(source: &SourceStatus) -> String {
+    let (Some(host), Some(port)) = (&source.host, source.port) else {
+        return "none; name one with `kingbus source set`".to_owned();
+    };
+    let mut text = format!(
+        "{}@{host}:{port}, {}",
+        source.user.as_deref().unwrap_or("?"),
+        source.state
+    );
+    if let Some(version) = &source.version {
+        write!(text, ", version {version}").expect("text can be written to a string");
+    }
+    if source.semi_sync {
+        text.push_str(", semi-synchronous");
+    }
+    if source.encrypted {
+        text.push_str(", over TLS");
+    }
+    if let Some(error) = &source.error {
+        write!(text, "\n          {error}").expect("text can be written to a string");
+    }
+    text
+}
+
+fn replica(replica: &ReplicaStatus) -> String {
+    let mut text = format!(
+        "{} (server id {}), {}, sent up to {}",
+        replica.client, replica.server_id, replica.state, replica.sent_index
+    );
+    if let Some(at) = &replica.acknowledged {
+        write!(text, ", has all before {}:{}", at.file, at.position)
+            .expect("text can be written to a string");
+    }
+    if !replica.ahead.is_empty() {
+        write!(text, ", has what this node has not: {}", replica.ahead)
+            .expect("text can be written to a string");
+    }
+    text
+}
+
+fn or_none(text: &str) -> String {
+    if text.is_empty() {
+        "none".to_owned()
+    } else {
+        text.to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_they_need_to_be() {
+        let rows = [
+            ["a".to_owned(), "1".to_owned()],
+            ["bcd".to_owned(), String::new()],
+        ];
+        assert_eq!(table(["X", "Y"], &rows), "X    Y\na    1\nbcd\n");
+    }
+
+    #[test]
+    fn sizes_have_two_or_three_digits() {
+        let said = [999, 1_500, 25_000_000_000, 3_000_000_000_000].map(bytes);
+        assert_eq!(said, ["999 B", "1.5 kB", "25 GB", "3.0 TB"]);
+    }
+}

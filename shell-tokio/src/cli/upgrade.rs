@@ -1,0 +1,88 @@
+//! `kingbus upgrade check`: asked of the new program, before it takes the place of the old one.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use kingbus_core::api::status::Status;
+use kingbus_core::base::version::Version;
+
+use super::node_args::NodeArgs;
+use super::{say, status as status_command};
+use crate::config::Config;
+
+/// What is done about upgrades.
+#[derive(Debug, Subcommand)]
+pub enum UpgradeCommand {
+    /// Say whether this program can take the place of the one that runs, and what it changes
+    Check(CheckArgs),
+}
+
+/// Of what to check.
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// The node's configuration, to see whether this program takes it
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+impl UpgradeCommand {
+    /// Does it. Error: why the program must not be installed yet.
+    pub fn run(self) -> Result<(), String> {
+        let UpgradeCommand::Check(CheckArgs { node, file }) = self;
+        if let Some(file) = &file {
+            let config = Config::load(file).map_err(|error| error.to_string())?;
+            say(&format!(
+                "{} can be used by this program, as node {}\n",
+                file.display(),
+                config.node()
+            ))?;
+        }
+        let status = status_command::asked(&node.client()?)?.status;
+        say(&verdict(&status, Version::LAST)?)
+    }
+}
+
+/// What a program that knows so many versions does to a cluster. Error: it cannot join.
+fn verdict(status: &Status, knows: Version) -> Result<String, String> {
+    let program = env!("CARGO_PKG_VERSION");
+    // A program of the first version does not say.
+    let speaks = status.speaks.max(1);
+    if knows.0 < speaks {
+        return Err(format!(
+            "this program ({program}) knows versions up to {knows}, and the cluster speaks version {speaks}: \
+             it could not read the log. Take a later one"
+        ));
+    }
+    let mut text =
+        format!("This program ({program}) can join: the cluster speaks version {speaks}");
+    text += &match knows.0 > speaks {
+        true => format!(
+            ", and {knows} when all members run it. Until then each node can go back to the program that it \
+             runs now; after that, none can\n"
+        ),
+        false => ". Each node can go back to the program that it runs now\n".to_owned(),
+    };
+    let mut order: Vec<u64> = status.members.iter().map(|member| member.node).collect();
+    order.sort_by_key(|node| Some(*node) == status.leader);
+    let silent = status.nodes.iter().filter(|node| node.report.is_none());
+    let silent: Vec<String> = silent.map(|node| node.node.to_string()).collect();
+    if !status.serving || (status.speaks >= 2 && !silent.is_empty()) {
+        return Err(format!(
+            "{text}But wait: {} The others must do without the node that is stopped",
+            match silent.is_empty() {
+                true => "replicas are not served by this node.".to_owned(),
+                false => format!("node {} is not heard of.", silent.join(", ")),
+            }
+        ));
+    }
+    let order: Vec<String> = order.iter().map(u64::to_string).collect();
+    if order.len() > 1 {
+        text += &format!(
+            "Upgrade one node after the other, the leader last: {}\n",
+            order.join(", ")
+        );
+    }
+    Ok(text)
+}

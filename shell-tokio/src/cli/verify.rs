@@ -1,0 +1,122 @@
+//! `kingbus verify`: reads all that a node and its archive have, and says what is wrong.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use kingbus_core::archive::Survey;
+use sha2::{Digest, Sha256};
+
+use super::archive::{self as archive_command, block_on};
+use super::client::Client;
+use super::node_args::NodeArgs;
+use super::progress::Progress;
+use super::remote_files::RemoteFile;
+use super::say;
+use crate::archive::{Bucket, hex};
+use crate::cli::inspect_log as inspection;
+use crate::config::{Config, typed};
+use crate::http::files::ArchiveStatus;
+
+/// Bytes a second from a node that runs, unless something else is said.
+const ONLINE_BYTES_S: u64 = 50_000_000;
+
+/// With less, the node would take the command for dead.
+const BYTES_S_MIN: u64 = 100_000;
+
+/// What is read, and how fast.
+#[derive(Debug, Args)]
+pub(super) struct VerifyArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Read the data folder of a node that does not run
+    #[arg(long)]
+    offline: bool,
+    /// Bytes a second at most, such as 200MB [default: 50MB; with --offline no limit]
+    #[arg(long, value_name = "SIZE")]
+    rate: Option<String>,
+    /// Leave the archive out
+    #[arg(long)]
+    no_archive: bool,
+}
+
+impl VerifyArgs {
+    pub(super) fn run(&self) -> Result<(), String> {
+        let rate = self.rate.as_ref().map(|said| {
+            let rate = typed::size(said.trim_end_matches("/s")).filter(|rate| *rate >= BYTES_S_MIN);
+            rate.ok_or(format!(
+                "--rate: `{said}` is not a size of 100kB or more, such as 200MB"
+            ))
+        });
+        let wrong = match (self.offline, rate.transpose()?) {
+            (true, rate) => self.offline(rate)?,
+            (false, rate) => self.online(rate.unwrap_or(ONLINE_BYTES_S))?,
+        };
+        match wrong.is_empty() {
+            true => say("all is there and right\n"),
+            false => Err(wrong.join("\n")),
+        }
+    }
+
+    fn offline(&self, rate: Option<u64>) -> Result<Vec<String>, String> {
+        let config = Config::load(&self.node.config()).map_err(|error| error.to_string())?;
+        let (mut wrong, oldest) = inspection::inspect(&config, rate)?;
+        if let Some(given) = config.archive.filter(|_| !self.no_archive) {
+            let found = block_on(async {
+                archive_command::verify(&Bucket::open(&given)?, oldest.as_ref(), rate).await
+            });
+            wrong.extend(found.map_or_else(|text| vec![text], |(_, wrong)| wrong));
+        }
+        Ok(wrong)
+    }
+
+    /// The node finds each byte by its index, and checks the record that it lies in.
+    fn online(&self, rate: u64) -> Result<Vec<String>, String> {
+        let client = self.node.client()?;
+        let (own, mut archived, mut wrong) = (RemoteFile::own(&client)?, Vec::new(), Vec::new());
+        if !self.no_archive {
+            archived = RemoteFile::archived(&client)
+                .map_err(|text| wrong.push(text))
+                .unwrap_or_default();
+            wrong.extend(client.get::<ArchiveStatus>("/v1/archive")?.flaws);
+        }
+        let mut progress = Progress::new(
+            own.iter().chain(&archived).map(|file| file.bytes).sum(),
+            Some(rate),
+        );
+        let mut seen = BTreeMap::new();
+        for (file, nth) in own.iter().chain(&archived).zip(1..) {
+            match check(&client, file, nth == own.len(), &mut progress) {
+                Err(text) => wrong.push(text),
+                Ok(Some(sha256)) if *seen.entry(&file.name).or_insert(sha256.clone()) != sha256 => {
+                    wrong.push(file.with_name("it differs from the file that the node has"));
+                }
+                Ok(_) => progress.say(&file.with_name("right"))?,
+            }
+        }
+        Ok(wrong)
+    }
+}
+
+/// Reads a file. Returns its SHA-256 if it is closed and has no hole.
+fn check(
+    client: &Client,
+    file: &RemoteFile,
+    grows: bool,
+    progress: &mut Progress,
+) -> Result<Option<String>, String> {
+    let (mut survey, mut digest) = (Survey::verifying(), Sha256::new());
+    file.read(client, |bytes| {
+        progress.add(&file.name, bytes.len());
+        digest.update(bytes);
+        survey.take(bytes)
+    })?;
+    let mut said = file.gtids.clone();
+    if grows {
+        said.union(&survey.gtids);
+    }
+    let right = survey
+        .finish(&said)
+        .and_then(|()| survey.follows(&file.before));
+    right.map_err(|text| file.with_name(&text))?;
+    Ok((!grows && survey.is_whole()).then(|| hex(&digest.finalize())))
+}

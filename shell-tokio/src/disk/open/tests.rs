@@ -1,0 +1,205 @@
+//! A node alone, stopped and begun again on real files.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use kingbus_core::api::status::Status;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
+use kingbus_core::node::config::{LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT};
+use kingbus_core::node::{Config, Node};
+use tokio::sync::oneshot;
+
+use super::*;
+use crate::disk::{Cache, Disk, Reader};
+use crate::node::driver::{self, Driver, Outlets};
+use crate::node::handle::Requests;
+use crate::node::serving::ServingState;
+use crate::peers::Peers;
+use crate::replicas::Registry;
+use crate::secret::{Keys, Secret};
+use crate::source::{Connector, Identity};
+
+const CLUSTER: Uuid = Uuid([7; 16]);
+
+/// Runs a node alone on this folder: gives it sources of these names, returns its last status.
+fn run(data: &Path, sources: &[&str]) -> Box<Status> {
+    let opened = open(data, CLUSTER).unwrap_or_else(|trouble| panic!("{trouble:?}"));
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let (inbox, answers, inputs) = driver::queues();
+    let cache = Arc::new(Cache::new(0));
+    let reader = Reader::new(opened.shelf.files.clone(), cache, answers.clone());
+    let keys = Keys::new(&Secret::new("0123456789abcdef"));
+    let identity = Identity {
+        server_id: 1,
+        server_uuid: CLUSTER,
+        port: 0,
+        keys: keys.clone(),
+        means: Default::default(),
+    };
+    let requests = Arc::new(Requests::new(inbox.clone()));
+    let outlets = Outlets {
+        peers: Peers::default(),
+        source: Connector::new(identity, inbox),
+        replicas: Registry::default(),
+        serving: ServingState::not(""),
+        accounts: Arc::default(),
+        disk: Disk::start(opened.shelf, &reader, answers),
+        requests: requests.clone(),
+    };
+    let config = Config {
+        id: NodeId(1),
+        members: Members::new(vec![Member::voter(NodeId(1), "")]),
+        cluster: CLUSTER,
+        server_id: 1,
+        seed: 1,
+        opening: 1,
+        segment_bytes: 64 << 10,
+        long_body_bytes: LONG_BODY_BYTES_DEFAULT,
+        checkpoint_bytes: CHECKPOINT_BYTES_DEFAULT,
+        recent_rows_max: RECENT_ROWS_MAX_DEFAULT,
+        limits: Default::default(),
+        conduct: Default::default(),
+        knows: Version::LAST,
+    };
+    let (stop, stopped) = oneshot::channel();
+    let driver = Driver::new(Node::new(config, opened.recovered), inputs, outlets, None);
+    let driver = runtime.spawn(driver.run(stopped));
+    let status = runtime.block_on(async {
+        for host in sources {
+            let definition = SourceDefinition {
+                host: (*host).to_owned(),
+                port: 1,
+                user: "u".to_owned(),
+                password: keys.seal(&Secret::new("p")),
+                start: Start::Earliest,
+                semi_sync: false,
+                compression: Default::default(),
+                encryption: Default::default(),
+            };
+            requests.set_source(Some(definition)).await.expect("done");
+        }
+        loop {
+            let status = requests.status().await.expect("a status");
+            if status.role == "leader" && status.applied == status.last {
+                break status;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    });
+    stop.send(()).expect("the driver runs");
+    let ended = runtime.block_on(driver);
+    ended.expect("no panic").expect("no error");
+    status
+}
+
+/// The segment files, ascending.
+fn segments(data: &Path) -> Vec<PathBuf> {
+    let files = Files::open(&log_folder(data)).expect("opened");
+    let ids = files.list().expect("listed");
+    ids.keys().map(|id| files.path(*id)).collect()
+}
+
+/// Where `what` lies in a file.
+fn find(path: &Path, what: &str) -> u64 {
+    let bytes = std::fs::read(path).expect("read");
+    let at = bytes
+        .windows(what.len())
+        .rposition(|w| w == what.as_bytes());
+    at.expect("it is in there") as u64
+}
+
+fn flip(path: &Path, at: u64) {
+    let file = File::options()
+        .read(true)
+        .write(true)
+        .open(path)
+        .expect("opened");
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, at).expect("read");
+    file.write_all_at(&[byte[0] ^ 1], at).expect("written");
+}
+
+#[test]
+fn node_goes_on_where_it_was_stopped() {
+    let data = tempfile::tempdir().expect("a folder");
+    let before = run(data.path(), &["127.0.0.2", "127.0.0.3"]);
+    let after = run(data.path(), &[]);
+    assert_eq!(after.source.host.as_deref(), Some("127.0.0.3"));
+    assert!(after.last > before.last && after.term > before.term);
+}
+
+#[test]
+fn deleted_or_broken_index_is_made_anew() {
+    let data = tempfile::tempdir().expect("a folder");
+    let hosts: Vec<String> = (0..600).map(|n| format!("127.0.{}.1", n % 250)).collect();
+    let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+    let before = run(data.path(), &hosts);
+    assert!(
+        segments(data.path()).len() > 1,
+        "more than one segment is read"
+    );
+    std::fs::remove_dir_all(index_folder(data.path())).expect("deleted");
+    let after = run(data.path(), &[]);
+    assert_eq!(after.source.host, before.source.host);
+    let current = index_folder(data.path()).join("CURRENT");
+    std::fs::write(current, "of version 0.1").expect("written");
+    let after = run(data.path(), &["127.9.9.9"]);
+    assert_eq!(after.source.host.as_deref(), Some("127.9.9.9"));
+    assert!(after.last > before.last);
+}
+
+#[test]
+fn torn_last_record_is_cut() {
+    let data = tempfile::tempdir().expect("a folder");
+    run(data.path(), &["127.0.0.2"]);
+    let last = segments(data.path()).pop().expect("a segment");
+    let file = File::options().write(true).open(&last).expect("opened");
+    // Half a record after the last one: what a crash leaves of a write that was not durable.
+    let end = {
+        let bytes = std::fs::read(&last).expect("read");
+        bytes.len() - bytes.iter().rev().take_while(|byte| **byte == 0).count()
+    };
+    let torn = vec![0xab; 40];
+    let at = (end as u64).next_multiple_of(8);
+    file.write_all_at(&torn, at).expect("written");
+    let after = run(data.path(), &["127.0.0.4"]);
+    assert_eq!(after.source.host.as_deref(), Some("127.0.0.4"));
+    let again = run(data.path(), &[]);
+    assert_eq!(again.source.host.as_deref(), Some("127.0.0.4"));
+}
+
+#[test]
+fn flipped_bit_is_refused_with_segment_and_offset() {
+    let data = tempfile::tempdir().expect("a folder");
+    run(data.path(), &["127.0.0.77", "127.0.0.78", "127.0.0.79"]);
+    let path = segments(data.path()).pop().expect("a segment");
+    let at = find(&path, "127.0.0.77");
+    flip(&path, at);
+    std::fs::remove_dir_all(index_folder(data.path())).expect("deleted");
+    match open(data.path(), CLUSTER) {
+        Err(Trouble::Damaged(damage)) => {
+            assert_eq!(damage.segment, SegmentId(1));
+            assert!(damage.offset < at && damage.offset + 200 > at);
+        }
+        Err(Trouble::Failed(text)) => panic!("damage, not {text}"),
+        Ok(_) => panic!("opened"),
+    }
+    flip(&path, at);
+    let status = run(data.path(), &[]);
+    assert_eq!(status.source.host.as_deref(), Some("127.0.0.79"));
+}
+
+#[test]
+fn log_that_is_gone_is_not_taken_for_an_empty_one() {
+    let data = tempfile::tempdir().expect("a folder");
+    let hosts = vec!["127.0.0.2"; 600];
+    run(data.path(), &hosts);
+    std::fs::remove_dir_all(log_folder(data.path())).expect("deleted");
+    assert!(matches!(
+        open(data.path(), CLUSTER),
+        Err(Trouble::Damaged(_))
+    ));
+}

@@ -1,0 +1,215 @@
+//! Whose requests the port for operators answers.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_rustls::TlsAcceptor;
+use tracing::{Instrument as _, info_span, warn};
+
+use super::connections::Arrival;
+use super::{cross_site as web, error, ui as page};
+use crate::config::{ChangeReader, Config};
+use crate::secret::Secret;
+use crate::tls::{self, Authority};
+
+/// The log says no more often that the token can be read on the way.
+const WARNING_PAUSE: Duration = Duration::from_secs(3600);
+
+/// What may be asked without a token: probes have none, and these tell nothing that needs one.
+pub const OPEN: [&str; 3] = ["/livez", "/readyz", "/healthz"];
+
+/// What a client may do instead of what it did (RFC 9110, 15.5.22).
+const INSTEAD: HeaderValue = HeaderValue::from_static("TLS/1.2, HTTP/1.1");
+
+/// What is asked of requests, and shown to those who encrypt.
+pub struct Terms {
+    /// The accounts of the configuration, which are not in the log.
+    pub(super) configured: Vec<String>,
+    token: Option<Secret>,
+    readers: Vec<ChangeReader>,
+    requires_tls: bool,
+    pub(super) acceptor: TlsAcceptor,
+}
+
+impl Terms {
+    /// As the configuration says. The authority is for a node that was given no certificate.
+    pub fn new(config: &Config, authority: &Authority) -> Terms {
+        let operator = config.replicas.operator.iter().map(|(user, _)| user);
+        let configured = [&config.replicas.user].into_iter().chain(operator);
+        let configured = configured.cloned().collect();
+        let config = &config.admin;
+        let missing = &config.token_file_missing;
+        assert!(missing.is_none(), "the port would be open");
+        let acceptor = match &config.certificate {
+            Some((certificate, key)) => tls::acceptor(certificate, key, None),
+            None => tls::acceptor_of(authority, &config.listen.to_string(), None),
+        };
+        Terms {
+            configured,
+            token: config.token.clone(),
+            readers: config.readers.clone(),
+            requires_tls: config.requires_tls,
+            acceptor: acceptor.expect("it was checked when the configuration was read"),
+        }
+    }
+}
+
+/// Lets requests in by the terms of the moment.
+#[derive(Clone)]
+pub struct Admission {
+    pub(super) terms: watch::Receiver<Arc<Terms>>,
+    /// When the log said last that the token can be read.
+    warned: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Admission {
+    /// By these terms.
+    pub fn new(terms: watch::Receiver<Arc<Terms>>) -> Admission {
+        Admission {
+            terms,
+            warned: Arc::default(),
+        }
+    }
+
+    /// What it means that no token is needed; None: one is.
+    pub(super) fn open(&self) -> Option<String> {
+        let text = "no admin.token: whoever has an account on this machine can purge, and change the source \
+             and the members. admin.token_file = \"PATH\" makes a token";
+        let is_open = self.terms.borrow().token.is_none();
+        is_open.then(|| text.to_owned())
+    }
+
+    fn warn_of_listeners(&self, arrival: Arrival) {
+        let Some(from) = arrival.from.filter(|_| !arrival.encrypted) else {
+            return;
+        };
+        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+            *warned = Some(Instant::now());
+            warn!(
+                "admin.token came from {from} without encryption, so that it can be read on the way: choose \
+                 another one, and use https://; admin.require_tls = true refuses http://"
+            );
+        }
+    }
+}
+
+/// Lets requests with the right token pass, and those for the files of the page. What the log says of a
+/// request names where it came from.
+pub(super) async fn admit(
+    State(admission): State<Admission>,
+    Extension(arrival): Extension<Arrival>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let from = arrival
+        .from
+        .map_or("this machine".to_owned(), |from| from.to_string());
+    let span = info_span!("operator", from);
+    admitted(admission, arrival, request, next)
+        .instrument(span)
+        .await
+}
+
+async fn admitted(
+    admission: Admission,
+    arrival: Arrival,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let terms = admission.terms.borrow().clone();
+    if terms.requires_tls && !arrival.encrypted {
+        let text = "this port wants encryption (admin.require_tls): ask with https://";
+        let mut refused = error(StatusCode::UPGRADE_REQUIRED, text);
+        refused.headers_mut().insert(header::UPGRADE, INSTEAD);
+        return refused;
+    }
+    if page::has(request.uri().path()) {
+        return next.run(request).await;
+    }
+    let open = terms.token.is_none();
+    if let Some(text) = web::refusal(request.headers(), web::is_this_machine, open) {
+        return error(StatusCode::FORBIDDEN, text);
+    }
+    let needed = terms.token.as_ref();
+    let Some(token) = needed.filter(|_| !OPEN.contains(&request.uri().path())) else {
+        return next.run(request).await;
+    };
+    let given = request.headers().get(header::AUTHORIZATION);
+    let given = given.and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
+    let given = given.and_then(|value| value.strip_prefix("Bearer "));
+    if given.is_some_and(|given| token.is(given)) {
+        admission.warn_of_listeners(arrival);
+        return next.run(request).await;
+    }
+    if let Some(reader) = terms
+        .readers
+        .iter()
+        .find(|reader| given.is_some_and(|given| reader.token.is(given)))
+    {
+        let own = format!("/v1/consumers/{}", reader.name);
+        if !["/v1/changes", &own].contains(&request.uri().path()) {
+            return error(
+                StatusCode::FORBIDDEN,
+                &format!("this token is for /v1/changes and {own} only"),
+            );
+        }
+        request.extensions_mut().insert(reader.tables.clone());
+        return next.run(request).await;
+    }
+    error(
+        StatusCode::UNAUTHORIZED,
+        "this port needs the header `Authorization: Bearer TOKEN` with admin.token of the configuration",
+    )
+}
+
+#[cfg(test)]
+pub mod tests {
+    use std::net::IpAddr;
+    use std::path::Path;
+
+    use super::*;
+    use crate::secret::Keys;
+
+    /// Of a node alone, whose authority comes of this secret.
+    pub(crate) fn terms(secret: &str) -> watch::Receiver<Arc<Terms>> {
+        let text =
+            "data = \"/d\"\n[replicas]\nlisten = \"0.0.0.0:1\"\nuser = \"u\"\npassword = \"p\"";
+        let config = Config::parse(Path::new("k.toml"), text, &|_| None).expect("accepted");
+        let keys = Keys::new(&Secret::new(secret));
+        let terms = Terms::new(&config, &Authority::of_each(&keys)[0]);
+        watch::channel(Arc::new(terms)).1
+    }
+
+    /// Of a port that encrypts like this, and wants nothing.
+    pub(crate) fn terms_of(acceptor: TlsAcceptor) -> watch::Receiver<Arc<Terms>> {
+        let terms = Terms {
+            configured: Vec::new(),
+            token: None,
+            readers: Vec::new(),
+            requires_tls: false,
+            acceptor,
+        };
+        watch::channel(Arc::new(terms)).1
+    }
+
+    #[test]
+    fn token_that_others_can_read_is_warned_of_now_and_then() {
+        let admission = Admission::new(terms("of this test"));
+        let last = |encrypted, from: Option<IpAddr>| {
+            admission.warn_of_listeners(Arrival { encrypted, from });
+            *admission.warned.lock().expect("no panic")
+        };
+        let other = Some(IpAddr::from([10, 0, 0, 1]));
+        assert_eq!((last(true, other), last(false, None)), (None, None));
+        let first = last(false, other);
+        assert!(first.is_some() && last(false, other) == first);
+    }
+}

@@ -1,0 +1,384 @@
+//! `GET /v1/changes`: the changes of rows as lines of JSON, for as long as somebody reads them.
+//!
+//! ```text
+//! Node ──events──> own_dump ──> rows::Changes ──lines──> two buffers ──> HTTP
+//! ```
+//!
+//! A reader that is slow has its own dump wait, and nobody else.
+
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::{Buf, Bytes};
+use kingbus_core::api::search::Sought;
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::rows::place::{self, HEARTBEAT_MS, NoPlace};
+use kingbus_core::rows::{Changes, Filter, Wanted};
+use serde::Deserialize;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use super::connections::Stay;
+use super::streaming::Streamed;
+use super::{Port, error};
+use crate::archive::Archive;
+use crate::metrics::gauge::Counted;
+use crate::node::handle::{Requests, SILENT};
+use crate::os::timestamp as moment;
+use crate::replicas::own_dump::{OwnDump, Piece};
+
+/// Readers at once.
+const READERS_MAX: usize = 256;
+
+/// How many there are.
+static READERS: AtomicUsize = AtomicUsize::new(0);
+
+/// Lines are sent when there are so many bytes, or no more come.
+const LINES_BYTES: usize = 64 << 10;
+
+/// Buffers of lines on their way to a reader.
+const BUFFERS_MAX: usize = 2;
+
+/// A little less than the node's own pause, so that each of its heartbeats makes one.
+const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
+
+/// A reader that comes from a node which was further is waited for so long.
+const AHEAD_PATIENCE: Duration = Duration::from_secs(2);
+
+const EVENT_STREAM: &str = "text/event-stream";
+
+/// What `GET /v1/changes` is asked for.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WantedChanges {
+    /// Begin behind this: the `scn` of a line, a GTID set, a time, `earliest` or `latest`.
+    /// Default: `latest`
+    after: Option<String>,
+    /// Begin where the consumer of this name is, in the place of `after`.
+    consumer: Option<String>,
+    /// End behind this `scn`, or with `latest` behind what is there now.
+    /// Default: never
+    until: Option<String>,
+    /// Tables, such as `shop.*,!shop.log`.
+    /// Default: all
+    tables: Option<String>,
+    /// `skip`: say in a line what cannot be read, and go on.
+    /// Default: end there
+    errors: Option<String>,
+    /// The shape of lines: `kingbus`, `debezium` or `maxwell`.
+    /// Default: `kingbus`
+    format: Option<String>,
+}
+
+/// Why there is no stream: the status and the text.
+type Refusal = (StatusCode, String);
+
+pub(super) async fn changes(
+    State(port): State<Port>,
+    Extension(stay): Extension<Stay>,
+    rights: Option<Extension<Filter>>,
+    headers: HeaderMap,
+    asked: Result<Query<WantedChanges>, QueryRejection>,
+) -> Result<Response, Response> {
+    let wrong = |text: String| error(StatusCode::BAD_REQUEST, &text);
+    let Query(mut asked) = asked.map_err(|rejection| wrong(rejection.body_text()))?;
+    let said = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    if let Some(id) = said("last-event-id") {
+        (asked.after, asked.consumer) = (Some(id.to_owned()), None);
+    }
+    let is_event_stream = said("accept").is_some_and(|kinds| kinds.contains(EVENT_STREAM));
+    let wanted = Wanted {
+        rights: rights.map(|rights| rights.0).unwrap_or_default(),
+        is_event_stream,
+        ..asked.wanted().map_err(wrong)?
+    };
+    stay.as_long_as_it_takes();
+    let stream = begin(&port, &asked, wanted)
+        .await
+        .map_err(|(code, text)| error(code, &text))?;
+    let (to, lines) = mpsc::channel(BUFFERS_MAX);
+    tokio::spawn(stream.run(to));
+    let kind = if is_event_stream {
+        EVENT_STREAM
+    } else {
+        "application/x-ndjson"
+    };
+    let head = [
+        (header::CONTENT_TYPE, kind),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    Ok((head, Body::new(Streamed(lines))).into_response())
+}
+
+/// A reader's stream.
+struct Stream {
+    changes: Changes,
+    dump: OwnDump,
+    /// Lines that are still to be sent.
+    out: Vec<u8>,
+    _counted: Counted<'static>,
+}
+
+fn cannot(text: impl Into<String>) -> Refusal {
+    (StatusCode::SERVICE_UNAVAILABLE, text.into())
+}
+
+async fn begin(port: &Port, asked: &WantedChanges, mut wanted: Wanted) -> Result<Stream, Refusal> {
+    if let Some(name) = wanted.filter.outside_of(&wanted.rights) {
+        let text =
+            format!("this token may not read {name}: see admin.readers of the configuration");
+        return Err((StatusCode::FORBIDDEN, text));
+    }
+    let counted = Counted::new(&READERS);
+    if READERS.load(std::sync::atomic::Ordering::Relaxed) > READERS_MAX {
+        return Err(cannot(format!(
+            "{READERS_MAX} programs read changes already: ask another node"
+        )));
+    }
+    let requests = port.node().await.map_err(cannot)?;
+    let began = Instant::now();
+    let executed = loop {
+        match start(port.dumps.archive(), &requests, asked).await {
+            Err((StatusCode::CONFLICT, _)) if began.elapsed() < AHEAD_PATIENCE => {
+                sleep(AHEAD_PATIENCE / 20).await
+            }
+            found => break found?,
+        }
+    };
+    wanted.history = port.historian.current(&requests).await.map_err(cannot)?;
+    let ends = asked.until.as_deref().map(str::trim) == Some("latest");
+    let dump = port
+        .dumps
+        .begin(place::request("GET /v1/changes", executed, ends));
+    Ok(Stream {
+        changes: Changes::new(wanted),
+        dump: dump.ok_or_else(|| cannot(SILENT))?,
+        out: Vec::new(),
+        _counted: counted,
+    })
+}
+
+/// The transactions that the reader has, if this node can serve the rest.
+async fn start(
+    archive: &Archive,
+    requests: &Requests,
+    asked: &WantedChanges,
+) -> Result<GtidSet, Refusal> {
+    let mut status = requests.status().await.ok_or_else(|| cannot(SILENT))?;
+    if let Some(text) = status
+        .not_serving_because
+        .as_ref()
+        .filter(|_| !status.serving)
+    {
+        return Err(cannot(format!("{text}: ask another node")));
+    }
+    let after = asked
+        .place(&status)
+        .map_err(|text| (StatusCode::BAD_REQUEST, text))?;
+    // A reader that needs nothing of the archive does not depend on it.
+    match served(archive, requests, &status, &after).await {
+        Err((StatusCode::GONE, _)) => {}
+        Ok(_) if after == "earliest" && !status.purged.is_empty() => {}
+        here => return here,
+    }
+    archive.current(&status).await.map_err(cannot)?;
+    archive.widen(&mut status);
+    served(archive, requests, &status, &after).await
+}
+
+/// The same, if the binlog begins where the status says.
+async fn served(
+    archive: &Archive,
+    requests: &Requests,
+    status: &Status,
+    after: &str,
+) -> Result<GtidSet, Refusal> {
+    let executed = executed(archive, requests, status, after).await?;
+    let missing = status.purged.minus(&executed);
+    if missing.is_empty() {
+        return Ok(executed);
+    }
+    let (first, file) = (
+        status.first_scn,
+        status.first_file.as_deref().unwrap_or_default(),
+    );
+    let text = format!(
+        "what follows is purged: the first transaction that is there has scn {first}, in {file}. \
+         Missing: {missing}"
+    );
+    Err((StatusCode::GONE, text))
+}
+
+impl WantedChanges {
+    fn place(&self, status: &Status) -> Result<String, String> {
+        match (&self.after, &self.consumer) {
+            (Some(_), Some(_)) => Err("give either after=... or consumer=...".to_owned()),
+            (Some(after), None) => Ok(after.trim().to_owned()),
+            (None, None) => Ok("latest".to_owned()),
+            (None, Some(name)) => {
+                let known = status.consumers.iter().find(|known| known.name == *name);
+                let known = known.map(|known| known.scn.to_string());
+                known.ok_or_else(|| {
+                    let ask = format!("PUT /v1/consumers/{name}, or give after=...");
+                    format!("no consumer {name} has told how far it is: {ask}")
+                })
+            }
+        }
+    }
+
+    fn wanted(&self) -> Result<Wanted, String> {
+        let tables = self.tables.as_deref().unwrap_or_default();
+        let format = self.format.as_deref().unwrap_or("kingbus");
+        Ok(Wanted {
+            filter: tables.parse().map_err(|error| format!("tables: {error}"))?,
+            format: format.parse().map_err(|error| format!("format: {error}"))?,
+            until: match self.until.as_deref().map(str::trim) {
+                None | Some("latest") => None,
+                Some(scn) => Some(scn.parse().map(Scn).map_err(|_| {
+                    format!("until: `{scn}` is neither `latest` nor the scn of a transaction")
+                })?),
+            },
+            tolerant: match self.errors.as_deref() {
+                None => false,
+                Some("skip") => true,
+                Some(other) => return Err(format!("errors: `{other}` is not skip")),
+            },
+            ..Wanted::default()
+        })
+    }
+}
+
+/// The transactions that a reader has that wants to begin behind this.
+async fn executed(
+    archive: &Archive,
+    requests: &Requests,
+    status: &Status,
+    after: &str,
+) -> Result<GtidSet, Refusal> {
+    match after {
+        "earliest" => return Ok(status.purged.clone()),
+        "latest" => return Ok(status.executed.clone()),
+        _ => {}
+    }
+    if let Ok(scn) = after.parse::<u64>() {
+        return after_scn(archive, requests, status, Scn(scn)).await;
+    }
+    if let Ok(gtids) = after.parse::<GtidSet>() {
+        return Ok(gtids);
+    }
+    let us = moment::parse(after).map_err(|error| {
+        let text =
+            format!("after: neither an scn, `earliest`, `latest`, nor a GTID set; and {error}");
+        (StatusCode::BAD_REQUEST, text)
+    })?;
+    match archive.find(requests, Sought::Time(us)).await {
+        Ok(found) if found.is_first => Ok(GtidSet::new()),
+        Ok(found) => Ok(found.before),
+        Err(text) if text == Sought::NOTHING_SINCE => Ok(status.executed.clone()),
+        Err(text) => Err(cannot(text)),
+    }
+}
+
+/// The transactions up to this one.
+pub(crate) async fn after_scn(
+    archive: &Archive,
+    requests: &Requests,
+    status: &Status,
+    scn: Scn,
+) -> Result<GtidSet, Refusal> {
+    let refusal = |why| match why {
+        NoPlace::Ahead(text) | NoPlace::Diverged(text) => (StatusCode::CONFLICT, text),
+        NoPlace::Purged(text) => (StatusCode::GONE, text),
+    };
+    if let Some(executed) = place::behind(status, scn).map_err(refusal)? {
+        return Ok(executed);
+    }
+    let found = archive
+        .find(requests, Sought::Scn(scn))
+        .await
+        .map_err(cannot)?;
+    place::behind_found(scn, found).map_err(refusal)
+}
+
+impl Stream {
+    /// Sends lines until the end that was asked for, or until nobody reads them.
+    async fn run(mut self, to: mpsc::Sender<Option<Bytes>>) {
+        let ended = tokio::select! {
+            ended = self.lines(&to) => ended,
+            () = to.closed() => return,
+        };
+        match &ended {
+            Ok(()) => self.changes.put_heartbeat(&mut self.out),
+            Err(text) => self.changes.put_error(&mut self.out, text),
+        }
+        if send(&mut self.out, &to).await.is_ok() && ended.is_err() {
+            // A stream that is cut tells every HTTP client that something is wrong. What has not left by then
+            // is dropped.
+            sleep(HEARTBEAT / 4).await;
+            let _ = to.send(None).await;
+        }
+    }
+
+    async fn lines(&mut self, to: &mpsc::Sender<Option<Bytes>>) -> Result<(), String> {
+        let Stream {
+            changes, dump, out, ..
+        } = self;
+        let mut said = Instant::now();
+        while let Piece::Events { head, body, is_all } =
+            dump.next().await.map_err(|ended| ended.to_string())?
+        {
+            // A reader that waits holds a copy, and none of the windows that all readers share.
+            let body = body.map_or_else(Bytes::new, |body| body.into_events());
+            for mut events in [head, body] {
+                let mut is_own = false;
+                while !events.is_empty() || changes.has_more() {
+                    events.advance(
+                        changes
+                            .take(&events, out)
+                            .map_err(|unreadable| unreadable.to_string())?,
+                    );
+                    if changes.is_done() {
+                        return Ok(());
+                    }
+                    if out.len() >= LINES_BYTES {
+                        if !is_own && to.capacity() == 0 {
+                            (events, is_own) = (Bytes::copy_from_slice(&events), true);
+                        }
+                        said = Instant::now();
+                        send(out, to).await?;
+                        out.reserve(LINES_BYTES + LINES_BYTES / 2);
+                    }
+                }
+            }
+            let is_due = said.elapsed() >= HEARTBEAT;
+            if is_due && out.is_empty() {
+                changes.put_heartbeat(out);
+            }
+            if (is_all || is_due) && !out.is_empty() {
+                said = Instant::now();
+                send(out, to).await?;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+/// Error: nobody reads them.
+async fn send(out: &mut Vec<u8>, to: &mpsc::Sender<Option<Bytes>>) -> Result<(), String> {
+    let lines = Bytes::from(std::mem::take(out));
+    if lines.is_empty() {
+        return Ok(());
+    }
+    to.send(Some(lines))
+        .await
+        .map_err(|_| "nobody reads".to_owned())
+}

@@ -1,0 +1,172 @@
+//! Programs that read changes of rows under a name: where they are is in the log, so that every node knows
+//! it, and binlog is kept for them.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use clap::Subcommand;
+use kingbus_core::api::search::Sought;
+use kingbus_core::api::status::{ConsumerStatus, Status};
+use kingbus_core::base::types::Index;
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::log::state::consumers::{CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{Port, error};
+use crate::cli::client::{Method, encoded};
+use crate::cli::node_args::NodeArgs;
+use crate::cli::status_text::table;
+use crate::cli::{pretty, say};
+use crate::node::handle::Requests;
+use crate::os;
+
+const PATH: &str = "/v1/consumers";
+
+/// Body of `PUT /v1/consumers/{name}`.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewPlace {
+    /// The `scn` of the last transaction that the program has dealt with.
+    pub scn: u64,
+}
+
+pub(super) async fn list(State(port): State<Port>) -> Response {
+    match port.status().await {
+        Ok(status) => Json(status.consumers).into_response(),
+        Err(response) => response,
+    }
+}
+
+pub(super) async fn put(
+    State(port): State<Port>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Response {
+    let is_name = |byte: u8| byte.is_ascii_graphic() && byte != b'/';
+    if name.is_empty() || name.len() > CONSUMER_NAME_BYTES_MAX || !name.bytes().all(is_name) {
+        let text = format!(
+            "`{name}` cannot be a name: take 1 to {CONSUMER_NAME_BYTES_MAX} letters, digits or signs"
+        );
+        return error(StatusCode::BAD_REQUEST, &text);
+    }
+    let new: NewPlace = match serde_json::from_slice(&body) {
+        Ok(new) => new,
+        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
+    };
+    let status = match port.status().await {
+        Ok(status) => status,
+        Err(response) => return response,
+    };
+    port.done(|requests| async move {
+        let scn = Scn(new.scn);
+        let entry = entry_of(&requests, &status, scn).await?;
+        let said_s = os::unix_time();
+        let consumer = Consumer {
+            name,
+            scn,
+            entry,
+            said_s,
+        };
+        requests.consume(ConsumerChange::Is(consumer)).await
+    })
+    .await
+}
+
+/// The first entry that somebody needs who has this transaction and those before it.
+async fn entry_of(requests: &Requests, status: &Status, scn: Scn) -> Result<Index, String> {
+    let (first, last) = (status.first_scn, status.scn);
+    if scn.number() > last.number() || scn.generation() > last.generation() {
+        return Err(format!(
+            "there is no transaction with scn {scn} yet: the last has {last}"
+        ));
+    }
+    if scn.number() == last.number() {
+        return Ok(Index(status.applied));
+    }
+    if scn.number() < first.number() {
+        // It reads from the beginning.
+        return Ok(Index(status.first));
+    }
+    requests
+        .find(Sought::Scn(scn))
+        .await
+        .map(|found| found.entry)
+}
+
+pub(super) async fn delete(State(port): State<Port>, Path(name): Path<String>) -> Response {
+    port.done(|requests| async move { requests.consume(ConsumerChange::Remove(name)).await })
+        .await
+}
+
+/// What is done with them.
+#[derive(Debug, Subcommand)]
+pub enum ConsumersCommand {
+    /// List them, with how far they are
+    List {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// As JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Say how far a program is
+    Set {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// What it is called
+        name: String,
+        /// The scn of the last transaction that it has
+        scn: u64,
+    },
+    /// Keep nothing for a program any more
+    Remove {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// What it is called
+        name: String,
+    },
+}
+
+impl ConsumersCommand {
+    /// Does it. Error: one text for the user.
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            ConsumersCommand::List { node, json } => {
+                let value = node.client()?.ask(Method::Get, PATH)?;
+                if json {
+                    return say(&pretty(&value));
+                }
+                let all: Vec<ConsumerStatus> = serde_json::from_value(value).map_err(|error| {
+                    format!("an answer of another version ({error}): use --json")
+                })?;
+                let rows = all.into_iter().map(|one| {
+                    let silent = one.silent_s.map_or_else(String::new, |s| format!("{s} s"));
+                    [
+                        one.name,
+                        one.scn.to_string(),
+                        one.behind.to_string(),
+                        silent,
+                    ]
+                });
+                say(&table(
+                    ["CONSUMER", "SCN", "BEHIND", "SILENT FOR"],
+                    &rows.collect::<Vec<_>>(),
+                ))
+            }
+            ConsumersCommand::Set { node, name, scn } => {
+                let path = format!("{PATH}/{}", encoded(&name));
+                node.client()?
+                    .ask(Method::Put(json!(NewPlace { scn })), &path)?;
+                say("done: all nodes know it\n")
+            }
+            ConsumersCommand::Remove { node, name } => {
+                let path = format!("{PATH}/{}", encoded(&name));
+                node.client()?.ask(Method::Delete, &path)?;
+                say("done: nothing is kept for it any more\n")
+            }
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Who can take the source's place, over HTTP.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use kingbus_core::api::status::{SourceStatus, SuccessionStatus};
+use kingbus_core::log::state::succession::{Candidate, Policy, Server, SuccessionChange};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::source_body::{self, NewSource};
+use super::v1::leaders_source;
+use super::{Port, error};
+use crate::config::typed;
+
+/// Below this, a source that is being started again would be replaced.
+const AFTER_MS_MIN: u64 = 1_000;
+
+/// Another source has taken over in this time, or it was given up.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Body of `POST /v1/source/candidates`.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewCandidate {
+    /// As of `PUT /source`.
+    pub server: NewSource,
+    /// The lowest is taken first; 100 unless given.
+    #[serde(default = "usual")]
+    pub priority: u32,
+}
+
+/// Body of `PUT /v1/source/failover`.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewFailover {
+    /// After so many milliseconds without a source, a candidate takes over by itself. None: when an
+    /// operator says so.
+    #[serde(default)]
+    pub after_ms: Option<u64>,
+    /// Whether one that is read-only is made writable then. Otherwise somebody else has to do that.
+    #[serde(default)]
+    pub promotes: bool,
+}
+
+/// Body of `POST /v1/source/switch`.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewSwitch {
+    /// `HOST:PORT` of the candidate that takes over; the best one unless given.
+    #[serde(default)]
+    pub to: Option<String>,
+}
+
+/// A node has heard in this time how the leader is.
+const TOLD_IN: Duration = Duration::from_secs(3);
+
+fn usual() -> u32 {
+    100
+}
+
+/// `HOST:PORT`, or a host alone.
+pub fn server(text: &str) -> Result<Server, String> {
+    let (host, port) = typed::server(text, 3306)?;
+    Ok(Server { host, port })
+}
+
+pub(super) async fn candidates(State(port): State<Port>) -> Response {
+    match port.status().await {
+        Ok(status) => {
+            let succession = leaders_source(&status).succession.clone();
+            Json::<SuccessionStatus>(succession.unwrap_or_default()).into_response()
+        }
+        Err(response) => response,
+    }
+}
+
+pub(super) async fn add(State(port): State<Port>, body: Bytes) -> Response {
+    let new = serde_json::from_slice::<NewCandidate>(&body);
+    let new = new.map_err(|error| source_body::without_values(&error));
+    let candidate = new.and_then(|new| {
+        Ok(Candidate {
+            definition: source_body::definition(new.server, &port.keys)?,
+            priority: new.priority,
+            named_by: None,
+        })
+    });
+    let candidate = match candidate {
+        Ok(candidate) => Box::new(candidate),
+        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
+    };
+    info!(
+        "an operator adds the candidate {}",
+        candidate.definition.server()
+    );
+    change(&port, SuccessionChange::Add(candidate)).await
+}
+
+pub(super) async fn remove(State(port): State<Port>, Path(named): Path<String>) -> Response {
+    let server = match server(&named) {
+        Ok(server) => server,
+        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
+    };
+    info!("an operator removes the candidate {server}");
+    change(&port, SuccessionChange::Remove(server)).await
+}
+
+pub(super) async fn failover(State(port): State<Port>, body: Bytes) -> Response {
+    let NewFailover { after_ms, promotes } = match serde_json::from_slice(&body) {
+        Ok(new) => new,
+        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
+    };
+    if after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
+        let text =
+            "after_ms must be 1000 or more: a source that is only started again stays the source";
+        return error(StatusCode::BAD_REQUEST, text);
+    }
+    info!("an operator changes when the source is replaced by itself");
+    let policy = Policy { after_ms, promotes };
+    change(&port, SuccessionChange::Policy(policy)).await
+}
+
+async fn change(port: &Port, change: SuccessionChange) -> Response {
+    port.done(|requests| async move { requests.change_succession(change).await })
+        .await
+}
+
+pub(super) async fn switch(State(port): State<Port>, body: Bytes) -> Response {
+    let new = match body.is_empty() {
+        true => Ok(NewSwitch::default()),
+        false => serde_json::from_slice::<NewSwitch>(&body).map_err(|wrong| wrong.to_string()),
+    };
+    let to = new.and_then(|new| new.to.as_deref().map(server).transpose());
+    let to = match to {
+        Ok(to) => to,
+        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
+    };
+    let what = match &to {
+        Some(to) => format!("have {to} take the source's place"),
+        None => "have the best candidate take the source's place".to_owned(),
+    };
+    info!("an operator begins: {what}");
+    let this = port.clone();
+    port.begin(what, async move {
+        let requests = this.node().await?;
+        let before = this
+            .status()
+            .await
+            .map_err(|_| "the node is being stopped")?;
+        requests.switch_source(to).await?;
+        this.switched(leaders_source(&before)).await
+    })
+}
+
+impl Port {
+    /// Waits until the store follows another source than before. Error: it was given up, and why.
+    async fn switched(&self, before: &SourceStatus) -> Result<String, String> {
+        let failed = |source: &SourceStatus| source.succession.as_ref()?.failed.clone();
+        let begun = Instant::now();
+        while begun.elapsed() < SWITCH_TIMEOUT {
+            sleep(Duration::from_millis(100)).await;
+            let Ok(status) = self.status().await else {
+                continue;
+            };
+            let now = leaders_source(&status);
+            let runs = |one: &SuccessionStatus| one.switching_to.is_some();
+            if now.succession.as_ref().is_none_or(runs) {
+                continue;
+            }
+            // What another node leads may be told here a little later.
+            let is_news = failed(now) != failed(before) || begun.elapsed() > TOLD_IN;
+            let is_other = (&now.host, now.port) != (&before.host, before.port);
+            match (failed(now), &now.host, now.port) {
+                (Some(text), ..) if is_news => return Err(text),
+                (_, Some(host), Some(port)) if is_other && now.state == "streaming" => {
+                    return Ok(format!("the source is {host}:{port} now\n"));
+                }
+                (..) => {}
+            }
+        }
+        Err(
+            "no other source took over in time: kingbus source candidates says how they are"
+                .to_owned(),
+        )
+    }
+}

@@ -1,0 +1,234 @@
+//! Requests for the archive, and for the bytes of binlog files.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use kingbus_core::api::dump_errors::NO_SUCH_FILE;
+use kingbus_core::archive::Oldest;
+use kingbus_core::binlog::gtid::GtidSet;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tracing::warn;
+
+use super::connections::Stay;
+use super::streaming::Streamed;
+use super::v1::FILES_MAX;
+use super::{Port, error};
+use crate::archive::{Download, Waiting};
+use crate::metrics::gauge::Counted;
+use crate::os::timestamp as moment;
+use crate::replicas::own_dump::OwnFile;
+
+/// Files that are sent at once.
+const SENT_MAX: usize = 16;
+
+static SENT: AtomicUsize = AtomicUsize::new(0);
+
+/// Buffers on their way to a client.
+const BUFFERS_MAX: usize = 2;
+
+/// The archive, as a node saw it last.
+#[derive(Default, Deserialize, Serialize)]
+pub struct ArchiveStatus {
+    /// Where it is; None: this node is configured without one.
+    pub url: Option<String>,
+    /// How many files it has; None: it was not listed yet.
+    pub files: Option<usize>,
+    /// Their length before compression.
+    pub bytes: u64,
+    /// The first of them.
+    pub first_file: Option<String>,
+    /// The last of them.
+    pub last_file: Option<String>,
+    /// Closed files that are not archived yet. The finding `not-archived` says why.
+    pub waiting: usize,
+    /// The first of those.
+    pub first_waiting: Option<String>,
+    /// Its last commit, in UTC.
+    pub waiting_since: Option<String>,
+    /// Gaps, and manifests that cannot be read.
+    pub flaws: Vec<String>,
+}
+
+/// A binlog file in the archive.
+#[derive(Deserialize, Serialize)]
+pub struct ArchivedFile {
+    /// Its name.
+    pub name: String,
+    /// Its length.
+    pub bytes: u64,
+    /// Its SHA-256.
+    pub sha256: String,
+    /// When its last transaction was committed, in UTC.
+    pub last_commit: Option<String>,
+    /// The transactions before it.
+    pub before: GtidSet,
+    /// The transactions in it.
+    pub gtids: GtidSet,
+    /// The transactions behind it that neither the archive nor the nodes have.
+    pub gap: GtidSet,
+}
+
+fn cannot(text: impl Into<String>) -> Response {
+    error(StatusCode::SERVICE_UNAVAILABLE, &text.into())
+}
+
+pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStatus>, Response> {
+    let archive = port.dumps.archive();
+    let Some(given) = archive.given() else {
+        return Ok(Json(ArchiveStatus::default()));
+    };
+    let (status, requests) = (port.status().await?, port.node().await.map_err(cannot)?);
+    let waiting = Waiting::among(
+        &requests.files(FILES_MAX).await.map_err(cannot)?,
+        archive,
+        &status,
+    );
+    let mut answer = ArchiveStatus {
+        url: Some(given.url),
+        waiting: waiting.files,
+        first_waiting: waiting.first,
+        waiting_since: waiting.since_us.map(moment::text),
+        ..ArchiveStatus::default()
+    };
+    if let Some(seen) = archive.seen() {
+        let files = seen.inventory.files();
+        // What was purged since the listing may have been archived since, too.
+        let gaps = seen
+            .inventory
+            .gaps(Some(&Oldest::from(&*status)).filter(|_| seen.is_current(&status)));
+        answer.files = Some(files.len());
+        answer.bytes = files.iter().map(|file| file.bytes).sum();
+        answer.first_file = files.first().map(|file| file.name.clone());
+        answer.last_file = files.last().map(|file| file.name.clone());
+        answer.flaws = gaps
+            .iter()
+            .map(ToString::to_string)
+            .chain(seen.unreadable)
+            .collect();
+    }
+    Ok(Json(answer))
+}
+
+pub(super) async fn archived(
+    State(port): State<Port>,
+    Extension(stay): Extension<Stay>,
+) -> Result<Json<Vec<ArchivedFile>>, Response> {
+    stay.as_long_as_it_takes();
+    let status = port.status().await?;
+    let seen = port.dumps.archive().list(&status).await.map_err(cannot)?;
+    let inventory = seen.map(|seen| seen.inventory).unwrap_or_default();
+    let mut gaps = inventory
+        .gaps(Some(&Oldest::from(&*status)))
+        .into_iter()
+        .peekable();
+    let all = inventory.files().iter().map(|file| ArchivedFile {
+        name: file.name.clone(),
+        bytes: file.bytes,
+        sha256: file.sha256.clone(),
+        last_commit: file.last_commit.clone(),
+        before: file.before.clone(),
+        gtids: file.gtids.clone(),
+        gap: gaps
+            .next_if(|gap| gap.behind == file.name)
+            .map(|gap| gap.missing)
+            .unwrap_or_default(),
+    });
+    Ok(Json(all.collect()))
+}
+
+pub(super) async fn archived_bytes(
+    State(port): State<Port>,
+    Extension(stay): Extension<Stay>,
+    Path(name): Path<String>,
+) -> Result<Response, Response> {
+    stay.as_long_as_it_takes();
+    let (archive, status) = (port.dumps.archive(), port.status().await?);
+    let seen = match archive
+        .seen()
+        .filter(|seen| seen.inventory.get(&name).is_some())
+    {
+        None => archive.list(&status).await.map_err(cannot)?,
+        known => known,
+    };
+    let file = seen
+        .as_ref()
+        .and_then(|seen| Some((&seen.bucket, seen.inventory.get(&name)?)));
+    let (bucket, file) =
+        file.ok_or_else(|| error(StatusCode::NOT_FOUND, &format!("{name} is not archived")))?;
+    File::Archived(Download::proving(bucket, file).map_err(cannot)?)
+        .answer(name)
+        .await
+}
+
+pub(super) async fn bytes(
+    State(port): State<Port>,
+    Extension(stay): Extension<Stay>,
+    Path(name): Path<String>,
+) -> Result<Response, Response> {
+    if Oldest::from(&*port.status().await?).is_behind(&name)
+        && port.dumps.archive().given().is_some()
+    {
+        return archived_bytes(State(port), Extension(stay), Path(name)).await;
+    }
+    stay.as_long_as_it_takes();
+    File::Own(OwnFile::open(&port.dumps, "GET /v1/binlogs", &name).map_err(cannot)?)
+        .answer(name)
+        .await
+}
+
+#[allow(clippy::large_enum_variant, reason = "there are few")]
+enum File {
+    Own(OwnFile),
+    Archived(Download),
+}
+
+impl File {
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
+        match self {
+            File::Own(file) => file.next().await,
+            File::Archived(file) => Ok(file.next().await?),
+        }
+    }
+
+    /// An error behind the first bytes cuts the answer off.
+    async fn answer(mut self, name: String) -> Result<Response, Response> {
+        let counted = Counted::new(&SENT);
+        if SENT.load(Ordering::Relaxed) > SENT_MAX {
+            return Err(cannot(format!(
+                "{SENT_MAX} files are being sent already: ask another node"
+            )));
+        }
+        let mut next = self.next().await.map_err(|text| match text.as_str() {
+            NO_SUCH_FILE => error(
+                StatusCode::NOT_FOUND,
+                &format!("the store has no binlog file {name}"),
+            ),
+            _ => cannot(text),
+        })?;
+        let (to, buffers) = mpsc::channel(BUFFERS_MAX);
+        tokio::spawn(async move {
+            let _counted = counted;
+            while let Some(bytes) = next {
+                to.send(Some(bytes.into())).await?;
+                next = match self.next().await {
+                    Ok(next) => next,
+                    Err(text) => {
+                        warn!("{name} was not sent whole: {text}");
+                        return to.send(None).await;
+                    }
+                };
+            }
+            Ok(())
+        });
+        Ok((
+            [(header::CONTENT_TYPE, "application/octet-stream")],
+            Body::new(Streamed(buffers)),
+        )
+            .into_response())
+    }
+}

@@ -1,0 +1,333 @@
+//! The requests of kingbus 0.8 in its shapes, for scripts that use them. They carry no token, so they have a
+//! port of their own, which only this machine can reach, and which is not there unless it is configured.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, put};
+use axum::{Json, Router};
+use kingbus_core::api::status::{MemberStatus, Status};
+use kingbus_core::base::types::NodeId;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::members::MemberChange;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::connections::Connections;
+use super::source_body::{NewSource, definition, without_values};
+use super::v1::{leaders_source, source_after};
+use super::{Port, cross_site as web};
+use crate::os::TcpListener;
+
+/// Stands where kingbus 0.8 showed a password.
+const MASKED: &str = "******";
+
+/// `start` waits so long until the source streams, or says why it does not.
+const STREAMING_MAX: Duration = Duration::from_secs(10);
+
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Answers them, for ever.
+pub async fn listen(port: Port, listener: TcpListener) {
+    let connections = Connections::new(port.admission.terms.clone());
+    let routes = Router::new()
+        .route("/cluster", get(cluster))
+        .route(
+            "/members",
+            get(members)
+                .post(add_member)
+                .put(change_member)
+                .delete(remove_member),
+        )
+        .route("/binlog/syncer/start", put(start_syncer))
+        .route("/binlog/syncer/stop", put(stop_syncer))
+        .route("/binlog/syncer/status", get(syncer_status))
+        .route("/binlog/server/start", put(start_server))
+        .route("/binlog/server/stop", put(stop_server))
+        .route("/binlog/server/status", get(server_status))
+        .layer(middleware::from_fn(refuse_pages))
+        .with_state(port);
+    connections.serve(listener, routes).await;
+}
+
+/// A web page could send requests here, too.
+async fn refuse_pages(request: Request, next: Next) -> Response {
+    match web::refusal(request.headers(), web::is_this_machine, true) {
+        Some(text) => Wrong(StatusCode::FORBIDDEN, text.to_owned()).into_response(),
+        None => next.run(request).await,
+    }
+}
+
+/// An error: the status, and why.
+struct Wrong(StatusCode, String);
+
+impl IntoResponse for Wrong {
+    fn into_response(self) -> Response {
+        (self.0, Json(json!({ "message": self.1 }))).into_response()
+    }
+}
+
+type Answer = Result<Json<Value>, Wrong>;
+
+fn success(data: impl Into<Value>) -> Answer {
+    Ok(Json(json!({ "message": "success", "data": data.into() })))
+}
+
+fn bad(text: impl Into<String>) -> Wrong {
+    Wrong(StatusCode::BAD_REQUEST, text.into())
+}
+
+fn not_done(text: String) -> Wrong {
+    Wrong(StatusCode::INTERNAL_SERVER_ERROR, text)
+}
+
+fn body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Wrong> {
+    serde_json::from_slice(body).map_err(|error| bad(without_values(&error)))
+}
+
+async fn status(port: &Port) -> Result<Box<Status>, Wrong> {
+    let requests = port.node().await.map_err(not_done)?;
+    let status = requests.status().await;
+    status.ok_or_else(|| not_done("the node does not answer".to_owned()))
+}
+
+fn member(member: &MemberStatus, id: Value) -> Value {
+    json!({
+        "Id": id,
+        "peerURLs": [format!("http://{}", member.address)],
+        "name": member.node.to_string(),
+        "adminURLs": [],
+    })
+}
+
+fn listed(status: &Status) -> Value {
+    let members = status.members.iter();
+    members.map(|one| member(one, json!(one.node))).collect()
+}
+
+async fn cluster(State(port): State<Port>) -> Answer {
+    let status = status(&port).await?;
+    let members = status.members.iter().map(|one| {
+        let mut shown = member(one, json!(format!("{:x}", one.node)));
+        shown["isLeader"] = json!(status.leader == Some(one.node));
+        shown
+    });
+    success(members.collect::<Value>())
+}
+
+async fn members(State(port): State<Port>) -> Answer {
+    success(listed(&*status(&port).await?))
+}
+
+/// What a request says of a member. Its name is the number of the node.
+#[derive(Deserialize)]
+struct Member {
+    name: String,
+    #[serde(default)]
+    peer_url: String,
+}
+
+impl Member {
+    fn node(&self) -> Result<u64, Wrong> {
+        let number = self.name.parse::<u64>().ok().filter(|number| *number > 0);
+        let text = "name: give the number that the node has as `cluster.id` in its configuration";
+        number.ok_or_else(|| bad(text))
+    }
+}
+
+async fn change(port: &Port, change: MemberChange) -> Answer {
+    let requests = port.node().await.map_err(not_done)?;
+    requests
+        .change_members(vec![change])
+        .await
+        .map_err(not_done)?;
+    success(listed(&*status(port).await?))
+}
+
+async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
+    let new: Member = body(&bytes)?;
+    let (node, status) = (new.node()?, status(&port).await?);
+    if status.members.iter().any(|member| member.node == node) {
+        let text = format!("member {node} exists already");
+        return Err(Wrong(StatusCode::CONFLICT, text));
+    }
+    let address = new
+        .peer_url
+        .rsplit('/')
+        .next()
+        .unwrap_or_default()
+        .to_owned();
+    if !crate::config::is_address(&address) {
+        return Err(bad(
+            "peer_url: give http://HOST:PORT, as the other nodes reach it",
+        ));
+    }
+    let id = NodeId(node);
+    change(&port, MemberChange::Add { id, address }).await
+}
+
+async fn change_member() -> Answer {
+    let text =
+        "the address of a member cannot be changed: remove it, and add it with another number";
+    Err(Wrong(StatusCode::NOT_IMPLEMENTED, text.to_owned()))
+}
+
+async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
+    let gone: Member = body(&bytes)?;
+    let (node, status) = (gone.node()?, status(&port).await?);
+    if !status.members.iter().any(|member| member.node == node) {
+        let text = format!("there is no member {node}");
+        return Err(Wrong(StatusCode::NOT_FOUND, text));
+    }
+    change(&port, MemberChange::Remove(NodeId(node))).await
+}
+
+/// Its `syncer_id` and `syncer_uuid` are those of the cluster, and do not count.
+#[derive(Deserialize)]
+struct Syncer {
+    mysql_addr: String,
+    mysql_user: String,
+    mysql_password: String,
+    #[serde(default)]
+    semi_sync: bool,
+}
+
+async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
+    let syncer: Syncer = body(&bytes)?;
+    let source = NewSource {
+        host: syncer.mysql_addr,
+        port: 3306,
+        user: syncer.mysql_user,
+        password: syncer.mysql_password,
+        start: None,
+        semi_sync: syncer.semi_sync,
+        compression_algorithms: None,
+        zstd_compression_level: None,
+        ssl_mode: None,
+        ssl_ca: None,
+        ssl_cert: None,
+        ssl_key: None,
+        public_key: None,
+        get_public_key: false,
+    };
+    let definition = definition(source, &port.keys).map_err(bad)?;
+    let requests = port.node().await.map_err(not_done)?;
+    requests
+        .set_source(Some(definition))
+        .await
+        .map_err(not_done)?;
+    let until = Instant::now() + STREAMING_MAX;
+    let named_at = status(&port).await?.applied;
+    loop {
+        sleep(PAUSE).await;
+        let status = status(&port).await?;
+        let source = source_after(&status, named_at);
+        let state = source.map(|source| (source.state.as_str(), source.error.as_ref()));
+        match state.unwrap_or_default() {
+            ("streaming", None) => return success(0),
+            ("failed", Some(error)) => return Err(not_done(error.clone())),
+            // It goes on trying.
+            (_, _) if Instant::now() >= until => return success(0),
+            (_, _) => {}
+        }
+    }
+}
+
+async fn stop_syncer(State(port): State<Port>) -> Answer {
+    let requests = port.node().await.map_err(not_done)?;
+    if status(&port).await?.source.host.is_some() {
+        requests.follow(false).await.map_err(not_done)?;
+    }
+    success("")
+}
+
+/// What both kinds of status say of the store.
+fn store(status: &Status) -> Value {
+    json!({
+        "current_gtid": last_gtid(&status.executed),
+        "last_binlog_file": status.binlog.file,
+        "last_file_position": status.binlog.position,
+        "executed_gtid_set": status.executed,
+        "purged_gtid_set": status.purged,
+    })
+}
+
+/// The last transaction, if all are of one server.
+fn last_gtid(executed: &GtidSet) -> String {
+    let mut ranges = executed.ranges().collect::<Vec<_>>();
+    match (executed.tsids().count(), ranges.pop()) {
+        (1, Some((tsid, _, last))) => format!("{tsid}:{last}"),
+        (_, _) => String::new(),
+    }
+}
+
+async fn syncer_status(State(port): State<Port>) -> Answer {
+    let status = status(&port).await?;
+    let (source, own) = (leaders_source(&status), &port.own);
+    let place = match (&source.host, source.port) {
+        (Some(host), Some(port)) => format!("{host}:{port}"),
+        (_, _) => String::new(),
+    };
+    let mut shown = store(&status);
+    shown["syncer_id"] = json!(own.server_id);
+    shown["syncer_uuid"] = json!(own.server_uuid.to_string());
+    shown["mysql_addr"] = json!(place);
+    shown["mysql_user"] = json!(source.user);
+    shown["mysql_password"] = json!(MASKED);
+    shown["semi_sync"] = json!(source.semi_sync);
+    shown["status"] = json!(running(source.state == "streaming"));
+    shown["error"] = json!(source.error);
+    success(shown)
+}
+
+fn running(runs: bool) -> &'static str {
+    if runs { "running" } else { "stopped" }
+}
+
+async fn start_server(State(port): State<Port>) -> Answer {
+    if status(&port).await?.serving {
+        return success("");
+    }
+    let text = "replicas are served at `replicas.listen` of the configuration as soon as the node can: see \
+                GET /binlog/server/status";
+    Err(Wrong(StatusCode::CONFLICT, text.to_owned()))
+}
+
+async fn stop_server() -> Answer {
+    let text = "a node serves replicas as long as it runs: stop the node";
+    Err(Wrong(StatusCode::NOT_IMPLEMENTED, text.to_owned()))
+}
+
+async fn server_status(State(port): State<Port>) -> Answer {
+    let status = status(&port).await?;
+    let slaves = status.replicas.iter().map(|replica| {
+        let (user, place) = replica.client.split_once('@').unwrap_or_default();
+        let (host, port) = place.rsplit_once(':').unwrap_or((place, ""));
+        json!({
+            "replication_state": replica.state,
+            "server_id": replica.server_id,
+            "server_uuid": replica.uuid,
+            "host_name": host,
+            "port": port.parse::<u16>().unwrap_or_default(),
+            "user": user,
+            "password": MASKED,
+            "connect_time": "",
+            "heartbeat": "",
+            "stats": {},
+        })
+    });
+    let mut shown = store(&status);
+    shown["slaves"] = slaves.collect();
+    shown["addr"] = json!(port.own.replicas);
+    shown["user"] = json!(port.own.user);
+    shown["password"] = json!(MASKED);
+    shown["status"] = json!(running(status.serving));
+    shown["error"] = json!(status.not_serving_because);
+    success(shown)
+}

@@ -1,0 +1,411 @@
+//! The port for operators: a few requests over HTTP, answered by the node. [`routes`] lists them.
+
+pub mod auth;
+pub mod changes;
+pub mod connections;
+pub mod consumers;
+pub mod cross_site;
+pub mod databus;
+pub mod failover;
+pub mod files;
+pub mod legacy;
+pub mod metrics;
+pub mod operations;
+pub mod retention;
+pub mod routes;
+pub mod schema;
+pub mod source_body;
+pub mod streaming;
+pub mod ui;
+pub mod users;
+pub mod v1;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, middleware};
+use kingbus_core::api::status::{SourceStatus, Status};
+use kingbus_core::base::types::NodeId;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::members::MemberChange;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::server::StoredAccounts;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::SetOnce;
+use tokio::time::timeout;
+use tracing::info;
+
+use super::http::auth::{Admission, admit};
+use super::http::connections::Connections;
+use super::http::operations::Operations;
+use super::metrics::history::Sample;
+use super::node::handle::Requests;
+use crate::config;
+use crate::os::TcpListener;
+use crate::replicas::own_dump::OwnDumps;
+use crate::secret::Keys;
+use crate::serve::ports::OPENING;
+use crate::source::schema_tracker::Historian;
+
+/// Longest body; a GTID set may be long.
+const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// A request waits so long for the log to be open; most are open sooner.
+const OPENING_PATIENCE: Duration = Duration::from_secs(2);
+
+/// A node that lives answers in this time.
+const LIVE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// One change in the body of `POST /members`, for example `{"add": {"node": 4, "address": "h:7307"}}` or
+/// `{"promote": 4}`.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "lowercase", deny_unknown_fields)]
+pub enum Change {
+    /// This node joins as a learner.
+    Add {
+        /// Its `cluster.id`.
+        node: u64,
+        /// Where other nodes reach it.
+        address: String,
+        /// Whether the leader promotes it when it has caught up.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        voter: bool,
+    },
+    /// This learner becomes a voter.
+    Promote(u64),
+    /// This voter becomes a learner.
+    Demote(u64),
+    /// This node leaves.
+    Remove(u64),
+}
+
+impl From<Change> for MemberChange {
+    fn from(change: Change) -> MemberChange {
+        match change {
+            Change::Add {
+                node,
+                address,
+                voter,
+            } => match (NodeId(node), voter) {
+                (id, true) => MemberChange::AddVoter { id, address },
+                (id, false) => MemberChange::Add { id, address },
+            },
+            Change::Promote(node) => MemberChange::Promote(NodeId(node)),
+            Change::Demote(node) => MemberChange::Demote(NodeId(node)),
+            Change::Remove(node) => MemberChange::Remove(NodeId(node)),
+        }
+    }
+}
+
+/// The answer of `GET /status`.
+#[derive(Deserialize, Serialize)]
+pub struct NodeStatus {
+    /// What the node says.
+    #[serde(flatten)]
+    pub status: Status,
+    /// What it means that this port needs no token; None: it does.
+    #[serde(default)]
+    pub admin_open: Option<String>,
+}
+
+/// Body of `POST /purge`.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewPurge {
+    /// Everything before this binlog file goes.
+    pub to: String,
+}
+
+/// Who answers.
+#[derive(Clone)]
+pub enum Answerer {
+    /// The node.
+    Node(Arc<Requests>),
+    /// Nobody but this status: the log on disk cannot be trusted.
+    Damaged(Arc<Status>),
+}
+
+/// The port.
+#[derive(Clone)]
+pub struct Port {
+    /// Who answers; nobody until the log is open.
+    pub answerer: Arc<SetOnce<Answerer>>,
+    /// To seal passwords.
+    pub keys: Keys,
+    /// What is asked of requests.
+    pub admission: Admission,
+    /// The accounts of the log.
+    pub accounts: Arc<StoredAccounts>,
+    /// Whether other nodes can reach this one.
+    pub clustered: bool,
+    /// What takes long.
+    pub operations: Arc<Operations>,
+    /// To read binlog.
+    pub dumps: OwnDumps,
+    /// For the history of the source's tables.
+    pub historian: Arc<Historian>,
+    /// What replicas know of it.
+    pub own: Arc<Own>,
+}
+
+/// Who a node is to its replicas.
+pub struct Own {
+    /// `@@server_id`.
+    pub server_id: u32,
+    /// `@@server_uuid`.
+    pub server_uuid: Uuid,
+    /// Where they connect to.
+    pub replicas: String,
+    /// Their account.
+    pub user: String,
+}
+
+impl Port {
+    /// Answers requests, for ever.
+    pub async fn listen(self, listener: TcpListener) {
+        let connections = Connections::new(self.admission.terms.clone());
+        let admission = self.admission.clone();
+        let routes = routes::router()
+            .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+            .layer(middleware::from_fn_with_state(admission, admit))
+            .with_state(self);
+        connections.serve(listener, routes).await;
+    }
+
+    /// Who answers; an error while the log takes long to open.
+    async fn answerer(&self) -> Result<&Answerer, &'static str> {
+        let answerer = timeout(OPENING_PATIENCE, self.answerer.wait()).await;
+        answerer.map_err(|_| OPENING)
+    }
+
+    /// The node. Error: why there is none.
+    pub(super) async fn node(&self) -> Result<Arc<Requests>, String> {
+        match self.answerer().await {
+            Err(text) => Err(text.to_owned()),
+            Ok(Answerer::Node(requests)) => Ok(requests.clone()),
+            Ok(Answerer::Damaged(_)) => {
+                Err("this node's disk cannot be trusted; ask another node".to_owned())
+            }
+        }
+    }
+
+    pub(super) async fn status(&self) -> Result<Box<Status>, Response> {
+        match self.answerer().await {
+            Err(text) => Err(error(StatusCode::SERVICE_UNAVAILABLE, text)),
+            Ok(Answerer::Damaged(status)) => Ok(Box::new((**status).clone())),
+            Ok(Answerer::Node(requests)) => requests
+                .status()
+                .await
+                .ok_or_else(|| error(StatusCode::SERVICE_UNAVAILABLE, "the node does not answer")),
+        }
+    }
+
+    /// Has the node do something, and says whether it is done.
+    pub(super) async fn done<F>(&self, request: impl FnOnce(Arc<Requests>) -> F) -> Response
+    where
+        F: Future<Output = Result<(), String>>,
+    {
+        let done = match self.node().await {
+            Ok(requests) => request(requests).await,
+            Err(text) => Err(text),
+        };
+        match done {
+            Ok(()) => Json(json!({ "done": true })).into_response(),
+            Err(text) => error(StatusCode::SERVICE_UNAVAILABLE, &text),
+        }
+    }
+
+    /// Changes of the members, as a body has them.
+    pub(super) fn changes(&self, body: &[u8]) -> Result<Vec<MemberChange>, String> {
+        let changes: Vec<Change> =
+            serde_json::from_slice(body).map_err(|wrong| wrong.to_string())?;
+        if !self.clustered {
+            let text = "this node stands alone: its configuration has no [cluster]. Add one with this node, \
+                        and restart it";
+            return Err(text.to_owned());
+        }
+        let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
+        for change in &changes {
+            if let Some(address) = change.new_address()
+                && !config::is_address(address)
+            {
+                return Err(format!(
+                    "`{address}` is not HOST:PORT, such as 10.0.0.4:7307"
+                ));
+            }
+        }
+        let said: Vec<String> = changes.iter().map(MemberChange::to_string).collect();
+        info!("an operator changes the members: {}", said.join(", "));
+        Ok(changes)
+    }
+
+    async fn set_source(&self, definition: Option<SourceDefinition>) -> Response {
+        self.done(|requests| async move { requests.set_source(definition).await })
+            .await
+    }
+}
+
+pub(super) fn error(code: StatusCode, text: &str) -> Response {
+    (code, Json(json!({ "error": text }))).into_response()
+}
+
+/// Whether this process does its work, whatever state the cluster is in: another start would not help then.
+pub(super) async fn livez(State(port): State<Port>) -> Response {
+    let Some(Answerer::Node(requests)) = port.answerer.get() else {
+        // It opens its log, or can do nothing but say that it is damaged.
+        return "ok\n".into_response();
+    };
+    match timeout(LIVE_PATIENCE, requests.status()).await {
+        Ok(Some(_)) => "ok\n".into_response(),
+        Ok(None) | Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "the node hangs\n").into_response(),
+    }
+}
+
+pub(super) async fn healthz(State(port): State<Port>) -> Response {
+    match port.status().await {
+        Err(response) => response,
+        Ok(status) if status.serving => "ok\n".into_response(),
+        Ok(status) => {
+            let because = status.not_serving_because;
+            let text = because.unwrap_or_else(|| "not serving replicas yet".to_owned());
+            (StatusCode::SERVICE_UNAVAILABLE, text + "\n").into_response()
+        }
+    }
+}
+
+pub(super) async fn status(State(port): State<Port>) -> Response {
+    match port.status().await {
+        Ok(status) => Json(NodeStatus {
+            status: *status,
+            admin_open: port.admission.open(),
+        })
+        .into_response(),
+        Err(response) => response,
+    }
+}
+
+pub(super) async fn history(State(port): State<Port>) -> Response {
+    match port.answerer().await {
+        Ok(Answerer::Node(requests)) => Json(requests.history.all()).into_response(),
+        Ok(Answerer::Damaged(_)) => Json(Vec::<Sample>::new()).into_response(),
+        Err(text) => error(StatusCode::SERVICE_UNAVAILABLE, text),
+    }
+}
+
+pub(super) async fn metrics(State(port): State<Port>) -> Response {
+    let seen = match port.answerer.get() {
+        Some(Answerer::Node(requests)) => requests.history.last(),
+        Some(Answerer::Damaged(_)) | None => None,
+    };
+    let status = match seen {
+        Some(status) => status,
+        None => match port.status().await {
+            Ok(status) => Arc::from(status),
+            Err(response) => return response,
+        },
+    };
+    let form = [(header::CONTENT_TYPE, metrics::CONTENT_TYPE)];
+    (form, metrics::text(&status)).into_response()
+}
+
+pub(super) async fn source(State(port): State<Port>) -> Response {
+    match port.status().await {
+        Ok(status) => Json::<SourceStatus>(status.source).into_response(),
+        Err(response) => response,
+    }
+}
+
+pub(super) async fn put_source(State(port): State<Port>, body: Bytes) -> Response {
+    let definition = match source_body::parse(&body, &port.keys) {
+        Ok(definition) => definition,
+        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
+    };
+    info!(
+        "an operator names the source {}:{}",
+        definition.host, definition.port
+    );
+    port.set_source(Some(definition)).await
+}
+
+pub(super) async fn delete_source(State(port): State<Port>) -> Response {
+    info!("an operator ends the following of the source");
+    port.set_source(None).await
+}
+
+pub(super) async fn pause(State(port): State<Port>) -> Response {
+    info!("an operator pauses the following of the source");
+    port.done(|requests| async move { requests.follow(false).await })
+        .await
+}
+
+pub(super) async fn resume(State(port): State<Port>) -> Response {
+    info!("an operator has the source followed again");
+    port.done(|requests| async move { requests.follow(true).await })
+        .await
+}
+
+pub(super) async fn members(State(port): State<Port>) -> Response {
+    match port.status().await {
+        Ok(status) => Json(status.members).into_response(),
+        Err(response) => response,
+    }
+}
+
+pub(super) async fn post_members(State(port): State<Port>, body: Bytes) -> Response {
+    match port.changes(&body) {
+        Ok(changes) => {
+            port.done(|requests| async move { requests.change_members(changes).await })
+                .await
+        }
+        Err(text) => error(StatusCode::BAD_REQUEST, &text),
+    }
+}
+
+pub(super) async fn purge(State(port): State<Port>, body: Bytes) -> Response {
+    let new: NewPurge = match serde_json::from_slice(&body) {
+        Ok(new) => new,
+        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
+    };
+    info!("an operator purges what is before {}", new.to);
+    port.done(|requests| async move { requests.purge(new.to).await })
+        .await
+}
+
+pub(super) async fn rejoin(State(port): State<Port>) -> Response {
+    info!("an operator lets this node come back with a new disk");
+    port.done(|requests| async move { requests.rejoin().await })
+        .await
+}
+
+pub(super) async fn hand_over(State(port): State<Port>) -> Response {
+    info!("an operator has this node hand over");
+    port.done(|requests| async move { requests.hand_over().await })
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_of_members_are_read() {
+        let body = r#"[{"add":{"node":4,"address":"h:1"}},{"promote":5},{"remove":1}]"#;
+        let changes: Vec<Change> = serde_json::from_str(body).expect("accepted");
+        let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
+        let added = MemberChange::Add {
+            id: NodeId(4),
+            address: "h:1".to_owned(),
+        };
+        let rest = [
+            MemberChange::Promote(NodeId(5)),
+            MemberChange::Remove(NodeId(1)),
+        ];
+        assert_eq!(changes, [&[added][..], &rest].concat());
+        assert!(serde_json::from_str::<Vec<Change>>(r#"[{"eject":1}]"#).is_err());
+    }
+}

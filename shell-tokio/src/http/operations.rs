@@ -1,0 +1,145 @@
+//! What takes long: it is begun by one request, and looked at by others.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use tracing::{info, warn};
+
+use crate::os::{self, timestamp as moment};
+
+/// Operations that a node remembers. The oldest one that is over is forgotten first.
+const REMEMBERED_MAX: usize = 128;
+
+/// Something that takes long.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Operation {
+    /// By this name the node that was asked knows it, until it is started again.
+    pub id: String,
+    /// What is done.
+    pub what: String,
+    /// `running`, `done` or `failed`.
+    pub state: String,
+    /// What came of it: of one that failed, why, and what to do.
+    pub text: Option<String>,
+    /// When it began, in UTC.
+    pub began: String,
+    /// When it was over.
+    pub ended: Option<String>,
+}
+
+/// Those of a node.
+#[derive(Debug)]
+pub struct Operations {
+    /// Names of an earlier process do not come again.
+    mark: u32,
+    all: Mutex<(u64, VecDeque<Operation>)>,
+}
+
+impl Default for Operations {
+    fn default() -> Operations {
+        Operations {
+            mark: os::random(),
+            all: Mutex::default(),
+        }
+    }
+}
+
+impl Operations {
+    /// Has this done from now on. Error: too much runs.
+    pub(super) fn begin<F>(self: &Arc<Self>, what: String, work: F) -> Result<Operation, String>
+    where
+        F: Future<Output = Result<String, String>> + Send + 'static,
+    {
+        let operation = {
+            let (last, all) = &mut *self.lock();
+            if all.len() >= REMEMBERED_MAX {
+                let over = all.iter().position(|one| one.state != "running");
+                let over = over.ok_or("too many operations run; wait for them")?;
+                all.remove(over);
+            }
+            *last += 1;
+            let operation = Operation {
+                id: format!("{:08x}-{last}", self.mark),
+                what,
+                state: "running".to_owned(),
+                text: None,
+                began: moment::now(),
+                ended: None,
+            };
+            all.push_back(operation.clone());
+            operation
+        };
+        let (this, id) = (self.clone(), operation.id.clone());
+        tokio::spawn(async move {
+            let result = work.await;
+            this.end(&id, result);
+        });
+        Ok(operation)
+    }
+
+    fn end(&self, id: &str, result: Result<String, String>) {
+        let (_, all) = &mut *self.lock();
+        let Some(one) = all.iter_mut().find(|one| one.id == id) else {
+            return;
+        };
+        one.ended = Some(moment::now());
+        match result {
+            Ok(text) => {
+                info!("done: {}", one.what);
+                one.state = "done".to_owned();
+                one.text = Some(text).filter(|text| !text.is_empty());
+            }
+            Err(text) => {
+                warn!("not done: {}: {text}", one.what);
+                one.state = "failed".to_owned();
+                one.text = Some(text);
+            }
+        }
+    }
+
+    /// All that are remembered, the newest last.
+    pub(super) fn all(&self) -> Vec<Operation> {
+        self.lock().1.iter().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (u64, VecDeque<Operation>)> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn operation_ends_with_what_came_of_it() {
+        let all = Arc::<Operations>::default();
+        let begin = |result: Result<String, String>| {
+            let begun = all.begin("a thing".to_owned(), ready(result));
+            begun.expect("begun").id
+        };
+        let ids = [begin(Ok(String::new())), begin(Err("no leader".to_owned()))];
+        while all.all().iter().any(|one| one.state == "running") {
+            tokio::task::yield_now().await;
+        }
+        let ended = all.all();
+        assert_eq!([&ended[0].id, &ended[1].id], [&ids[0], &ids[1]]);
+        assert_eq!((ended[0].state.as_str(), &ended[0].text), ("done", &None));
+        assert_eq!(ended[1].text.as_deref(), Some("no leader"));
+    }
+
+    #[tokio::test]
+    async fn so_many_are_remembered_and_none_that_runs_is_forgotten() {
+        let all = Arc::<Operations>::default();
+        for _ in 0..REMEMBERED_MAX {
+            assert!(all.begin(String::new(), pending()).is_ok());
+        }
+        assert!(all.begin(String::new(), pending()).is_err());
+        all.end(&all.all()[5].id.clone(), Ok(String::new()));
+        assert!(all.begin(String::new(), pending()).is_ok());
+        assert_eq!(all.all().len(), REMEMBERED_MAX);
+    }
+}

@@ -1,0 +1,158 @@
+//! How much binlog the cluster keeps, over HTTP and on the command line.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use clap::{Args, Subcommand};
+use kingbus_core::api::limits::{HELD_BYTES_DEFAULT, HELD_SECONDS_DEFAULT, Limits};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tracing::info;
+
+use super::{Port, error};
+use crate::cli::client::Method;
+use crate::cli::node_args::NodeArgs;
+use crate::cli::{pretty, say, status as status_command, status_text as show};
+use crate::config::typed;
+
+const PATH: &str = "/v1/retention";
+
+/// Body of `PUT /v1/retention`.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewRetention {
+    /// Bytes of log that are kept at least; what is older goes. None: all of it stays.
+    pub bytes: Option<u64>,
+    /// For how many seconds a file is kept after its end. None: for ever.
+    pub seconds: Option<u64>,
+    /// Bytes that are to stay free on the disk of each node, at the cost of the oldest files.
+    pub free_bytes: Option<u64>,
+    /// Bytes kept beyond that for a replica or a node that is behind. None: 16 GiB.
+    pub held_bytes: Option<u64>,
+    /// Seconds for which a file is kept beyond that for a replica or a node that is behind. None: a day.
+    pub held_seconds: Option<u64>,
+}
+
+impl From<NewRetention> for Limits {
+    fn from(new: NewRetention) -> Limits {
+        Limits {
+            bytes: new.bytes,
+            seconds: new.seconds,
+            free_bytes: new.free_bytes,
+            held_bytes: new.held_bytes.unwrap_or(HELD_BYTES_DEFAULT),
+            held_seconds: new.held_seconds.unwrap_or(HELD_SECONDS_DEFAULT),
+        }
+    }
+}
+
+pub(super) async fn get(State(port): State<Port>) -> Response {
+    match port.status().await {
+        Ok(status) => Json(status.retention).into_response(),
+        Err(response) => response,
+    }
+}
+
+pub(super) async fn put(State(port): State<Port>, body: Bytes) -> Response {
+    let new: NewRetention = match serde_json::from_slice(&body) {
+        Ok(new) => new,
+        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
+    };
+    let limits = Limits::from(new);
+    info!("an operator sets what is kept: {}", show::limits(&limits));
+    port.done(|requests| async move { requests.set_limits(Some(limits)).await })
+        .await
+}
+
+pub(super) async fn delete(State(port): State<Port>) -> Response {
+    info!("an operator has each leader keep what its configuration says");
+    port.done(|requests| async move { requests.set_limits(None).await })
+        .await
+}
+
+/// What is done with it.
+#[derive(Debug, Subcommand)]
+pub enum RetentionCommand {
+    /// Show how much binlog is kept
+    Show {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// As JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Keep so much on all nodes from now on, whatever their configurations say
+    Set {
+        #[command(flatten)]
+        node: NodeArgs,
+        #[command(flatten)]
+        limits: LimitArgs,
+    },
+    /// Keep as much as the configuration of the leader says
+    Unset {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+}
+
+/// What goes by itself: whole binlog files that are beyond one of these. Without any, all binlog stays.
+#[derive(Debug, Args)]
+pub struct LimitArgs {
+    /// Keep at least so much, such as 100GB; what is older goes
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    size: Option<u64>,
+    /// Keep files for so long after their end, such as 7d
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    age: Option<u64>,
+    /// Have so much stay free on the disk of each node, at the cost of the oldest files
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    free: Option<u64>,
+    /// Keep so much more for a replica or a node that is behind [default: 16GiB]
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    held_size: Option<u64>,
+    /// Keep files for so much longer for a replica or a node that is behind [default: 1d]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    held_age: Option<u64>,
+}
+
+fn size(text: &str) -> Result<u64, String> {
+    typed::size(text).ok_or_else(|| "no size such as 100GB or 500MiB".to_owned())
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    let span = typed::span(text).ok_or_else(|| "no time such as 7d, 12h or 30min".to_owned());
+    span.map(|span| span.as_secs())
+}
+
+impl RetentionCommand {
+    /// Does it. Error: one text for the user.
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            RetentionCommand::Show { node, json } => {
+                let client = node.client()?;
+                if json {
+                    return say(&pretty(&client.ask(Method::Get, PATH)?));
+                }
+                let status = status_command::asked(&client)?.status;
+                say(&(show::retention(&status) + "\n"))
+            }
+            RetentionCommand::Set { node, limits } => {
+                let new = NewRetention {
+                    bytes: limits.size,
+                    seconds: limits.age,
+                    free_bytes: limits.free,
+                    held_bytes: limits.held_size,
+                    held_seconds: limits.held_age,
+                };
+                node.client()?.ask(Method::Put(json!(new)), PATH)?;
+                let text = show::limits(&Limits::from(new));
+                say(&format!("done: a majority of the nodes has it\n{text}\n"))
+            }
+            RetentionCommand::Unset { node } => {
+                node.client()?.ask(Method::Delete, PATH)?;
+                say("done: each leader keeps what its configuration says\n")
+            }
+        }
+    }
+}

@@ -1,0 +1,396 @@
+//! What the port for operators can be asked. `docs/reference/` and `docs/openapi.json` have their texts
+//! from here.
+
+use axum::Router;
+use axum::handler::Handler;
+use axum::http::Method;
+use axum::routing::{MethodFilter, MethodRouter, on};
+
+use super::{
+    Port, changes, consumers, databus, delete_source, failover as succession, files, hand_over,
+    healthz, history, livez, members, metrics, pause, post_members, purge, put_source, rejoin,
+    resume, retention, schema, source, status, ui as page, users, v1,
+};
+
+/// One request.
+pub struct Route {
+    /// Method and path; what is in braces is a name.
+    pub request: &'static str,
+    /// The type of the answer; in brackets, a list of it.
+    #[cfg_attr(not(test), expect(dead_code, reason = "for the pages"))]
+    pub answer: &'static str,
+    /// What it does, or answers.
+    #[cfg_attr(not(test), expect(dead_code, reason = "for the pages"))]
+    pub text: &'static str,
+    handler: MethodRouter<Port>,
+}
+
+/// The answer of requests that change something, once that is done.
+pub const DONE: &str = "Done";
+
+/// An answer for people and probes.
+pub const TEXT: &str = "text";
+
+/// Objects of JSON, one a line.
+pub const LINES: &str = "lines";
+
+/// The bytes of a file.
+pub const BYTES: &str = "bytes";
+
+/// The router of all requests.
+pub(super) fn router() -> Router<Port> {
+    let all = first().into_iter().chain(second());
+    let router = all.fold(page::routes(), |router, route| {
+        let (_, path) = route.request.split_once(' ').expect("method and path");
+        router.route(path, route.handler)
+    });
+    router.fallback(v1::nothing)
+}
+
+/// Requests without a version. They stay as they are, for the scripts that use them.
+pub fn first() -> Vec<Route> {
+    vec![
+        route(
+            "GET /livez",
+            livez,
+            TEXT,
+            "`ok` while the process works; otherwise 503: start it again",
+        ),
+        route(
+            "GET /readyz",
+            healthz,
+            TEXT,
+            "`ok` while replicas are served; otherwise 503 and the reason",
+        ),
+        route("GET /healthz", healthz, TEXT, "The same as `/readyz`"),
+        route(
+            "GET /metrics",
+            metrics,
+            TEXT,
+            "The state of the node and the cluster, as Prometheus reads it",
+        ),
+        route(
+            "GET /status",
+            status,
+            "NodeStatus",
+            "The [status](status.md)",
+        ),
+        route(
+            "GET /source",
+            source,
+            "SourceStatus",
+            "`source` of the status",
+        ),
+        route(
+            "GET /sources",
+            databus::sources,
+            "[LogicalSource]",
+            "The tables of the schema history, as a relay of Databus lists them",
+        ),
+        route(
+            "GET /containerStats/inbound/events/total",
+            databus::inbound,
+            "object",
+            "`numDataEvents` (transactions here), `minScn` and `maxScn`, as a relay of Databus names them",
+        ),
+        route("PUT /source", put_source, DONE, "Names the source"),
+        route(
+            "DELETE /source",
+            delete_source,
+            DONE,
+            "Follows no source any more. What is stored stays",
+        ),
+        route(
+            "POST /purge",
+            purge,
+            DONE,
+            "Purges old binlog files, on all nodes",
+        ),
+        route("POST /handover", hand_over, DONE, "Has another voter lead"),
+        route(
+            "GET /members",
+            members,
+            "[MemberStatus]",
+            "`members` of the status",
+        ),
+        route(
+            "POST /members",
+            post_members,
+            DONE,
+            "Changes the members, in one step. Body: a list of changes such as \
+             `[{\"add\": {\"node\": 4, \"address\": \"10.0.0.4:7307\"}}, {\"promote\": 3}, {\"demote\": 2}, \
+             {\"remove\": 1}]`. With `\"voter\": true` in `add`, the leader promotes the node when it has \
+             caught up",
+        ),
+    ]
+}
+
+/// Requests of `/v1`.
+pub fn second() -> Vec<Route> {
+    vec![
+        route(
+            "GET /v1/openapi.json",
+            v1::openapi,
+            "object",
+            "These requests as OpenAPI 3.1 describes them",
+        ),
+        route(
+            "GET /v1/status",
+            status,
+            "NodeStatus",
+            "The [status](status.md)",
+        ),
+        route(
+            "GET /v1/findings",
+            v1::findings,
+            "[FindingStatus]",
+            "What is wrong with the cluster, the most urgent first",
+        ),
+        route(
+            "GET /v1/source",
+            v1::source,
+            "SourceStatus",
+            "The source as the leader sees it",
+        ),
+        route("PUT /v1/source", put_source, DONE, "Names the source"),
+        route(
+            "DELETE /v1/source",
+            delete_source,
+            DONE,
+            "Follows no source any more. What is stored stays",
+        ),
+        route(
+            "POST /v1/source/test",
+            v1::test_source,
+            "Operation",
+            "Logs in to a source as the store would, and says what is wrong. Body: as of `PUT /source`",
+        ),
+        route(
+            "GET /v1/source/candidates",
+            succession::candidates,
+            "SuccessionStatus",
+            "Who can take the source's place, as the leader sees it",
+        ),
+        route(
+            "POST /v1/source/candidates",
+            succession::add,
+            DONE,
+            "Adds a server that can take the source's place, or changes how it is followed",
+        ),
+        route(
+            "DELETE /v1/source/candidates/{server}",
+            succession::remove,
+            DONE,
+            "Has a server (`HOST:PORT`) no more take the source's place",
+        ),
+        route(
+            "PUT /v1/source/failover",
+            succession::failover,
+            DONE,
+            "Says when another server takes the source's place by itself",
+        ),
+        route(
+            "POST /v1/source/switch",
+            succession::switch,
+            "Operation",
+            "Begins to have another server take the source's place",
+        ),
+        route(
+            "POST /v1/source/pause",
+            pause,
+            DONE,
+            "Does not follow the source for a while",
+        ),
+        route(
+            "POST /v1/source/resume",
+            resume,
+            DONE,
+            "Follows the source again",
+        ),
+        route(
+            "GET /v1/replicas",
+            v1::replicas,
+            "[Replica]",
+            "The clients that read binlog, of all nodes",
+        ),
+        route(
+            "GET /v1/binlogs",
+            v1::binlogs,
+            "[Binlog]",
+            "The stored binlog files",
+        ),
+        route(
+            "GET /v1/binlogs/{name}",
+            files::bytes,
+            BYTES,
+            "The bytes of a binlog file, from this node or the archive",
+        ),
+        route(
+            "GET /v1/archive",
+            files::archive,
+            "ArchiveStatus",
+            "What is archived, and what waits for that",
+        ),
+        route(
+            "GET /v1/archive/files",
+            files::archived,
+            "[ArchivedFile]",
+            "The archived binlog files",
+        ),
+        route(
+            "GET /v1/archive/files/{name}",
+            files::archived_bytes,
+            BYTES,
+            "The bytes of a binlog file, from the archive",
+        ),
+        route(
+            "GET /v1/transaction",
+            v1::transaction,
+            "Place",
+            "Where a transaction is: with `?gtid=GTID` or `?scn=SCN`, or the first one since `?time=TIME`",
+        ),
+        route(
+            "POST /v1/purge",
+            v1::purge,
+            "Operation",
+            "Begins to purge old binlog files, on all nodes. Body: as of `POST /purge`",
+        ),
+        route(
+            "GET /v1/changes",
+            changes::changes,
+            LINES,
+            "The changes of rows, a JSON object a line, for as long as you read: [changes.md](../changes.md)",
+        ),
+        route(
+            "GET /v1/schema",
+            schema::get,
+            "[KnownTable]",
+            "The tables of the schema history",
+        ),
+        route(
+            "POST /v1/schema",
+            schema::read,
+            "Operation",
+            "Begins to read the source's tables, whose history is kept from then on",
+        ),
+        route(
+            "DELETE /v1/schema",
+            schema::delete,
+            DONE,
+            "Keeps no schema history any more",
+        ),
+        route(
+            "GET /v1/consumers",
+            consumers::list,
+            "[ConsumerStatus]",
+            "The programs that read changes under a name, and how far they are",
+        ),
+        route(
+            "PUT /v1/consumers/{name}",
+            consumers::put,
+            DONE,
+            "Says how far a program is. Binlog that it still needs is kept, as for a replica",
+        ),
+        route(
+            "DELETE /v1/consumers/{name}",
+            consumers::delete,
+            DONE,
+            "Keeps nothing for a program any more",
+        ),
+        route(
+            "GET /v1/retention",
+            retention::get,
+            "Limits",
+            "How much binlog is kept",
+        ),
+        route(
+            "PUT /v1/retention",
+            retention::put,
+            DONE,
+            "Has all nodes keep so much from now on",
+        ),
+        route(
+            "DELETE /v1/retention",
+            retention::delete,
+            DONE,
+            "Has each leader keep what its configuration says",
+        ),
+        route(
+            "POST /v1/handover",
+            v1::hand_over,
+            "Operation",
+            "Begins to have another voter lead",
+        ),
+        route(
+            "POST /v1/rejoin",
+            rejoin,
+            DONE,
+            "Lets this node, whose disk was replaced, come back under a new number",
+        ),
+        route(
+            "GET /v1/members",
+            members,
+            "[MemberStatus]",
+            "`members` of the status",
+        ),
+        route(
+            "POST /v1/members",
+            v1::post_members,
+            "Operation",
+            "Begins to change the members. Body: as of `POST /members`",
+        ),
+        route(
+            "GET /v1/users",
+            users::list,
+            "[User]",
+            "The accounts of the log",
+        ),
+        route("POST /v1/users", users::add, DONE, "Makes an account"),
+        route(
+            "POST /v1/users/{name}",
+            users::password,
+            DONE,
+            "Changes the password of an account",
+        ),
+        route(
+            "DELETE /v1/users/{name}",
+            users::remove,
+            DONE,
+            "Removes an account",
+        ),
+        route(
+            "GET /v1/history",
+            history,
+            "[Sample]",
+            "Samples of the last hour, for the charts of the page",
+        ),
+        route(
+            "GET /v1/operations",
+            v1::operations,
+            "[Operation]",
+            "What was begun at this node, the newest last",
+        ),
+        route(
+            "GET /v1/operations/{id}",
+            v1::operation,
+            "Operation",
+            "One of them",
+        ),
+    ]
+}
+
+fn route<H, T>(request: &'static str, handler: H, answer: &'static str, text: &'static str) -> Route
+where
+    H: Handler<T, Port>,
+    T: 'static,
+{
+    let method = request.split(' ').next().unwrap_or_default();
+    let method = Method::from_bytes(method.as_bytes()).expect("a method");
+    let filter = MethodFilter::try_from(method).expect("a method that is routed");
+    Route {
+        request,
+        answer,
+        text,
+        handler: on(filter, handler),
+    }
+}

@@ -1,0 +1,143 @@
+//! The history of the source's tables, over HTTP and on the command line.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use clap::Subcommand;
+use kingbus_core::rows::schema::History;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tracing::info;
+
+use super::{Port, error};
+use crate::cli::client::Method;
+use crate::cli::node_args::NodeArgs;
+use crate::cli::status_text::table;
+use crate::cli::{listings as look_command, pretty, say};
+
+const PATH: &str = "/v1/schema";
+
+/// A table of the source.
+#[derive(Deserialize, Serialize)]
+pub struct KnownTable {
+    /// Its database.
+    pub database: String,
+    /// Its name.
+    pub table: String,
+    /// The names of its columns; empty if they are not known.
+    pub columns: Vec<String>,
+}
+
+/// The tables but for the server's own.
+pub(super) fn tables(history: &History) -> Vec<KnownTable> {
+    let all = history
+        .tables()
+        .filter(|((database, _), _)| !["mysql", "sys"].contains(&&**database));
+    let all = all.map(|((database, table), columns)| KnownTable {
+        database: database.clone(),
+        table: table.clone(),
+        columns: columns.into_iter().flatten().map(str::to_owned).collect(),
+    });
+    all.collect()
+}
+
+impl Port {
+    /// The history as it is now.
+    pub(super) async fn schema(&self) -> Result<Arc<History>, Response> {
+        let cannot = |text: String| error(StatusCode::SERVICE_UNAVAILABLE, &text);
+        let requests = self.node().await.map_err(cannot)?;
+        let history = self.historian.current(&requests).await.map_err(cannot)?;
+        let text = "the source's tables are not known: `kingbus schema read` reads them";
+        history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))
+    }
+}
+
+pub(super) async fn get(State(port): State<Port>) -> Response {
+    port.schema()
+        .await
+        .map(|history| Json(tables(&history)))
+        .into_response()
+}
+
+pub(super) async fn read(State(port): State<Port>) -> Response {
+    info!("an operator has the source's tables read");
+    let this = port.clone();
+    port.begin("read the source's tables".to_owned(), async move {
+        let history = this
+            .historian
+            .read_source(&*this.node().await?, None)
+            .await?;
+        let all = tables(&history);
+        let known = all.iter().filter(|one| !one.columns.is_empty()).count();
+        Ok(format!(
+            "from now on the columns of {known} of {} tables have names: kingbus schema show\n",
+            all.len()
+        ))
+    })
+}
+
+pub(super) async fn delete(State(port): State<Port>) -> Response {
+    info!("an operator ends the schema history");
+    port.done(|requests| async move { requests.set_schemas(None).await })
+        .await
+}
+
+/// What is done with it.
+#[derive(Debug, Subcommand)]
+pub enum SchemaCommand {
+    /// Read the source's tables, and follow their definitions from now on
+    Read {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// List the tables and their columns
+    Show {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// As JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Keep no history of tables any more
+    Forget {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+}
+
+impl SchemaCommand {
+    /// Does it. Error: one text for the user.
+    pub fn run(self) -> Result<(), String> {
+        match self {
+            SchemaCommand::Read { node } => {
+                let client = node.client()?;
+                let begun = client.ask(Method::Post(json!({})), PATH)?;
+                say(&look_command::over(&client, &begun)?)
+            }
+            SchemaCommand::Show { node, json } => {
+                let value = node.client()?.ask(Method::Get, PATH)?;
+                if json {
+                    return say(&pretty(&value));
+                }
+                let all: Vec<KnownTable> = serde_json::from_value(value).map_err(|error| {
+                    format!("an answer of another version ({error}): use --json")
+                })?;
+                let rows = all.into_iter().map(|one| {
+                    let columns = match one.columns.is_empty() {
+                        true => "(not known: kingbus schema read)".to_owned(),
+                        false => one.columns.join(", "),
+                    };
+                    [format!("{}.{}", one.database, one.table), columns]
+                });
+                say(&table(["TABLE", "COLUMNS"], &rows.collect::<Vec<_>>()))
+            }
+            SchemaCommand::Forget { node } => {
+                node.client()?.ask(Method::Delete, PATH)?;
+                say("done: only the binlog names columns\n")
+            }
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Accounts of the log over HTTP.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use kingbus_core::protocol::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
+use kingbus_core::protocol::auth::{Password, Plugin};
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use super::{Port, error};
+use crate::os;
+
+/// Longest name of an account in MySQL.
+const NAME_CHARACTERS_MAX: usize = 32;
+
+/// An account.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct User {
+    /// Its name.
+    pub name: String,
+    /// Of `replicate`, `monitor` and `admin`.
+    pub rights: Vec<String>,
+    /// `ssl`, `x509`, or nothing.
+    #[serde(default)]
+    pub require: Option<String>,
+    /// How it shows that it knows the password.
+    pub plugin: String,
+    /// Whether its password of before still counts.
+    pub has_old_password: bool,
+}
+
+/// Body of `POST /v1/users`.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewUser {
+    /// Its name.
+    pub name: String,
+    /// Its password.
+    pub password: String,
+    /// `caching_sha2_password`, unless it is for replicas of MySQL 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plugin: Option<String>,
+    /// Of `replicate`, `monitor` and `admin`; the first two unless given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rights: Option<Vec<String>>,
+    /// `ssl` or `x509`: what its connections must have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub require: Option<String>,
+}
+
+/// Body of `POST /v1/users/{name}`.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewPassword {
+    /// The new one; None: it stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    /// Whether the present one goes on to count.
+    #[serde(default)]
+    pub keep_old: bool,
+    /// Whether only one counts from now on.
+    #[serde(default)]
+    pub discard_old: bool,
+}
+
+pub(super) async fn list(State(port): State<Port>) -> Response {
+    let all = port.accounts.all();
+    Json(
+        all.iter()
+            .map(|(name, account)| shown(name, account))
+            .collect::<Vec<User>>(),
+    )
+    .into_response()
+}
+
+pub(super) async fn add(State(port): State<Port>, body: Bytes) -> Response {
+    changed(&port, parse(&body).and_then(created)).await
+}
+
+pub(super) async fn password(
+    State(port): State<Port>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Response {
+    let plugin = port
+        .accounts
+        .all()
+        .get(&name)
+        .map(|account| account.password.plugin);
+    if plugin.is_none() && !is_configured(&port, &name) {
+        return unknown(&name);
+    }
+    let change = parse(&body).and_then(|new| altered(name, plugin, new));
+    changed(&port, change).await
+}
+
+/// The configuration's accounts are known, and are not changed here.
+fn unknown(name: &str) -> Response {
+    let text = format!("the log has no account '{name}': GET /v1/users lists them");
+    error(StatusCode::NOT_FOUND, &text)
+}
+
+pub(super) async fn remove(State(port): State<Port>, Path(name): Path<String>) -> Response {
+    if !port.accounts.all().contains_key(&name) && !is_configured(&port, &name) {
+        return unknown(&name);
+    }
+    let what = What::Drop { if_there: false };
+    changed(&port, Ok(AccountChange { name, what })).await
+}
+
+fn is_configured(port: &Port, name: &str) -> bool {
+    let terms = port.admission.terms.borrow();
+    terms.configured.iter().any(|configured| configured == name)
+}
+
+async fn changed(port: &Port, change: Result<AccountChange, String>) -> Response {
+    let change = match change {
+        Ok(change) => change,
+        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
+    };
+    if is_configured(port, &change.name) {
+        let text = format!(
+            "'{}' is an account of the configuration: change it there, in [replicas], on every node",
+            change.name
+        );
+        return error(StatusCode::BAD_REQUEST, &text);
+    }
+    if matches!(change.what, What::Create { .. }) && port.accounts.all().contains_key(&change.name)
+    {
+        let text = format!("there is an account '{}' already", change.name);
+        return error(StatusCode::CONFLICT, &text);
+    }
+    info!(
+        "an operator changes an account: {} {}",
+        change.what.statement(),
+        change.name
+    );
+    port.done(|requests| async move { requests.change_account(change).await })
+        .await
+}
+
+/// The text of an error holds nothing of a password.
+fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, String> {
+    serde_json::from_slice(body).map_err(|error| super::source_body::without_values(&error))
+}
+
+fn created(new: NewUser) -> Result<AccountChange, String> {
+    if new.name.is_empty() || new.name.chars().count() > NAME_CHARACTERS_MAX {
+        return Err(format!("name: has 1 to {NAME_CHARACTERS_MAX} characters"));
+    }
+    let plugin = match &new.plugin {
+        None => Plugin::CachingSha2,
+        Some(name) => Plugin::from_name(name.as_bytes()).ok_or_else(|| {
+            format!("plugin: `{name}` is neither caching_sha2_password nor mysql_native_password")
+        })?,
+    };
+    let rights = match new.rights {
+        None => Rights::OF_REPLICA,
+        Some(names) => rights(&names)?,
+    };
+    let requires = match new.require.as_deref() {
+        None | Some("") => Requires::Nothing,
+        Some("ssl") => Requires::Tls,
+        Some("x509") => Requires::Certificate,
+        Some(other) => return Err(format!("require: `{other}` is neither ssl nor x509")),
+    };
+    let account = Account {
+        password: kept(plugin, &new.password)?,
+        password_before: None,
+        rights,
+        requires,
+    };
+    let what = What::Create {
+        account,
+        unless_there: false,
+    };
+    let name = new.name;
+    Ok(AccountChange { name, what })
+}
+
+fn altered(
+    name: String,
+    plugin: Option<Plugin>,
+    new: NewPassword,
+) -> Result<AccountChange, String> {
+    let plugin = plugin.unwrap_or(Plugin::CachingSha2);
+    let password = new.password.map(|password| kept(plugin, &password));
+    let what = What::Alter {
+        password: password.transpose()?.map(|kept| (kept, new.keep_old)),
+        discard_old: new.discard_old,
+        requires: None,
+    };
+    Ok(AccountChange { name, what })
+}
+
+fn kept(plugin: Plugin, password: &str) -> Result<Kept, String> {
+    match password.is_empty() {
+        true => Err("password: an empty one lets anybody read the binlog".to_owned()),
+        false => Ok(Kept::of(plugin, &Password::new(password), os::random())),
+    }
+}
+
+fn rights(names: &[String]) -> Result<Rights, String> {
+    let mut rights = Rights::default();
+    for name in names {
+        match name.as_str() {
+            "replicate" => rights.replicate = true,
+            "monitor" => rights.monitor = true,
+            "admin" => rights.admin = true,
+            other => {
+                return Err(format!(
+                    "rights: `{other}` is none of replicate, monitor and admin"
+                ));
+            }
+        }
+    }
+    Ok(rights)
+}
+
+fn shown(name: &str, account: &Account) -> User {
+    let Rights {
+        replicate,
+        monitor,
+        admin,
+    } = account.rights;
+    let rights = [
+        (replicate, "replicate"),
+        (monitor, "monitor"),
+        (admin, "admin"),
+    ];
+    let rights = rights.iter().filter(|(has, _)| *has);
+    User {
+        name: name.to_owned(),
+        rights: rights.map(|(_, name)| (*name).to_owned()).collect(),
+        require: match account.requires {
+            Requires::Nothing => None,
+            Requires::Tls => Some("ssl".to_owned()),
+            Requires::Certificate => Some("x509".to_owned()),
+        },
+        plugin: account.password.plugin.name().to_owned(),
+        has_old_password: account.password_before.is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accounts_are_read_with_their_defaults() {
+        let new = parse(br#"{"name":"dc2","password":"hunter2"}"#).expect("accepted");
+        let change = created(new).expect("accepted");
+        let What::Create { account, .. } = &change.what else {
+            panic!("{change:?}");
+        };
+        assert_eq!(account.rights, Rights::OF_REPLICA);
+        assert!(account.password.is(&Password::new("hunter2")));
+        let shown = shown("dc2", account);
+        assert_eq!(shown.rights, ["replicate", "monitor"]);
+        assert!(!format!("{change:?} {shown:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn wrong_bodies_are_refused_without_quoting_a_password() {
+        for (body, part) in [
+            (r#"{"name":"","password":"hunter2"}"#, "name"),
+            (r#"{"name":"a","password":""}"#, "empty"),
+            (
+                r#"{"name":"a","password":"hunter2","rights":["all"]}"#,
+                "`all`",
+            ),
+            (
+                r#"{"name":"a","password":"hunter2","require":"tls"}"#,
+                "`tls`",
+            ),
+            (r#"{"name":"a","password":"hunter2","plugin":"x"}"#, "`x`"),
+            (r#"{"name":"hunter2","password":7}"#, "wrong type"),
+        ] {
+            let error = parse(body.as_bytes())
+                .and_then(created)
+                .expect_err("refused");
+            assert!(
+                error.contains(part) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Counts and times what the process does, for Prometheus and the web UI.
+
+pub mod counters;
+pub mod gauge;
+pub mod histogram;
+pub mod history;

@@ -1,0 +1,537 @@
+//! One client connection: bytes between its socket and a `replica::Session`, events from the log.
+
+mod compressed;
+mod entering;
+mod sending;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::base::types::{Coordinate, ReplicaId};
+use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
+use kingbus_core::node::port::ReplicaEffect;
+use kingbus_core::server::{ClientDump, IDLE_SECONDS_MAX, Input, Output, ServerKey, Session};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+use tracing::{Instrument as _, debug, info, info_span};
+
+use self::entering::CountsAs;
+use super::access::Access;
+use super::clients::Place;
+use super::feed::Feed;
+use super::halves::{FromClient, ToClient};
+use super::line::{self, Effects, Line, SENT_AT_ONCE_MAX};
+use super::outbox::{self, Outbox};
+use super::shared::Shared;
+use super::strangers::Stranger;
+use super::{Port, Registry};
+use crate::disk::Reader;
+use crate::metrics::gauge::Counted;
+use crate::node::driver::NodeGone;
+use crate::os::{self, TcpStream};
+
+/// A client without a dump says something in this time.
+const IDLE_MAX: Duration = Duration::from_secs(IDLE_SECONDS_MAX);
+
+/// A client logs in in this time; it counts from the connection.
+const LOGIN_MAX: Duration = Duration::from_secs(10);
+
+/// Time for the last bytes of a connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// So many clients are few: it costs little that their threads change their turns for each of them.
+const FEW: usize = 16;
+
+const READ_BYTES: usize = 16 << 10;
+
+/// Sends an error before the greeting (1040, too many connections).
+pub(super) async fn refuse(mut stream: TcpStream, text: &'static str) {
+    let mut packet = vec![text.len() as u8 + 3, 0, 0, 0, 0xff, 0x10, 0x04];
+    packet.extend_from_slice(text.as_bytes());
+    // Who is refused may be gone already.
+    let _ = timeout(LOGIN_MAX, stream.write_all(&packet)).await;
+}
+
+/// One connection.
+pub(super) struct Connection<'a> {
+    port: &'a Port,
+    access: Arc<Access>,
+    place: Place,
+    counts_as: CountsAs,
+    stream: FromClient,
+    address: SocketAddr,
+    /// Held, and lent while a dump waits for what comes next.
+    line: Arc<Mutex<Line>>,
+    dump: Option<Dump>,
+    shared: Shared,
+    began: Instant,
+    heard: Instant,
+}
+
+/// A running dump.
+struct Dump {
+    feed: Feed,
+    client: String,
+    effects: Effects,
+    reader: Reader,
+    /// Whether there were few when it began.
+    one_of_few: bool,
+    /// Whether it was sent all there was.
+    has_all: bool,
+    registry: Registry,
+}
+
+/// Why a connection ends; said in the log.
+struct Over(String);
+
+impl From<NodeGone> for Over {
+    fn from(NodeGone: NodeGone) -> Over {
+        Over("this node is being stopped".to_owned())
+    }
+}
+
+impl From<io::Error> for Over {
+    fn from(error: io::Error) -> Over {
+        Over(error.to_string())
+    }
+}
+
+/// What wakes a connection.
+enum Event {
+    Read(io::Result<usize>),
+    Effect(ReplicaEffect),
+    ServingEnded(String),
+    Idle,
+}
+
+impl<'a> Connection<'a> {
+    pub(super) fn new(
+        port: &'a Port,
+        stream: TcpStream,
+        address: SocketAddr,
+        (place, stranger): (Place, Stranger),
+        shared: Shared,
+        key: Option<Arc<ServerKey>>,
+    ) -> Self {
+        let access = port.access.borrow().clone();
+        let greeting = port.greeting(place.number(), &access);
+        let session = Session::new(
+            port.identity,
+            access.account.clone(),
+            key,
+            address.to_string(),
+            greeting,
+        );
+        let (stream, to_client) = stream.into_split();
+        let line = Line {
+            stream: ToClient::Plain(to_client),
+            session,
+            out: Outbox::of_one_among(usize::MAX),
+            block: None,
+            drained: 0,
+            lent: false,
+        };
+        Connection {
+            port,
+            access,
+            place,
+            counts_as: CountsAs::Stranger(stranger),
+            stream: FromClient::Plain(stream),
+            address,
+            line: Arc::new(Mutex::new(line)),
+            dump: None,
+            shared,
+            began: Instant::now(),
+            heard: Instant::now(),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let over = match self.converse().await {
+            Ok(never) => match never {},
+            Err(Over(text)) => text,
+        };
+        // What was written last is to arrive, also when the client has said things nobody read.
+        let mut line = self.line.lock().await;
+        let _ = timeout(CLOSE_TIMEOUT, line.stream.shutdown()).await;
+        match &self.dump {
+            Some(dump) => info!("replica {} disconnected: {over}", dump.client),
+            None => debug!("client {} gone: {over}", self.address),
+        }
+    }
+
+    async fn converse(&mut self) -> Result<std::convert::Infallible, Over> {
+        let mut input = vec![0; READ_BYTES];
+        let line = self.line.clone();
+        let mut held = line.lock().await;
+        loop {
+            self.outputs(&mut held).await?;
+            let event = if let Some(dump) = &self.dump {
+                let has_all = dump.has_all;
+                let event;
+                let next = self.next_of_dump(&mut input);
+                (held, event) = line::lend(&line, held, has_all, next).await;
+                event
+            } else {
+                self.next(&mut input).await
+            };
+            match event {
+                Event::Read(read) => {
+                    let read = read?;
+                    if read == 0 {
+                        return Err(Over("the client closed the connection".to_owned()));
+                    }
+                    self.heard = Instant::now();
+                    let (bytes, unix_time) = (&input[..read], os::unix_time());
+                    if self.dump.is_none() {
+                        let account = self.port.access.borrow().account.clone();
+                        held.session.set_account(account);
+                    }
+                    held.session.step(Input::Received { bytes, unix_time });
+                    if self.dump.is_none() {
+                        let questions = held.session.take_questions();
+                        self.place.heard(held.session.user(), questions);
+                    }
+                }
+                Event::Effect(effect) => self.effects(&mut held, effect).await?,
+                Event::ServingEnded(text) => {
+                    return Err(Over(format!(
+                        "closed, since this node does not serve now: {text}"
+                    )));
+                }
+                Event::Idle => return Err(Over("it was silent for too long".to_owned())),
+            }
+        }
+    }
+
+    async fn next(&mut self, input: &mut [u8]) -> Event {
+        let until = match self.counts_as {
+            CountsAs::LoggedIn(_) => self.heard + IDLE_MAX,
+            CountsAs::Stranger(_) => self.began + LOGIN_MAX,
+        };
+        tokio::select! {
+            biased;
+            text = self.port.serving.ended() => Event::ServingEnded(text),
+            read = self.stream.read(input) => Event::Read(read),
+            () = tokio::time::sleep_until(until) => Event::Idle,
+        }
+    }
+
+    async fn next_of_dump(&mut self, input: &mut [u8]) -> Event {
+        let dump = self.dump.as_mut().expect("a dump runs");
+        let _waiting = dump.has_all.then(|| Counted::new(&dump.registry.waiting));
+        if dump.has_all && dump.one_of_few {
+            // A commit is next.
+            os::take_short_turns();
+        }
+        tokio::select! {
+            biased;
+            read = self.stream.read(input) => Event::Read(read),
+            effect = dump.effects.next() => match effect {
+                Some(effect) => Event::Effect(effect),
+                None => Event::ServingEnded("it is being stopped".to_owned()),
+            },
+        }
+    }
+
+    /// Does what the session says.
+    async fn outputs(&mut self, line: &mut Line) -> Result<(), Over> {
+        while let Some(output) = line.session.poll() {
+            match output {
+                Output::Send(bytes) => line.out.push(&bytes),
+                Output::Encrypt(begun) => {
+                    self.flush(line).await?;
+                    self.encrypt(line, begun).await?;
+                }
+                Output::LogIn => {
+                    let input = Input::Admitted {
+                        has_place: self.log_in().await,
+                        unix_time: os::unix_time(),
+                    };
+                    line.session.step(input);
+                    self.place.heard(line.session.user(), 0);
+                }
+                Output::Denied(text) => self.denied(&text).await,
+                Output::Dump(request) => {
+                    self.flush(line).await?;
+                    self.begin(line, request)?;
+                }
+                Output::Ask(question) => {
+                    self.flush(line).await?;
+                    let user = line.session.user().to_owned();
+                    let asked = self.port.answer(question, &user);
+                    // What the log says of it names where it came from.
+                    let told = asked
+                        .instrument(info_span!("client", at = %self.address))
+                        .await;
+                    let unix_time = os::unix_time();
+                    line.session.step(Input::Told { told, unix_time });
+                }
+                Output::Acknowledged(at) => self.acknowledged(at).await?,
+                Output::Close(text) => {
+                    self.flush(line).await?;
+                    return Err(Over(text));
+                }
+            }
+        }
+        self.flush(line).await
+    }
+
+    async fn acknowledged(&self, at: Coordinate) -> Result<(), Over> {
+        let dump = self.dump.as_ref().expect("only a dump is acknowledged");
+        Ok(dump.feed.acknowledged(at).await?)
+    }
+
+    fn begin(&mut self, line: &mut Line, request: DumpRequest) -> Result<(), Over> {
+        let Some(reader) = self.port.reader.get() else {
+            return Err(Over("this node has no log to serve".to_owned()));
+        };
+        let id = ReplicaId(u64::from(self.place.number()));
+        line.block = compressed::block(&line.session);
+        let registry = self.port.registry.clone();
+        let (clients, effects) = {
+            let mut dumps = registry.dumps();
+            let clients = 1 + dumps.len();
+            // To compress takes longer than to wake a thread.
+            let at_once = clients <= SENT_AT_ONCE_MAX && line.block.is_none();
+            let direct = at_once.then(|| (self.line.clone(), reader.cache().clone()));
+            let (way, effects) = line::way(direct);
+            dumps.insert(id, way);
+            (clients, effects)
+        };
+        assert!(line.out.is_empty(), "what was said before is written");
+        line.out = Outbox::of_one_among(clients);
+        outbox::bound_queue(&line.stream, clients)?;
+        let client = request.client.clone();
+        let dump = ClientDump {
+            by_gtid: request.by_gtid,
+            has_all: false,
+            server_id: request.server_id,
+            uuid: request.uuid.map(|uuid| uuid.to_string()),
+        };
+        let registration = line.session.registration().cloned();
+        self.place.dumps(dump, registration);
+        info!(
+            "replica {client} (server id {}) asks for the binlog",
+            request.server_id
+        );
+        self.dump = Some(Dump {
+            feed: self.port.feeds.begin(id, request),
+            client,
+            effects,
+            reader: reader.of_client(id.0),
+            one_of_few: clients <= FEW,
+            has_all: false,
+            registry,
+        });
+        Ok(())
+    }
+
+    /// Does what the node says, and all that is queued behind it.
+    async fn effects(&mut self, line: &mut Line, first: ReplicaEffect) -> Result<(), Over> {
+        self.dump.as_ref().expect("a dump runs").effects.begun();
+        let mut next = Some(first);
+        while let Some(effect) = next {
+            next = self.queued();
+            if let Some(ReplicaEffect::Send {
+                body: Some(slice), ..
+            }) = &next
+                && let Some(dump) = &self.dump
+                && dump.registry.has_one()
+            {
+                // Of several, others send meanwhile.
+                dump.reader.read_ahead(slice.span);
+            }
+            match effect {
+                ReplicaEffect::Send {
+                    head, body, is_all, ..
+                } => {
+                    self.made(line, &head).await?;
+                    if let Some(slice) = body {
+                        self.stored(line, slice).await?;
+                    }
+                    self.dump.as_mut().expect("a dump runs").has_all = is_all;
+                    self.place.has_all.store(is_all, Ordering::Relaxed);
+                }
+                ReplicaEffect::Refuse {
+                    code, state, text, ..
+                } => {
+                    line.pack();
+                    line.session.step(Input::Refuse { code, state, text });
+                    return Ok(());
+                }
+                ReplicaEffect::Eof { .. } => {
+                    line.pack();
+                    line.session.step(Input::Eof);
+                    return Ok(());
+                }
+                ReplicaEffect::Close { .. } => {
+                    self.flush(line).await?;
+                    return Err(Over(
+                        "closed by this node, which is no longer current".to_owned(),
+                    ));
+                }
+            }
+            next = next.or_else(|| self.queued());
+        }
+        self.flush(line).await
+    }
+
+    fn queued(&mut self) -> Option<ReplicaEffect> {
+        self.dump.as_mut()?.effects.queued()
+    }
+
+    /// Writes what is gathered, and tells the node when it is due.
+    async fn flush(&self, line: &mut Line) -> Result<(), Over> {
+        line.write().await?;
+        self.tell_drained(line).await
+    }
+
+    async fn tell_drained(&self, line: &mut Line) -> Result<(), Over> {
+        if line.drained < REPLICA_DRAINED_BYTES {
+            return Ok(());
+        }
+        let bytes = std::mem::take(&mut line.drained);
+        if let Some(dump) = &self.dump {
+            dump.feed.drained(bytes).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use bytes::Bytes;
+    use kingbus_core::base::types::{SegmentId, Slice, Span};
+    use kingbus_core::binlog::gtid::GtidSet;
+    use kingbus_core::node::port::DiskInput;
+    use tokio::net::TcpListener;
+    use tokio::sync::mpsc;
+
+    use super::super::line::tests::{dumping, event};
+    use super::super::tests::serving_port;
+    use super::*;
+    use crate::disk::{Cache, Files};
+    use crate::node::driver::Inputs;
+
+    /// A port whose log has lost its files, and what tells of each attempt to read them.
+    fn port(folder: &Path) -> (Port, Inputs, mpsc::UnboundedReceiver<DiskInput>) {
+        let (port, inputs) = serving_port(2);
+        let files = Arc::new(Files::open(folder).expect("opened"));
+        let (answers, attempts) = mpsc::unbounded_channel();
+        let reader = Reader::new(files, Arc::new(Cache::new(0)), answers);
+        assert!(port.reader.set(reader).is_ok(), "the first");
+        (port, inputs, attempts)
+    }
+
+    /// A client that asks for the binlog, and its end of the connection.
+    async fn client(port: &Port, number: u32) -> (Connection<'_>, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let end = TcpStream::connect(address).await.expect("a connection");
+        let (stream, address) = listener.accept().await.expect("a connection");
+        let task = tokio::spawn(async {}).abort_handle();
+        let place = port.clients.connected(number, address, task);
+        let stranger = port.enter(address).expect("one of few");
+        let entered = (place, stranger);
+        let mut connection =
+            Connection::new(port, stream, address, entered, Shared::default(), None);
+        let line = connection.line.clone();
+        let mut line = line.lock().await;
+        line.session = dumping();
+        let request = DumpRequest {
+            executed: GtidSet::new(),
+            place: None,
+            by_gtid: true,
+            uuid: None,
+            server_id: number,
+            client: "client".to_owned(),
+            non_block: false,
+            heartbeat_ms: 0,
+            heartbeat_v2: false,
+            checksum: false,
+            clock: false,
+            over_holes: false,
+        };
+        assert!(connection.begin(&mut line, request).is_ok());
+        (connection, end)
+    }
+
+    fn send(body: Option<Slice>, is_all: bool) -> ReplicaEffect {
+        ReplicaEffect::Send {
+            replica: ReplicaId(1),
+            head: Bytes::from(event(40)),
+            body,
+            is_all,
+        }
+    }
+
+    async fn next(connection: &mut Connection<'_>) -> ReplicaEffect {
+        match connection.next_of_dump(&mut [0; 16]).await {
+            Event::Effect(effect) => effect,
+            _ => panic!("the client says nothing"),
+        }
+    }
+
+    #[tokio::test]
+    async fn who_lacks_something_waits_for_no_commit() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (port, _inputs, _attempts) = port(folder.path());
+        let (mut connection, _end) = client(&port, 1).await;
+        let line = connection.line.clone();
+        let mut line = line.lock().await;
+        for is_all in [true, false, true] {
+            port.registry.carry_out(send(None, is_all));
+            let effect = next(&mut connection).await;
+            assert!(connection.effects(&mut line, effect).await.is_ok());
+            let mut next = pin!(next(&mut connection));
+            let asked = next.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            assert!(asked.is_pending());
+            assert_eq!(port.registry.somebody_waits(), is_all);
+        }
+    }
+
+    #[tokio::test]
+    async fn only_for_a_client_that_is_alone_is_read_ahead() {
+        let lost = Slice {
+            span: Span {
+                segment: SegmentId(1),
+                offset: 100,
+                len: 50,
+            },
+            from: 0,
+            to: 50,
+        };
+        for (is_alone, expected) in [(true, 2), (false, 1)] {
+            let folder = tempfile::tempdir().expect("a folder");
+            let (port, _inputs, mut attempts) = port(folder.path());
+            let (mut connection, _end) = client(&port, 1).await;
+            let other = match is_alone {
+                true => None,
+                false => Some(client(&port, 2).await),
+            };
+            let line = connection.line.clone();
+            let mut line = line.lock().await;
+            port.registry.carry_out(send(None, false));
+            port.registry.carry_out(send(Some(lost), true));
+            let effect = next(&mut connection).await;
+            assert!(connection.effects(&mut line, effect).await.is_err());
+            drop((line, connection, other));
+            drop(port);
+            let mut count = 0;
+            while attempts.recv().await.is_some() {
+                count += 1;
+            }
+            assert_eq!(count, expected, "alone: {is_alone}");
+        }
+    }
+}

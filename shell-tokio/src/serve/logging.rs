@@ -1,0 +1,283 @@
+//! The log of a node: lines on standard error, as text or as JSON.
+//!
+//! A thread writes them, so that nobody who logs ever waits for a full pipe or a slow terminal. What does not
+//! fit into its queue is lost, and counted. A line that comes again and again is written once a minute, with
+//! a count.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
+
+use crate::config::Log;
+use crate::os::timestamp as moment;
+
+/// Lines that wait for standard error.
+const LINES_MAX: usize = 8_192;
+
+/// Lines that are known again.
+const KNOWN_MAX: usize = 64;
+
+/// The same line is written so often in this time. What comes beyond that is counted.
+const WRITTEN_MAX: u64 = 5;
+const AGAIN_AFTER: Duration = Duration::from_secs(60);
+
+/// What waits is written in this time, before a process ends.
+const FLUSH_MAX: Duration = Duration::from_millis(500);
+
+/// What chooses the lines, before the configuration does.
+const VARIABLE: &str = "KINGBUS_LOG";
+
+static LOST: AtomicU64 = AtomicU64::new(0);
+static LINES: OnceLock<SyncSender<Job>> = OnceLock::new();
+static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+
+enum Job {
+    /// A line without its time, and the time.
+    Line(String, String),
+    /// Answer when everything before is written.
+    Flush(SyncSender<()>),
+}
+
+/// Writes what is logged from now on.
+pub fn start(log: &Log) {
+    let (to, jobs) = sync_channel(LINES_MAX);
+    if LINES.set(to).is_err() {
+        return;
+    }
+    let json = log.json;
+    let writes = move || write(&jobs, io::stderr(), json, AGAIN_AFTER);
+    let thread = std::thread::Builder::new().name("log".to_owned());
+    thread.spawn(writes).expect("a process may have a thread");
+    let (filter, handle) = reload::Layer::new(filter(log));
+    let _ = FILTER.set(handle);
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(Lines)
+        .with_target(false)
+        .with_ansi(false)
+        .without_time()
+        // A node outlives the terminal that it was started on, and this would be said there, too.
+        .log_internal_errors(false);
+    let lines = match json {
+        true => lines.json().flatten_event(true).boxed(),
+        false => lines.boxed(),
+    };
+    // Fails only where a log is there already, in tests.
+    let _ = tracing_subscriber::registry()
+        .with(filter)
+        .with(lines)
+        .try_init();
+}
+
+/// Chooses other lines.
+pub fn choose(log: &Log) {
+    if let Some(handle) = FILTER.get() {
+        // It fails when the log is gone.
+        let _ = handle.reload(filter(log));
+    }
+}
+
+fn filter(log: &Log) -> EnvFilter {
+    let said = EnvFilter::try_from_env(VARIABLE);
+    said.unwrap_or_else(|_| EnvFilter::new(&log.level))
+}
+
+/// Waits until everything is written, but not for long.
+pub fn flush() {
+    let (done, written) = sync_channel(1);
+    if let Some(lines) = LINES.get()
+        && lines.try_send(Job::Flush(done)).is_ok()
+    {
+        let _ = written.recv_timeout(FLUSH_MAX);
+    }
+}
+
+/// Takes lines, each in one piece.
+#[derive(Clone, Copy, Debug)]
+struct Lines;
+
+impl MakeWriter<'_> for Lines {
+    type Writer = Lines;
+
+    fn make_writer(&self) -> Lines {
+        Lines
+    }
+}
+
+impl Write for Lines {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        queue(LINES.get(), &LOST, line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn queue(lines: Option<&SyncSender<Job>>, lost: &AtomicU64, line: &[u8]) {
+    let job = Job::Line(String::from_utf8_lossy(line).into_owned(), moment::now());
+    if lines.is_none_or(|lines| lines.try_send(job).is_err()) {
+        lost.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// A line that was written lately.
+struct Known {
+    line: String,
+    written: Instant,
+    /// How often it was written.
+    times: u64,
+    /// How often it came since then.
+    again: u64,
+}
+
+fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Duration) {
+    let mut known = VecDeque::<Known>::new();
+    loop {
+        let job = jobs.recv_timeout(Duration::from_secs(1));
+        let lost = LOST.swap(0, Ordering::Relaxed);
+        if lost > 0 {
+            let text =
+                format!("{lost} lines of this log are lost: standard error did not take them");
+            put(&mut out, json, &moment::now(), &said(json, &text));
+        }
+        let ends = matches!(job, Ok(Job::Flush(_)));
+        while let Some(first) = known.front()
+            && (ends || first.written.elapsed() >= again_after || known.len() > KNOWN_MAX)
+        {
+            let Known { line, again, .. } = known.pop_front().expect("it is there");
+            if again > 0 {
+                put(&mut out, json, &moment::now(), &counted(json, &line, again));
+            }
+        }
+        match job {
+            Ok(Job::Line(line, at)) => match known.iter_mut().find(|known| known.line == line) {
+                Some(known) if known.times < WRITTEN_MAX => {
+                    known.times += 1;
+                    put(&mut out, json, &at, &line);
+                }
+                Some(known) => known.again += 1,
+                None => {
+                    put(&mut out, json, &at, &line);
+                    known.push_back(Known {
+                        line,
+                        written: Instant::now(),
+                        times: 1,
+                        again: 0,
+                    });
+                }
+            },
+            Ok(Job::Flush(done)) => {
+                let _ = out.flush();
+                // Who waits no longer needs no answer.
+                let _ = done.try_send(());
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+/// Writes a line with its time. Nobody can be told that standard error is closed.
+fn put(out: &mut impl Write, json: bool, at: &str, line: &str) {
+    let line = match json {
+        true => format!("{{\"timestamp\":\"{at}\",{}", line.trim_start_matches('{')),
+        false => format!("{at} {line}"),
+    };
+    let _ = out.write_all(line.as_bytes());
+}
+
+/// A line of the log itself.
+fn said(json: bool, text: &str) -> String {
+    match json {
+        true => format!("{{\"level\":\"WARN\",\"message\":\"{text}\"}}\n"),
+        false => format!(" WARN {text}\n"),
+    }
+}
+
+/// A line that came so often again.
+fn counted(json: bool, line: &str, again: u64) -> String {
+    let line = line.trim_end();
+    match json {
+        true => format!("{},\"again\":{again}}}\n", line.trim_end_matches('}')),
+        false => format!("{line} (again, {again} times)\n"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is written of these lines, without their times.
+    fn written(lines: &[&str], json: bool) -> Vec<String> {
+        let (to, jobs) = sync_channel(64);
+        for line in lines {
+            let job = Job::Line(format!("{line}\n"), "T".to_owned());
+            to.send(job).expect("taken");
+        }
+        let mut out = Vec::new();
+        let (done, _waits) = sync_channel(1);
+        to.send(Job::Flush(done)).expect("taken");
+        drop(to);
+        write(&jobs, &mut out, json, Duration::ZERO);
+        let text = String::from_utf8(out).expect("text");
+        text.lines().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn lines_have_their_time() {
+        assert_eq!(
+            written(&[" INFO a", " INFO b"], false),
+            ["T  INFO a", "T  INFO b"]
+        );
+        assert_eq!(
+            written(&["{\"message\":\"a\"}"], true),
+            ["{\"timestamp\":\"T\",\"message\":\"a\"}"]
+        );
+    }
+
+    #[test]
+    fn what_comes_again_is_counted() {
+        assert_eq!(counted(false, " INFO a\n", 3), " INFO a (again, 3 times)\n");
+        let json = counted(true, "{\"message\":\"a\"}\n", 3);
+        let read: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+        assert_eq!(
+            (read["message"].as_str(), read["again"].as_u64()),
+            (Some("a"), Some(3))
+        );
+        let (to, jobs) = sync_channel(64);
+        for at in 0..8 {
+            to.send(Job::Line("a\n".to_owned(), at.to_string()))
+                .expect("taken");
+        }
+        let (done, _waits) = sync_channel(1);
+        to.send(Job::Flush(done)).expect("taken");
+        drop(to);
+        let mut out = Vec::new();
+        write(&jobs, &mut out, false, Duration::from_secs(60));
+        let out = String::from_utf8(out).expect("text");
+        let lines: Vec<&str> = out.lines().collect();
+        assert_eq!(lines[..5], ["0 a", "1 a", "2 a", "3 a", "4 a"]);
+        assert!(
+            lines.len() == 6 && lines[5].ends_with(" a (again, 3 times)"),
+            "{out}"
+        );
+    }
+
+    #[test]
+    fn who_logs_never_waits() {
+        // Nothing takes lines from the queue, as when standard error is blocked.
+        let (to, jobs) = sync_channel(2);
+        let lost = AtomicU64::new(0);
+        (0..5).for_each(|_| queue(Some(&to), &lost, b"a line\n"));
+        assert_eq!((jobs.try_iter().count(), lost.into_inner()), (2, 3));
+    }
+}

@@ -1,0 +1,460 @@
+//! `kingbus serve`: opens the log, starts node and ports, and ends them in order.
+
+pub mod logging;
+pub mod ports;
+pub mod reload;
+pub mod systemd;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use kingbus_core::api::finding::{Finding, FindingStatus, Kind};
+use kingbus_core::api::limits::Limits;
+use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
+use kingbus_core::base::types::NodeId;
+use kingbus_core::base::version::Version;
+use kingbus_core::log::Damage;
+use kingbus_core::log::members::{Member, Members};
+use kingbus_core::node::{self, Node, words};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
+use tracing::{error, info, warn};
+
+use crate::config::Config;
+use crate::disk::data_dir::{Folder, Note};
+use crate::disk::files::Files;
+use crate::disk::open::{self as opening, Opened, Trouble};
+use crate::disk::{self, Answers, Cache, Disk, Reader, log_folder};
+use crate::metrics::counters::SOURCES;
+use crate::node::driver::{self, Driver, Inbox, Inputs, Outlets};
+use crate::node::handle::Requests;
+use crate::node::identity::Identity;
+use crate::node::recording::Recording;
+use crate::node::{event_log as journal, rejoin};
+use crate::os::listen::bind;
+use crate::os::{self, TcpListener, open_files};
+use crate::peers::{self, Credentials, Encryption, Heard, Peers};
+use crate::secret::Keys;
+use crate::serve::ports::{Ports, STOP_TIMEOUT};
+use crate::serve::systemd::ServiceManager;
+use crate::source::configured::OwnSource;
+use crate::tls::Authority;
+use crate::{archive, source};
+
+/// A node that cannot open its log says so to the others so often.
+const TOLD_EVERY: Duration = Duration::from_secs(1);
+
+/// Between two looks whether another node has taken over the connection to the source.
+const SOURCE_LEFT_PAUSE: Duration = Duration::from_millis(5);
+
+/// Runs a node until it is told to stop. Error: one text for the operator.
+pub fn run(config: &Config) -> Result<(), String> {
+    os::keep_files_private();
+    os::dump_no_core();
+    open_files::check(config.replicas.connections_max, os::raise_open_files())?;
+    let folder = Folder::open(&config.data)?;
+    let config = &config.clone().with_token()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(|error| format!("the runtime cannot be started: {error}"))?;
+    let (changed, changes) = watch::channel(Arc::new(config.clone()));
+    let manager = ServiceManager::of_environment();
+    runtime.spawn(reload::keep(changed, manager.clone()));
+    let stop = asked_to_stop(&manager);
+    let ended = runtime.block_on(serve(changes, &folder, &manager, stop));
+    runtime.shutdown_timeout(Duration::from_millis(100));
+    log_lines::flush();
+    match config.clone().renumbered().node() == config.node() {
+        true => ended,
+        false => ended.and_then(|()| Err(rejoin::start_again())),
+    }
+}
+
+/// What a node has before its log is open.
+struct Base<'a> {
+    config: &'a Config,
+    identity: Identity,
+    keys: Keys,
+    encryption: Arc<Encryption>,
+    /// What the configuration said of the source at the last start.
+    source_before: Note,
+    ports: Ports,
+    inbox: Inbox,
+    peers: Option<TcpListener>,
+    heard: Arc<Heard>,
+    changes: watch::Receiver<Arc<Config>>,
+}
+
+/// Runs a node on an opened folder until `stop`, on the running runtime. The ports take over what changes in
+/// the configuration. Error: one text for the operator.
+pub async fn serve(
+    changes: watch::Receiver<Arc<Config>>,
+    folder: &Folder,
+    manager: &ServiceManager,
+    stop: impl Future<Output = ()>,
+) -> Result<(), String> {
+    let config = changes.borrow().clone();
+    let config = &*config;
+    let identity = Identity::find(config, folder)?;
+    let uuid = identity.server_uuid;
+    let peers = match &config.cluster {
+        Some(cluster) => Some(bind("cluster.listen", &cluster.listen).await?),
+        None => None,
+    };
+    let replicas = bind("replicas.listen", &config.replicas.listen).await?;
+    let admin = bind("admin.listen", &config.admin.listen.to_string()).await?;
+    let keys = Keys::new(&identity.secret).and_before(identity.secret_before.as_ref());
+    let mut authorities = Authority::of_each(&keys);
+    let pem: String = authorities.iter().map(Authority::pem).collect();
+    // Replicas that know the nodes by it get the next one while the secret is being changed.
+    let authority = authorities.pop().expect("there is a secret");
+    let known = folder.note("ca.pem");
+    if known.read()?.as_ref() != Some(&pem) {
+        known.keep(&pem)?;
+    }
+    let (inbox, answers, inputs) = driver::queues();
+    let base = Base {
+        config,
+        changes: changes.clone(),
+        ports: Ports::open(
+            changes, &identity, &keys, replicas, admin, &inbox, authority,
+        ),
+        identity,
+        encryption: Arc::new(between_nodes(config, &keys)),
+        keys,
+        source_before: folder.note("source.last"),
+        inbox,
+        peers,
+        heard: Arc::default(),
+    };
+    if let Some(listen) = &config.admin.listen_08 {
+        let listener = bind("admin.listen_08", &listen.to_string()).await?;
+        base.ports.listen_08(listener);
+    }
+    manager.ready();
+    tokio::spawn(manager.clone().keep_alive(base.ports.requests.clone()));
+    let data = folder.path().to_owned();
+    let opened = os::blocking(move || opening::open_soon(&data, uuid)).await;
+    match opened.ok_or("the log cannot be opened; see above")? {
+        Ok(opened) => base.run_node(opened, answers, inputs, stop).await,
+        Err(Trouble::Damaged(damage)) => {
+            base.run_damaged(&damage, stop).await;
+            Ok(())
+        }
+        Err(Trouble::Failed(text)) => Err(text),
+    }
+}
+
+impl Base<'_> {
+    async fn run_node(
+        mut self,
+        opened: Opened,
+        answers: Answers,
+        inputs: Inputs,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), String> {
+        let config = self.config;
+        let cache = Arc::new(Cache::new(disk::CACHE_BYTES_MAX));
+        let reader = Reader::new(opened.shelf.files.clone(), cache, answers.clone());
+        let requests = Arc::new(Requests::new(self.inbox.clone()));
+        self.ports.node_begins(reader.clone(), requests.clone());
+        let outlets = Outlets {
+            peers: self.peers(&reader),
+            source: source::Connector::new(self.source_identity(), self.inbox.clone()),
+            replicas: self.ports.registry.clone(),
+            serving: self.ports.serving.clone(),
+            accounts: self.ports.accounts.clone(),
+            disk: Disk::start(opened.shelf, &reader, answers),
+            requests: requests.clone(),
+        };
+        let node_config = node_config(self.config, &self.identity);
+        let record = config.record.as_ref();
+        let begun = record.map(|record| Recording::begin(record, &node_config, &opened.recovered));
+        let (recording, writing) = begun.transpose()?.unzip();
+        let (stop_node, stopped) = oneshot::channel();
+        let (ended_to, mut ended) = oneshot::channel();
+        let node = Node::new(node_config, opened.recovered);
+        let driver = Driver::new(node, inputs, outlets, recording);
+        let hears = self.hear_peers();
+        let thread = os::spawn("node", async move {
+            os::take_short_turns();
+            tokio::spawn(hears);
+            // Nobody listens once the process is being stopped.
+            let _ = ended_to.send(driver.run(stopped).await);
+        });
+        let own_source = config.source.clone().map(|source| OwnSource {
+            source,
+            keys: self.keys.clone(),
+            before: self.source_before.clone(),
+            requests: requests.clone(),
+        });
+        let own_source = own_source.map(|source| tokio::spawn(source.offer()));
+        tokio::spawn(journal::write(requests.clone()));
+        tokio::spawn(archive::watch(
+            self.ports.dumps(),
+            requests.clone(),
+            self.identity.server_uuid,
+        ));
+        tokio::spawn(do_as_configured(self.changes.clone(), requests.clone()));
+        tokio::spawn(archive::give_spares(
+            self.ports.dumps().archive().clone(),
+            requests.clone(),
+        ));
+        let mut renumbered = requests.renumbered.subscribe();
+        let result = tokio::select! {
+            biased;
+            () = stop => Ok(None),
+            Ok(number) = renumbered.wait_for(Option::is_some) => Ok(*number),
+            ended = &mut ended => Err(match ended {
+                Ok(Err(error)) => error.to_string(),
+                Ok(Ok(())) | Err(_) => "the node failed; see the log above".to_owned(),
+            }),
+        };
+        if result.is_ok() {
+            hand_over(&requests).await;
+        }
+        self.ports.close().await;
+        if let Some(task) = own_source {
+            task.abort();
+        }
+        // A node that ended by itself hears nothing.
+        let _ = stop_node.send(());
+        if timeout(STOP_TIMEOUT, thread.ended()).await.is_err() {
+            warn!("the disk is slow; what it has not written is not acknowledged either");
+        } else if let Some(writing) = writing {
+            os::blocking(|| writing.finish()).await;
+        }
+        result?.map_or(Ok(()), |number| number.take_over(&config.data))
+    }
+
+    /// Says what is wrong, on all ports, and neither votes nor serves.
+    async fn run_damaged(self, damage: &Damage, stop: impl Future<Output = ()>) {
+        let text = format!(
+            "{damage}. This node neither votes nor serves; the others go on without it while they are \
+             a majority. Put back an intact copy of that file, then restart. If the others are a majority, \
+             you can also move the data folder aside, start the node, and run `kingbus members rejoin`"
+        );
+        error!("{text}");
+        let status = damaged_status(self.config.node(), damage, &text);
+        let refusal = format!("the disk of this node cannot be trusted: {damage}");
+        self.ports.node_is_damaged(refusal, status);
+        let (node, data) = (NodeId(self.config.node()), &self.config.data);
+        let others = node_config(self.config, &self.identity).members;
+        // Nothing is read from the log any more.
+        let (answers, _unheard) = unbounded_channel();
+        let peers = Files::open(&log_folder(data)).map(|files| {
+            let cache = Arc::new(Cache::new(0));
+            self.peers(&Reader::new(Arc::new(files), cache, answers))
+        });
+        let tells = async {
+            let Ok(mut peers) = peers else {
+                return std::future::pending().await;
+            };
+            peers.set(&others);
+            loop {
+                let others = others.iter().map(|member| member.id);
+                let others = others.filter(|other| *other != node);
+                for word in words::of_damaged(node, &damage.to_string(), others) {
+                    peers.send(word);
+                }
+                sleep(TOLD_EVERY).await;
+            }
+        };
+        tokio::select! {
+            () = stop => {}
+            () = tells => {}
+        }
+        self.ports.close().await;
+    }
+
+    fn source_identity(&self) -> source::Identity {
+        source::Identity {
+            server_id: self.identity.server_id,
+            server_uuid: self.identity.server_uuid,
+            port: self.ports.replicas_port,
+            keys: self.keys.clone(),
+            means: Some(self.changes.clone()),
+        }
+    }
+
+    fn peers(&self, reader: &Reader) -> Peers {
+        let Some(cluster) = &self.config.cluster else {
+            return Peers::default();
+        };
+        let nodes = cluster.nodes.iter();
+        let nodes = nodes.map(|(id, address)| (NodeId(*id), address.clone()));
+        let own = self.credentials();
+        Peers::new(own, nodes.collect(), self.heard.clone(), reader.clone())
+    }
+
+    /// Takes the connections of other nodes, if it has a port for them.
+    fn hear_peers(&mut self) -> impl Future<Output = ()> + Send + use<> {
+        let listener = self.peers.take();
+        let (own, heard, inbox) = (self.credentials(), self.heard.clone(), self.inbox.clone());
+        async move {
+            if let Some(listener) = listener {
+                peers::listen(listener, own, heard, inbox).await;
+            }
+        }
+    }
+
+    fn credentials(&self) -> Credentials {
+        Credentials {
+            cluster: self.identity.server_uuid,
+            node: NodeId(self.config.node()),
+            keys: self.keys.clone(),
+            encryption: self.encryption.clone(),
+        }
+    }
+}
+
+fn between_nodes(config: &Config, keys: &Keys) -> Encryption {
+    let cluster = config.cluster.as_ref();
+    match cluster.and_then(|cluster| cluster.certificates.as_ref()) {
+        None => Encryption::by_secret(keys, NodeId(config.node())),
+        Some(given) => Encryption::by_given(given, keys)
+            .expect("they were checked when the configuration was read"),
+    }
+}
+
+/// What the core is told of this node.
+pub fn node_config(config: &Config, identity: &Identity) -> node::Config {
+    let uuid = identity.server_uuid;
+    let alone = BTreeMap::from([(config.node(), String::new())]);
+    let nodes = config.cluster.as_ref().map_or(&alone, |c| &c.nodes);
+    // A node that joins learns from the log who belongs to the cluster.
+    let joins = config.cluster.as_ref().is_some_and(|c| c.join);
+    let members = nodes.iter().filter(|_| !joins);
+    let members = members.map(|(id, address)| Member::voter(NodeId(*id), address.as_str()));
+    let [a, b, c, d, e, f, g, h, ..] = uuid.0;
+    node::Config {
+        id: NodeId(config.node()),
+        members: Members::new(members.collect()),
+        cluster: uuid,
+        server_id: identity.server_id,
+        seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+        opening: os::random(),
+        segment_bytes: config.segment_bytes,
+        long_body_bytes: node::config::LONG_BODY_BYTES_DEFAULT,
+        checkpoint_bytes: node::config::CHECKPOINT_BYTES_DEFAULT,
+        recent_rows_max: node::config::RECENT_ROWS_MAX_DEFAULT,
+        limits: config.limits,
+        conduct: config.conduct,
+        knows: Version::LAST,
+    }
+}
+
+/// Has the node do as the configuration says at the moment.
+async fn do_as_configured(mut changes: watch::Receiver<Arc<Config>>, requests: Arc<Requests>) {
+    while changes.changed().await.is_ok() {
+        let (limits, conduct) = {
+            let config = changes.borrow_and_update();
+            (config.limits, config.conduct)
+        };
+        requests.configured(limits, conduct).await;
+    }
+}
+
+/// A leader that stops has another node lead first, so that nobody has to wait for an election.
+async fn hand_over(requests: &Requests) {
+    match timeout(STOP_TIMEOUT, requests.step_down()).await {
+        Ok(Ok(())) => {
+            info!("another node leads now");
+            let taken_over = async {
+                while SOURCES.load(Ordering::Relaxed) > 0 {
+                    sleep(SOURCE_LEFT_PAUSE).await;
+                }
+            };
+            // If it takes longer, commits wait a little.
+            let _ = timeout(STOP_TIMEOUT, taken_over).await;
+        }
+        // It did not lead, or nobody can take the lead.
+        Ok(Err(_)) => {}
+        Err(_) => warn!("no other node took the lead in time"),
+    }
+}
+
+async fn asked_to_stop(manager: &ServiceManager) {
+    let signals = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
+    let [Ok(mut terminate), Ok(mut interrupt)] = signals else {
+        warn!("signals cannot be waited for; stop this process with SIGKILL");
+        return std::future::pending().await;
+    };
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    info!("stopping");
+    manager.stopping();
+}
+
+fn damage_found(node: u64, text: &str) -> FindingStatus {
+    let kind = Kind::DiskDamaged;
+    let text = format!("node {node}: {text}");
+    Finding {
+        kind,
+        node,
+        for_ms: 0,
+        text,
+    }
+    .into()
+}
+
+pub(crate) fn damaged_status(node: u64, damage: &Damage, text: &str) -> Status {
+    Status {
+        node,
+        role: "damaged".to_owned(),
+        leader: None,
+        term: 0,
+        commit: 0,
+        applied: 0,
+        last: 0,
+        serving: false,
+        not_serving_because: Some(text.to_owned()),
+        retention: Limits::default(),
+        retention_agreed: false,
+        findings: vec![damage_found(node, text)],
+        nodes: Vec::new(),
+        executed: Default::default(),
+        purged: Default::default(),
+        scn: Default::default(),
+        first_scn: Default::default(),
+        first: 0,
+        first_file: None,
+        binlog: Default::default(),
+        last_commit_us: None,
+        quiet_ms: 0,
+        source: SourceStatus {
+            state: "none".to_owned(),
+            host: None,
+            port: None,
+            user: None,
+            version: None,
+            error: None,
+            refused: false,
+            semi_sync: false,
+            encrypted: false,
+            waits: None,
+            behind_ms: None,
+            succession: None,
+        },
+        stranger: None,
+        impostor: None,
+        members: Vec::new(),
+        replicas: Vec::new(),
+        consumers: Vec::new(),
+        speaks: Version::FIRST.0,
+        knows: Version::LAST.0,
+        disk: DiskStatus {
+            state: "damaged".to_owned(),
+            error: Some(text.to_owned()),
+            segment: damage.segment.0,
+            ..DiskStatus::default()
+        },
+    }
+}

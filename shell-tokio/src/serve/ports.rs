@@ -1,0 +1,192 @@
+//! The ports for replicas and operators. They are open before the log is, which may take long: whoever comes
+//! is told so, and looks for another node.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use kingbus_core::api::status::Status;
+use kingbus_core::node::port::Serving;
+use kingbus_core::server::{self as replica, StoredAccounts};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use crate::archive::Archive;
+use crate::config::Config;
+use crate::disk::Reader;
+use crate::http::auth::{Admission, Terms};
+use crate::http::{self, Answerer, legacy as predecessor};
+use crate::node::driver::Inbox;
+use crate::node::handle::Requests;
+use crate::node::identity::Identity;
+use crate::node::serving::ServingState;
+use crate::os::TcpListener;
+use crate::replicas::access::Access;
+use crate::replicas::own_dump::OwnDumps;
+use crate::replicas::{self, Registry};
+use crate::secret::Keys;
+use crate::source;
+use crate::source::schema_tracker::Historian;
+use crate::tls::Authority;
+
+/// What clients are told until the log is open.
+pub const OPENING: &str =
+    "this node is opening its log; where the index is missing it is made anew, which takes time";
+
+/// Clients are gone, and the disk has what it was given, in this time after the order to stop.
+pub const STOP_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// The ports that are open.
+pub struct Ports {
+    /// The TCP port for replicas.
+    pub replicas_port: u16,
+    /// Clients with a dump.
+    pub registry: Registry,
+    /// Whether clients are served.
+    pub serving: ServingState,
+    /// The accounts of the log.
+    pub accounts: Arc<StoredAccounts>,
+    /// The node, once there is one.
+    pub requests: Arc<OnceLock<Arc<Requests>>>,
+    reader: Arc<OnceLock<Reader>>,
+    operators: http::Port,
+    stop: watch::Sender<bool>,
+    replicas: JoinHandle<()>,
+}
+
+impl Ports {
+    /// Takes connections from now on, each as the configuration says then.
+    pub fn open(
+        mut changes: watch::Receiver<Arc<Config>>,
+        identity: &Identity,
+        keys: &Keys,
+        replicas: TcpListener,
+        admin: TcpListener,
+        inbox: &Inbox,
+        authority: Authority,
+    ) -> Ports {
+        let (stop, stopped) = watch::channel(false);
+        let config = changes.borrow_and_update().clone();
+        let accounts = Arc::<StoredAccounts>::default();
+        let stored = accounts.clone();
+        let archive = Archive::new(changes.clone());
+        let access = move |config: &Config| {
+            let access = Access::new(&config.replicas, &authority, stored.clone());
+            let terms = Terms::new(config, &authority);
+            (Arc::new(access), Arc::new(terms))
+        };
+        let (access_now, terms) = access(&config);
+        let (access_to, access_now) = watch::channel(access_now);
+        let (terms_to, terms) = watch::channel(terms);
+        tokio::spawn(async move {
+            while changes.changed().await.is_ok() {
+                let config = changes.borrow_and_update().clone();
+                let (access, terms) = access(&config);
+                access_to.send_replace(access);
+                terms_to.send_replace(terms);
+            }
+        });
+        let shown = replica::Identity {
+            server_id: identity.server_id,
+            server_uuid: identity.server_uuid,
+        };
+        let replicas_port = replicas.local_addr().map_or(0, |address| address.port());
+        let port = replicas::Port::new(
+            shown,
+            access_now,
+            config.replicas.connections_max,
+            inbox.clone(),
+            keys.clone(),
+            replicas_port,
+            archive,
+        );
+        port.serving.set(Serving::No {
+            text: OPENING.to_owned(),
+        });
+        let operators = http::Port {
+            answerer: Arc::default(),
+            keys: keys.clone(),
+            admission: Admission::new(terms),
+            accounts: accounts.clone(),
+            clustered: config.cluster.is_some(),
+            operations: Arc::default(),
+            dumps: port.own_dumps(),
+            historian: Arc::new(Historian::new(
+                port.own_dumps(),
+                source::Identity {
+                    server_id: identity.server_id,
+                    server_uuid: identity.server_uuid,
+                    port: replicas_port,
+                    keys: keys.clone(),
+                    means: None,
+                },
+            )),
+            own: Arc::new(http::Own {
+                server_id: identity.server_id,
+                server_uuid: identity.server_uuid,
+                replicas: config.replicas.listen.clone(),
+                user: config.replicas.user.clone(),
+            }),
+        };
+        info!(
+            "kingbus {}, node {}: replicas on {}, operators on {}",
+            env!("CARGO_PKG_VERSION"),
+            config.node(),
+            config.replicas.listen,
+            config.admin.listen
+        );
+        let ports = Ports {
+            replicas_port,
+            registry: port.registry.clone(),
+            serving: port.serving.clone(),
+            accounts,
+            reader: port.reader.clone(),
+            requests: port.requests.clone(),
+            operators: operators.clone(),
+            stop,
+            replicas: tokio::spawn(port.listen(replicas, stopped)),
+        };
+        tokio::spawn(operators.listen(admin));
+        ports
+    }
+
+    /// Answers the requests of kingbus 0.8 there, too.
+    pub fn listen_08(&self, listener: TcpListener) {
+        tokio::spawn(predecessor::listen(self.operators.clone(), listener));
+    }
+
+    /// The log is open: the node answers, and says whether it serves.
+    pub fn node_begins(&self, reader: Reader, requests: Arc<Requests>) {
+        let text = "this node has only just begun".to_owned();
+        self.serving.set(Serving::No { text });
+        assert!(self.reader.set(reader).is_ok(), "one log");
+        assert!(self.requests.set(requests.clone()).is_ok(), "one node");
+        tokio::spawn(self.operators.historian.clone().keep(requests.clone()));
+        self.answer(Answerer::Node(requests));
+    }
+
+    /// The log cannot be trusted: clients are told `refusal`, operators this status.
+    pub fn node_is_damaged(&self, refusal: String, status: Status) {
+        self.serving.set(Serving::No { text: refusal });
+        self.answer(Answerer::Damaged(Arc::new(status)));
+    }
+
+    /// For what this process reads itself.
+    pub fn dumps(&self) -> OwnDumps {
+        self.operators.dumps.clone()
+    }
+
+    fn answer(&self, answerer: Answerer) {
+        let answerer = self.operators.answerer.set(answerer);
+        assert!(answerer.is_ok(), "said once");
+    }
+
+    /// Sends the replicas away, so that they look for another node at once.
+    pub async fn close(self) {
+        self.stop.send_replace(true);
+        if timeout(STOP_TIMEOUT, self.replicas).await.is_err() {
+            warn!("some client connections were not closed in time");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The configuration while a node runs: SIGHUP has it read again, and the log says when a certificate ends.
+//!
+//! Each port takes its part from what is sent here. What none of them takes counts from the next start on,
+//! and is named in the log: see [`FIXED`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use crate::config::Config;
+use crate::os;
+use crate::serve::logging as log_lines;
+use crate::serve::systemd::ServiceManager;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Sends the configuration whenever it was read again.
+pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
+    let began = config.borrow().clone();
+    let mut asked = match signal(SignalKind::hangup()) {
+        Ok(asked) => asked,
+        Err(error) => return warn!("SIGHUP cannot be waited for: {error}"),
+    };
+    loop {
+        warn_of_certificates(&config.borrow());
+        tokio::select! {
+            () = sleep(DAY) => {}
+            _ = asked.recv() => {
+                manager.reloading();
+                read_again(&began, &config).await;
+                manager.ready();
+            }
+        }
+    }
+}
+
+fn warn_of_certificates(config: &Config) {
+    let warnings = config.certificates.iter();
+    for text in warnings.filter_map(|good| good.warning(os::unix_time())) {
+        warn!("{text}");
+    }
+}
+
+async fn read_again(began: &Config, config: &watch::Sender<Arc<Config>>) {
+    let file = began.file.clone();
+    let load = move || {
+        let read = Config::load(&file).map_err(|error| error.to_string());
+        read.and_then(Config::with_token)
+    };
+    let read = os::blocking(load).await;
+    let read = match read {
+        Some(Ok(read)) => read,
+        Some(Err(error)) => return error!("{error}. Nothing changes: this node goes on as before"),
+        // It was reported when it happened.
+        None => return,
+    };
+    let fixed = fixed(began, &read);
+    log_lines::choose(&read.log);
+    config.send_replace(Arc::new(read));
+    info!("the configuration was read again: new connections and logins go by it");
+    if !fixed.is_empty() {
+        warn!(
+            "changed, and used from the next start on: {}",
+            fixed.join(", ")
+        );
+    }
+}
+
+/// Whether two configurations differ in something.
+type Differ = fn(&Config, &Config) -> bool;
+
+/// Keys and sections that count from the next start on. The ports take over all others.
+pub const FIXED: [(&str, Differ); 10] = [
+    ("data", |a, b| a.data != b.data),
+    ("segment_mib", |a, b| a.segment_bytes != b.segment_bytes),
+    ("replicas.listen", |a, b| {
+        a.replicas.listen != b.replicas.listen
+    }),
+    ("replicas.connections_max", |a, b| {
+        a.replicas.connections_max != b.replicas.connections_max
+    }),
+    ("admin.listen", |a, b| a.admin.listen != b.admin.listen),
+    ("admin.listen_08", |a, b| {
+        a.admin.listen_08 != b.admin.listen_08
+    }),
+    ("log.format", |a, b| a.log.json != b.log.json),
+    ("[identity]", |a, b| a.identity != b.identity),
+    ("[source]", |a, b| a.source != b.source),
+    ("[cluster]", |a, b| a.cluster != b.cluster),
+];
+
+/// What has changed since the start, and takes another one.
+fn fixed(began: &Config, read: &Config) -> Vec<&'static str> {
+    let changed = FIXED.iter().filter(|(_, differ)| differ(began, read));
+    changed.map(|(key, _)| *key).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_what_can_be_used_is_sent() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let write = |text: &str| std::fs::write(file.path(), text).expect("written");
+        let right =
+            "data = \"/d\"\n[replicas]\nlisten = \"127.0.0.1:1\"\nuser = \"u\"\npassword = \"p\"";
+        write(right);
+        let began = Arc::new(Config::load(file.path()).expect("accepted"));
+        let (config, mut seen) = watch::channel(began.clone());
+
+        write("data = ");
+        read_again(&began, &config).await;
+        assert!(!seen.has_changed().expect("open"));
+
+        write(&right.replace("\"p\"", "\"q\"").replace("/d", "/e"));
+        read_again(&began, &config).await;
+        let read = seen.borrow_and_update().clone();
+        assert!(read.replicas.password.is("q"));
+        assert_eq!(fixed(&began, &read), ["data"]);
+    }
+}

@@ -1,0 +1,183 @@
+//! What the service manager that started this process is told (systemd, sd_notify(3)): that the node listens,
+//! that it lives, that it reads its configuration again, that it stops.
+
+use std::ffi::OsStr;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{env, io};
+
+use rustix::time::{ClockId, clock_gettime};
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::node::handle::Requests;
+
+/// A service manager that does not take a message in this time does not get it.
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The service manager, if there is one that wants to know.
+#[derive(Clone, Debug, Default)]
+pub struct ServiceManager {
+    socket: Option<SocketAddr>,
+    /// It ends a process that it has not heard of for so long.
+    patience: Option<Duration>,
+}
+
+impl ServiceManager {
+    /// As the environment has it: `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
+    pub fn of_environment() -> ServiceManager {
+        let Some(name) = env::var_os("NOTIFY_SOCKET") else {
+            return ServiceManager::default();
+        };
+        let socket = address(&name).map_err(|error| {
+            warn!(
+                "NOTIFY_SOCKET = {}: {error}. The service manager is told nothing",
+                name.display()
+            );
+        });
+        let number = |name| env::var(name).ok()?.parse::<u64>().ok();
+        let is_meant = number("WATCHDOG_PID").is_none_or(|id| id == u64::from(std::process::id()));
+        ServiceManager {
+            socket: socket.ok(),
+            patience: number("WATCHDOG_USEC")
+                .filter(|_| is_meant)
+                .map(Duration::from_micros),
+        }
+    }
+
+    /// The node listens, or goes on after [`reloading`](Self::reloading).
+    pub fn ready(&self) {
+        self.tell("READY=1");
+    }
+
+    /// The configuration is being read again.
+    pub fn reloading(&self) {
+        let now = clock_gettime(ClockId::Monotonic);
+        let now_us = now.tv_sec * 1_000_000 + now.tv_nsec / 1000;
+        self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={now_us}"));
+    }
+
+    /// The node stops.
+    pub fn stopping(&self) {
+        self.tell("STOPPING=1");
+    }
+
+    /// Tells that the process lives: while the log is being opened, and then as long as the node answers.
+    pub async fn keep_alive(self, node: Arc<OnceLock<Arc<Requests>>>) {
+        let Some(patience) = self.patience else {
+            return;
+        };
+        loop {
+            let lives = match node.get() {
+                Some(node) => node.status().await.is_some(),
+                None => true,
+            };
+            if lives {
+                self.tell("WATCHDOG=1");
+            } else {
+                warn!("the node does not answer; the service manager is not told that it lives");
+            }
+            sleep(patience / 3).await;
+        }
+    }
+
+    fn tell(&self, state: &str) {
+        let Some(address) = &self.socket else {
+            return;
+        };
+        let send = || {
+            let socket = UnixDatagram::unbound()?;
+            socket.set_write_timeout(Some(SEND_TIMEOUT))?;
+            socket.send_to_addr(state.as_bytes(), address)
+        };
+        if let Err(error) = send() {
+            warn!("the service manager cannot be told {state:?}: {error}");
+        }
+    }
+}
+
+/// A path, or a name without one after `@`.
+fn address(name: &OsStr) -> io::Result<SocketAddr> {
+    match name.as_bytes() {
+        [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
+        [b'/', ..] => SocketAddr::from_pathname(name),
+        _ => Err(io::Error::other(
+            "this is neither a path nor a name after @",
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::driver;
+
+    /// A service manager at this address, and what it hears.
+    fn listens(name: &str) -> (ServiceManager, UnixDatagram) {
+        let socket = address(OsStr::new(name)).expect("an address");
+        let heard = UnixDatagram::bind_addr(&socket).expect("bound");
+        heard
+            .set_read_timeout(Some(Duration::from_millis(300)))
+            .expect("set");
+        let manager = ServiceManager {
+            socket: Some(socket),
+            patience: Some(Duration::from_millis(30)),
+        };
+        (manager, heard)
+    }
+
+    fn next(heard: &UnixDatagram) -> Option<String> {
+        let mut bytes = [0; 100];
+        let len = heard.recv(&mut bytes).ok()?;
+        Some(String::from_utf8_lossy(&bytes[..len]).into_owned())
+    }
+
+    #[test]
+    fn each_state_is_one_message_at_a_path_or_a_name() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("notify").display().to_string();
+        for name in [path, format!("@kingbus-test-{}", std::process::id())] {
+            let (manager, heard) = listens(&name);
+            manager.ready();
+            manager.reloading();
+            manager.stopping();
+            assert_eq!(next(&heard).as_deref(), Some("READY=1"), "{name}");
+            let reloading = next(&heard).expect("a message");
+            let since = reloading.strip_prefix("RELOADING=1\nMONOTONIC_USEC=");
+            assert!(
+                since.is_some_and(|us| us.parse::<u64>().is_ok()),
+                "{reloading}"
+            );
+            assert_eq!(next(&heard).as_deref(), Some("STOPPING=1"));
+        }
+        assert!(address(OsStr::new("vsock:2:1")).is_err());
+        // Nobody is there to hear it, and nothing happens.
+        ServiceManager::default().ready();
+    }
+
+    #[tokio::test]
+    async fn a_process_lives_until_its_node_does_not_answer() {
+        let (manager, heard) = listens(&format!("@kingbus-alive-{}", std::process::id()));
+        let node = Arc::new(OnceLock::new());
+        let alive = tokio::spawn(manager.keep_alive(node.clone()));
+        let hear = || {
+            let heard = heard.try_clone().expect("a socket");
+            async {
+                tokio::task::spawn_blocking(move || next(&heard))
+                    .await
+                    .expect("heard")
+            }
+        };
+        for _ in 0..3 {
+            assert_eq!(hear().await.as_deref(), Some("WATCHDOG=1"));
+        }
+        // It has a queue, and takes nothing out of it: silence follows.
+        let (inbox, _answers, _inputs) = driver::queues();
+        node.set(Arc::new(Requests::new(inbox))).expect("one node");
+        while hear().await.is_some() {}
+        alive.abort();
+    }
+}

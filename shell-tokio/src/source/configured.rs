@@ -1,0 +1,216 @@
+//! The source of the configuration, and when the store takes it.
+//!
+//! The log says which source the cluster follows: `kingbus source set` changes it while the files of the
+//! nodes stay as they are, so a file that is unchanged says nothing. What people do change in the file is
+//! the account, when its password is replaced. So at a start a `[source]` that is not what it was at the
+//! last one is taken, if it names the source that is followed, or if nothing is stored yet. It never moves a
+//! store to another source.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_core::api::status::Status;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::config::Source;
+use crate::disk::data_dir::Note;
+use crate::node::handle::Requests;
+use crate::os;
+use crate::secret::{Keys, Secret};
+
+/// Pause between looks at the store.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// A node that does not lead has what the leader has when so many looks in a row find it at the end of its
+/// log.
+const LOOKS_MIN: u32 = 4;
+
+/// The source of the configuration, on its way to the store.
+pub struct OwnSource {
+    /// What the file says.
+    pub source: Source,
+    /// To seal its password.
+    pub keys: Keys,
+    /// What the file said at the last start, without showing it.
+    pub before: Note,
+    /// The node.
+    pub requests: Arc<Requests>,
+}
+
+/// What becomes of it.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    /// The store takes it.
+    Take,
+    /// The store keeps what it has, for this reason, if that is worth a word.
+    Leave(Option<&'static str>),
+}
+
+impl Source {
+    /// As the store keeps it.
+    pub(crate) fn definition(&self, keys: &Keys) -> SourceDefinition {
+        SourceDefinition {
+            host: self.host.clone(),
+            port: self.port,
+            user: self.user.clone(),
+            password: keys.seal(&self.password),
+            start: self.start.clone(),
+            semi_sync: self.semi_sync,
+            compression: self.compression.clone(),
+            encryption: self
+                .tls
+                .encryption(keys)
+                .expect("it was checked when the configuration was read"),
+        }
+    }
+}
+
+impl OwnSource {
+    /// Gives it to the store, if that is to have it.
+    pub async fn offer(self) {
+        let print = self.fingerprint();
+        // A note that cannot be read counts as none; the folder's other notes would have ended the start.
+        let before = self.before.read().ok().flatten();
+        let changed = before.map(|before| before != print);
+        let (mut looks, mut told) = (0, None);
+        while let Some(status) = self.requests.next_status().await {
+            let at_end = status.leader.is_some() && status.applied == status.last;
+            looks = if at_end { looks + 1 } else { 0 };
+            if at_end && (status.role == "leader" || looks >= LOOKS_MIN) {
+                match judge(&self.source, changed, &status) {
+                    // The leader's own configuration begins a store.
+                    Verdict::Take if status.source.state == "none" && status.role != "leader" => {}
+                    Verdict::Take => {
+                        let definition = self.source.definition(&self.keys);
+                        match self.requests.set_source(Some(definition)).await {
+                            Ok(()) => {
+                                let Source { host, port, .. } = &self.source;
+                                info!("source {host}:{port} taken from the configuration");
+                                return self.remember(print).await;
+                            }
+                            Err(text) if told.as_ref() != Some(&text) => {
+                                warn!("the source of the configuration is not taken yet: {text}");
+                                told = Some(text);
+                            }
+                            Err(_) => {}
+                        }
+                    }
+                    Verdict::Leave(why) => {
+                        if let Some(why) = why {
+                            info!("the source of the configuration is not used: {why}");
+                        }
+                        return self.remember(print).await;
+                    }
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn fingerprint(&self) -> String {
+        let source = &self.source;
+        let values = [
+            source.host.clone(),
+            source.port.to_string(),
+            source.user.clone(),
+            source.password.reveal().to_owned(),
+            format!("{:?}", source.start),
+            source.semi_sync.to_string(),
+            format!("{:?}", source.compression),
+            format!("{:?}", source.tls),
+            source
+                .tls
+                .key
+                .as_ref()
+                .map_or("", Secret::reveal)
+                .to_owned(),
+        ];
+        self.keys.fingerprint(&values)
+    }
+
+    async fn remember(self, print: String) {
+        let kept = os::blocking(move || self.before.keep(&print)).await;
+        if let Some(Err(text)) = kept {
+            warn!("{text}");
+        }
+    }
+}
+
+/// `changed`: whether the file says something else than at the last start; None: there was no such start.
+fn judge(own: &Source, changed: Option<bool>, status: &Status) -> Verdict {
+    let followed = &status.source;
+    let is_followed =
+        (followed.host.as_deref(), followed.port) == (Some(&*own.host), Some(own.port));
+    let is_empty = status.executed.is_empty() && status.binlog.file.is_empty();
+    match changed {
+        _ if followed.state == "none" && is_empty => Verdict::Take,
+        Some(true) if is_empty => Verdict::Take,
+        Some(true) if is_followed && followed.refused => Verdict::Leave(Some(
+            "the store refuses this source until it is named with `kingbus source set`",
+        )),
+        Some(true) if is_followed => Verdict::Take,
+        _ if is_followed => Verdict::Leave(None),
+        Some(_) | None => Verdict::Leave(Some(
+            "the store has another one, or only its binlog; change it with `kingbus source set`",
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_core::base::types::SegmentId;
+    use kingbus_core::log::Damage;
+    use kingbus_core::log::state::catalog::Start;
+
+    use super::*;
+    use crate::serve::damaged_status;
+
+    fn status(host: &str, state: &str, binlog: &str) -> Status {
+        let damage = Damage {
+            segment: SegmentId(1),
+            offset: 0,
+            what: String::new(),
+            later: false,
+        };
+        let mut status = damaged_status(1, &damage, "");
+        status.source.host = Some(host.to_owned());
+        status.source.port = Some(3306);
+        status.source.state = state.to_owned();
+        status.binlog.file = binlog.to_owned();
+        status
+    }
+
+    #[test]
+    fn file_counts_when_it_was_changed_and_never_moves_a_store() {
+        let own = Source {
+            host: "db1".to_owned(),
+            port: 3306,
+            user: "repl".to_owned(),
+            password: Secret::new("new"),
+            start: Start::Earliest,
+            semi_sync: true,
+            compression: Default::default(),
+            tls: Default::default(),
+        };
+        let takes = |changed, status: &Status| judge(&own, changed, status) == Verdict::Take;
+        let followed = status("db1", "failed", "binlog.000001");
+        assert!(takes(Some(true), &followed));
+        // What `kingbus source set` said stays, and what an unknown past may have said.
+        assert!(!takes(Some(false), &followed) && !takes(None, &followed));
+        let other = status("db2", "streaming", "binlog.000001");
+        assert!(
+            [Some(true), Some(false), None]
+                .iter()
+                .all(|changed| !takes(*changed, &other))
+        );
+        // A typing error in the first configuration.
+        assert!(takes(Some(true), &status("db2", "failed", "")));
+        assert!(takes(None, &status("", "none", "")));
+        assert!(!takes(Some(true), &status("", "none", "binlog.000001")));
+        let mut refused = followed;
+        refused.source.refused = true;
+        assert!(!takes(Some(true), &refused));
+    }
+}

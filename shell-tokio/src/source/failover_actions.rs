@@ -1,0 +1,263 @@
+//! What servers are told when another one takes the source's place: to be read-only or writable, and to get
+//! from this store what they lack. And the operators' own command, which hears of it before and after.
+
+use std::net::IpAddr;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::log::state::succession::Server;
+use kingbus_core::node::port::{Order, Outcome};
+use serde_json::json;
+use tokio::process::Command;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::{info, warn};
+use ureq::Agent;
+
+use crate::config::{Config, Hooks};
+use crate::os::{self, srv};
+use crate::secret::Secret;
+use crate::source::{self, Identity};
+
+/// An operators' command is done in this time.
+const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
+
+const PROMOTION_NEEDS: &str =
+    "Its account needs REPLICATION_SLAVE_ADMIN and SYSTEM_VARIABLES_ADMIN";
+
+/// Since this release statements speak of sources and replicas.
+const NEW_WORDS: [u32; 3] = [8, 0, 23];
+
+/// The configuration at the moment, which has the account of replicas and the operators' own commands.
+/// None: no orders are carried out.
+pub type Means = Option<watch::Receiver<Arc<Config>>>;
+
+/// Has a server do what it is told. Error: why it was not done.
+pub async fn obey(
+    identity: &Identity,
+    definition: &SourceDefinition,
+    order: &Order,
+) -> Result<Outcome, String> {
+    let config = identity
+        .means
+        .as_ref()
+        .map(|changes| changes.borrow().clone());
+    let config = config.ok_or("this process takes no orders")?;
+    let to = definition.server();
+    let statements = |facts: &SourceFacts, own: IpAddr| match order {
+        Order::Look | Order::Resolve | Order::Begins { .. } | Order::Ends { .. } => Vec::new(),
+        Order::Retire => retire(),
+        Order::Stay => stay().into(),
+        Order::Promote { semi_sync } => promote(has_new_words(&facts.version), *semi_sync),
+        Order::CatchUp => catch_up(
+            has_new_words(&facts.version),
+            &Server {
+                host: own.to_string(),
+                port: identity.port,
+            },
+            (&config.replicas.user, &config.replicas.password),
+        ),
+    };
+    match order {
+        Order::Begins { from } => hook(&config.hooks, "before", from.as_ref(), &to).await?,
+        Order::Ends { from } => {
+            info!("the source is {to} now");
+            hook(&config.hooks, "after", from.as_ref(), &to).await?;
+        }
+        Order::Look => {
+            let facts = source::told(identity, definition, None).await?.facts;
+            return Ok(Outcome::Facts(Box::new(facts)));
+        }
+        Order::Resolve => {
+            return srv::resolve(&to.host, &config.name_servers)
+                .await
+                .map(Outcome::Targets);
+        }
+        Order::Promote { .. } if config.hooks.promote => {
+            info!("{to}: is made writable by the hook");
+            promoted_by_hook(identity, definition, &config.hooks).await?;
+        }
+        Order::Retire | Order::Stay | Order::Promote { .. } | Order::CatchUp => {
+            info!("{to}: {}", what(order));
+            let told = source::told(identity, definition, Some(&statements)).await;
+            let told = told.inspect_err(|text| warn!("{to}: {text}"));
+            told.map_err(|text| match order {
+                Order::Promote { .. } => format!("{text}. {PROMOTION_NEEDS}"),
+                _ => text,
+            })?;
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+/// The hook is to be done when it ends. Otherwise it would be run again and again.
+async fn promoted_by_hook(
+    identity: &Identity,
+    definition: &SourceDefinition,
+    hooks: &Hooks,
+) -> Result<(), String> {
+    hook(hooks, "promote", None, &definition.server()).await?;
+    match source::told(identity, definition, None)
+        .await?
+        .facts
+        .read_only
+    {
+        true => Err("it is still read-only after the hook's event `promote`".to_owned()),
+        false => Ok(()),
+    }
+}
+
+fn what(order: &Order) -> &'static str {
+    match order {
+        Order::Retire => "is made read-only",
+        Order::Stay => "is made writable again",
+        Order::Promote { .. } => "is made writable, and replicates from nobody",
+        Order::CatchUp => "gets from this node what it lacks",
+        Order::Look | Order::Resolve | Order::Begins { .. } | Order::Ends { .. } => {
+            "is asked how it is"
+        }
+    }
+}
+
+/// Statements of which a server passes over those whose variable it does not have.
+fn retire() -> Vec<String> {
+    let all = [
+        "SET GLOBAL super_read_only = ON",
+        "SET GLOBAL read_only = ON",
+    ];
+    all.map(str::to_owned).into()
+}
+
+fn promote(new_words: bool, semi_sync: bool) -> Vec<String> {
+    let replica = if new_words { "REPLICA" } else { "SLAVE" };
+    let mut all = vec![format!("STOP {replica}"), format!("RESET {replica} ALL")];
+    if semi_sync {
+        // Each release and each plugin knows one of them.
+        let names = ["source", "master"];
+        all.extend(names.map(|name| format!("SET GLOBAL rpl_semi_sync_{name}_enabled = ON")));
+    }
+    all.extend(stay());
+    all
+}
+
+/// It may itself replicate from somebody, which goes on.
+fn stay() -> [String; 2] {
+    let all = [
+        "SET GLOBAL super_read_only = OFF",
+        "SET GLOBAL read_only = OFF",
+    ];
+    all.map(str::to_owned)
+}
+
+fn catch_up(new_words: bool, from: &Server, (user, password): (&str, &Secret)) -> Vec<String> {
+    let (replica, source) = match new_words {
+        true => ("REPLICA", "SOURCE"),
+        false => ("SLAVE", "MASTER"),
+    };
+    let verb = match new_words {
+        true => "CHANGE REPLICATION SOURCE TO",
+        false => "CHANGE MASTER TO",
+    };
+    let (host, port) = (quoted(&from.host), from.port);
+    let (user, password) = (quoted(user), quoted(password.reveal()));
+    vec![
+        // Otherwise a backslash in the password would mean something else.
+        "SET SESSION sql_mode = 'NO_BACKSLASH_ESCAPES'".to_owned(),
+        format!("STOP {replica}"),
+        format!(
+            "{verb} {source}_HOST={host}, {source}_PORT={port}, {source}_USER={user}, \
+             {source}_PASSWORD={password}, {source}_AUTO_POSITION=1, {source}_SSL=1"
+        ),
+        format!("START {replica}"),
+    ]
+}
+
+/// A text in a statement, where backslashes mean nothing.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+fn has_new_words(version: &str) -> bool {
+    let numbers = version.split(|c: char| !c.is_ascii_digit());
+    let mut numbers = numbers.map(|number| number.parse().unwrap_or(0));
+    let release = [(); 3].map(|()| numbers.next().unwrap_or(0));
+    release >= NEW_WORDS
+}
+
+/// Tells the operators' own command and server. Error: one of them forbids it.
+async fn hook(
+    hooks: &Hooks,
+    event: &str,
+    from: Option<&Server>,
+    to: &Server,
+) -> Result<(), String> {
+    let from = from.map_or_else(String::new, Server::to_string);
+    let to = to.to_string();
+    if let Some(command) = &hooks.command {
+        let mut shell = Command::new("/bin/sh");
+        shell
+            .args(["-c", command])
+            .envs([
+                ("KINGBUS_EVENT", event),
+                ("KINGBUS_FROM", &*from),
+                ("KINGBUS_TO", &*to),
+            ])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        let ended = timeout(HOOK_TIMEOUT, shell.output()).await;
+        let seconds = HOOK_TIMEOUT.as_secs();
+        let ended = ended.map_err(|_| format!("`{command}` did not end in {seconds} s"))?;
+        let ended = ended.map_err(|error| format!("`{command}` cannot be run: {error}"))?;
+        if !ended.status.success() {
+            let said = String::from_utf8_lossy(&ended.stderr);
+            let said = said.lines().last().unwrap_or_default();
+            return Err(format!("`{command}` ended with {}: {said}", ended.status));
+        }
+    }
+    if let Some(url) = hooks.url.clone() {
+        let body = json!({ "event": event, "from": from, "to": to }).to_string();
+        let posted = os::blocking(move || post(&url, &body)).await;
+        return posted.unwrap_or_else(|| Err("the request for the webhook failed".to_owned()));
+    }
+    Ok(())
+}
+
+fn post(url: &str, body: &str) -> Result<(), String> {
+    let config = Agent::config_builder().timeout_global(Some(HOOK_TIMEOUT));
+    let agent: Agent = config.build().into();
+    let request = agent.post(url).header("Content-Type", "application/json");
+    let sent = request.send(body);
+    sent.map(drop).map_err(|error| format!("{url}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statements_are_those_of_the_release() {
+        for (version, new) in [
+            ("5.7.44-log", false),
+            ("8.0.22", false),
+            ("8.0.23", true),
+            ("8.4.3-azure", true),
+            ("9.7.4", true),
+        ] {
+            assert_eq!(has_new_words(version), new, "{version}");
+        }
+        let resets = |all: &[String]| all.iter().any(|statement| statement.starts_with("RESET"));
+        assert!(resets(&promote(true, false)) && !resets(&stay()));
+        assert!(promote(false, false).contains(&"RESET SLAVE ALL".to_owned()));
+        let from = Server {
+            host: "10.0.0.1".to_owned(),
+            port: 3307,
+        };
+        let all = catch_up(true, &from, ("r'epl", &Secret::new("a\\b'")));
+        assert!(all[2].contains("SOURCE_USER='r''epl'"), "{}", all[2]);
+    }
+}

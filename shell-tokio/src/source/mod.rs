@@ -1,0 +1,501 @@
+//! The connection to the source: a task that carries bytes between its socket and a `source::Session`,
+//! and what the session says to the node. When to connect, and when again, is the node's business.
+
+mod asked;
+pub mod configured;
+pub mod failover_actions;
+pub mod schema_tracker;
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use kingbus_core::base::types::Epoch;
+use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::node::port::{SourceEffect, SourceInput};
+use kingbus_core::protocol::auth::Password;
+use kingbus_core::protocol::encryption::SslMode;
+use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, interval, timeout};
+use tracing::warn;
+
+use self::asked::look;
+pub use self::asked::{told, try_out};
+use crate::metrics::counters::SOURCES;
+use crate::metrics::gauge::Counted;
+use crate::metrics::histogram as times;
+use crate::node::driver::{Inbox, NodeGone};
+use crate::os::{self, TcpStream};
+use crate::secret::Keys;
+use crate::source::failover_actions::{self as orders, Means};
+use crate::tls::{self, Stream};
+
+/// A connection is to be made in this time.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A source that is tried out answers in this time.
+const TRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A write moves some bytes in this time.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The session hears of the time so often.
+const TICK: Duration = Duration::from_millis(200);
+
+/// The source sends a heartbeat after so long.
+const HEARTBEAT_MS: u64 = 250;
+
+/// Silence after which the connection counts as lost.
+const TIMEOUT_MS: u64 = 5_000;
+
+/// Who this node is to a source.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// `server_id`.
+    pub server_id: u32,
+    /// `server_uuid`.
+    pub server_uuid: Uuid,
+    /// The port that replicas connect to.
+    pub port: u16,
+    /// To open the password.
+    pub keys: Keys,
+    /// To carry out orders.
+    pub means: Means,
+}
+
+/// A connection that is let go reminds the source so often, and for so long at most.
+const REMIND: Duration = Duration::from_millis(10);
+const REMINDS_MAX: usize = 100;
+
+/// Takes the node's orders; keeps at most one connection.
+pub struct Connector {
+    identity: Identity,
+    inbox: Inbox,
+    running: Option<Running>,
+    /// A second connection, on which the source is asked what it says of itself.
+    looking: Option<Task>,
+    /// The connection before this one, which another node may be taking over.
+    leaving: Option<Task>,
+}
+
+/// A task that ends when nobody wants it any more.
+struct Task(tokio::task::JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+struct Running {
+    epoch: Epoch,
+    orders: mpsc::UnboundedSender<Input>,
+    task: Task,
+}
+
+impl Connector {
+    /// Connections report to `inbox`.
+    pub fn new(identity: Identity, inbox: Inbox) -> Connector {
+        Connector {
+            identity,
+            inbox,
+            running: None,
+            looking: None,
+            leaving: None,
+        }
+    }
+
+    /// Takes an order; never waits. A connection runs on the thread that gives the order, the node's: what it
+    /// reads is the node's next step, and another thread would have to be woken in between.
+    pub fn carry_out(&mut self, effect: SourceEffect) {
+        match effect {
+            SourceEffect::Connect { epoch, definition } => {
+                let (orders, received) = mpsc::unbounded_channel();
+                let connection = Connection {
+                    epoch,
+                    address: format!("{}:{}", definition.host, definition.port),
+                    inbox: self.inbox.clone(),
+                    orders: received,
+                    given: VecDeque::new(),
+                    _counted: Counted::new(&SOURCES),
+                };
+                let run = connection.run(self.identity.clone(), definition);
+                let task = Task(tokio::spawn(run));
+                self.running = Some(Running {
+                    epoch,
+                    orders,
+                    task,
+                });
+            }
+            SourceEffect::Dump {
+                epoch,
+                executed,
+                doubtful,
+                stored,
+            } => self.order(
+                epoch,
+                Input::Dump {
+                    executed,
+                    doubtful,
+                    stored,
+                },
+            ),
+            SourceEffect::Look { epoch, definition } => {
+                let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
+                self.looking = Some(Task(tokio::spawn(async move {
+                    // What it says when it cannot be asked, the other connection finds out.
+                    let mut looked = look(epoch, &identity, &definition).await;
+                    if let (Err(Over::NotEncrypted(_)), Some(definition)) =
+                        (&looked, unencrypted(&definition))
+                    {
+                        looked = look(epoch, &identity, &definition).await;
+                    }
+                    if let Ok(facts) = looked {
+                        let _ = inbox.source(SourceInput::Looked { epoch, facts }).await;
+                    }
+                })));
+            }
+            SourceEffect::Order {
+                number,
+                definition,
+                order,
+            } => {
+                let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
+                tokio::spawn(async move {
+                    let result = orders::obey(&identity, &definition, &order).await;
+                    let _ = inbox.source(SourceInput::Obeyed { number, result }).await;
+                });
+            }
+            SourceEffect::Committed { epoch, seq } => self.order(epoch, Input::Committed { seq }),
+            SourceEffect::Disconnect { epoch } => {
+                let running = self.running.take_if(|running| running.epoch == epoch);
+                self.leaving = running.map(|running| running.task);
+                self.looking = None;
+            }
+        }
+    }
+
+    fn order(&self, epoch: Epoch, input: Input) {
+        if let Some(running) = self
+            .running
+            .as_ref()
+            .filter(|running| running.epoch == epoch)
+        {
+            // A connection that has ended has said so.
+            let _ = running.orders.send(input);
+        }
+    }
+}
+
+/// One connection.
+struct Connection {
+    epoch: Epoch,
+    address: String,
+    inbox: Inbox,
+    orders: mpsc::UnboundedReceiver<Input>,
+    /// When chunks were given to the node that are not committed.
+    given: VecDeque<(u64, Instant)>,
+    _counted: Counted<'static>,
+}
+
+impl Drop for Connection {
+    /// A defect of ours must not look like a connection that streams.
+    fn drop(&mut self) {
+        let runtime = tokio::runtime::Handle::try_current();
+        let (true, Ok(runtime)) = (std::thread::panicking(), runtime) else {
+            return;
+        };
+        let (inbox, epoch) = (self.inbox.clone(), self.epoch);
+        let text = "what it sent met a defect of kingbus; please report the panic in the log above";
+        let failure = Failure::from(text).at(&self.address);
+        runtime.spawn(async move { inbox.source(SourceInput::Failed { epoch, failure }).await });
+    }
+}
+
+/// Why a connection is over.
+enum Over {
+    /// The node was told why, or is gone.
+    Told,
+    /// The node does not know yet.
+    Lost(Failure),
+    /// The source offers encryption, and it does not come to that.
+    NotEncrypted(String),
+}
+
+impl Over {
+    /// Of a connection that no node knows of.
+    fn text(self) -> String {
+        match self {
+            Over::Lost(failure) => failure.text,
+            Over::NotEncrypted(text) => format!("no encrypted connection: {text}"),
+            Over::Told => unreachable!("no node is told"),
+        }
+    }
+}
+
+impl From<NodeGone> for Over {
+    fn from(_: NodeGone) -> Over {
+        Over::Told
+    }
+}
+
+impl Connection {
+    async fn run(mut self, identity: Identity, definition: SourceDefinition) {
+        let mut over = self.attempt(&identity, &definition).await;
+        if let Over::NotEncrypted(text) = &over
+            && let Some(definition) = unencrypted(&definition)
+        {
+            warn!("{}: the connection is not encrypted: {text}", self.address);
+            over = self.attempt(&identity, &definition).await;
+        }
+        let failure = match over {
+            Over::Told => return,
+            Over::Lost(failure) => failure,
+            Over::NotEncrypted(text) => Failure {
+                retry: Retry::Seldom,
+                ..format!("no encrypted connection: {text}").into()
+            },
+        };
+        let (epoch, failure) = (self.epoch, failure.at(&self.address));
+        let failed = SourceInput::Failed { epoch, failure };
+        // Without a node there is nobody left to tell.
+        let _ = self.inbox.source(failed).await;
+    }
+
+    async fn attempt(&mut self, identity: &Identity, definition: &SourceDefinition) -> Over {
+        let session = session(self.epoch, identity, definition);
+        match (session, connect(&self.address).await) {
+            (Err(over), _) | (Ok(_), Err(over)) => over,
+            (Ok(session), Ok(stream)) => {
+                let mut wire = Wire {
+                    stream: Stream::Plain(stream),
+                    definition,
+                    keys: &identity.keys,
+                };
+                match self.converse(session, &mut wire).await {
+                    Ok(never) => match never {},
+                    Err(over) => over,
+                }
+            }
+        }
+    }
+
+    async fn converse(
+        &mut self,
+        mut session: Session,
+        wire: &mut Wire<'_>,
+    ) -> Result<std::convert::Infallible, Over> {
+        let began = Instant::now();
+        let mut ticks = interval(TICK);
+        loop {
+            let reads = session.wants_input();
+            let input = tokio::select! {
+                biased;
+                order = self.orders.recv() => match order {
+                    Some(order) => order,
+                    None => return Err(leave(session, wire).await),
+                },
+                _ = ticks.tick() => Input::Tick(began.elapsed().as_millis() as u64),
+                read = read(&mut wire.stream, &mut session), if reads => match read {
+                    Ok(0) => Input::ConnectionLost("it closed the connection".to_owned()),
+                    Ok(_) => Input::Received,
+                    Err(error) => Input::ConnectionLost(error.to_string()),
+                },
+            };
+            if let Input::Committed { seq } = &input {
+                self.committed(*seq);
+            }
+            session.step(input);
+            while let Some(output) = session.poll() {
+                self.carry_out(output, wire).await?;
+            }
+        }
+    }
+
+    /// All chunks up to this one are.
+    fn committed(&mut self, seq: u64) {
+        while let Some((_, at)) = self.given.pop_front_if(|(given, _)| *given <= seq) {
+            times::COMMIT.took(at.elapsed());
+        }
+    }
+
+    async fn carry_out(&mut self, output: Output, wire: &mut Wire<'_>) -> Result<(), Over> {
+        let epoch = self.epoch;
+        match output {
+            Output::Send(bytes) => {
+                let sent = timeout(WRITE_TIMEOUT, wire.send(&bytes)).await;
+                let sent = sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+                sent.map_err(|error| Over::Lost(format!("the connection is lost: {error}").into()))
+            }
+            Output::Encrypt => wire.encrypt().await,
+            Output::Established(facts) => Ok(self
+                .inbox
+                .source(SourceInput::Established { epoch, facts })
+                .await?),
+            Output::Chunk { seq, body } => {
+                self.given.push_back((seq, Instant::now()));
+                let chunk = SourceInput::Chunk { epoch, seq, body };
+                Ok(self.inbox.source(chunk).await?)
+            }
+            Output::Begun => Ok(self.inbox.source(SourceInput::Begun { epoch }).await?),
+            Output::Waits(waits) => {
+                let input = SourceInput::Waits { epoch, waits };
+                Ok(self.inbox.source(input).await?)
+            }
+            Output::Rows(_) | Output::Ran => {
+                unreachable!("a connection for binlog runs no statements")
+            }
+            Output::Failed(failure) => Err(Over::Lost(failure)),
+        }
+    }
+}
+
+fn session(
+    epoch: Epoch,
+    identity: &Identity,
+    definition: &SourceDefinition,
+) -> Result<Session, Over> {
+    let password = identity.keys.open(&definition.password);
+    let password = password.map_err(|wrong| Over::Lost(wrong.to_string().into()))?;
+    let password = Password::new(password.reveal().as_bytes());
+    Ok(Session::new(
+        settings(identity, definition, password),
+        epoch,
+    ))
+}
+
+/// Lets a connection go. The thread of a source that reads acknowledgements sleeps for up to a second, and
+/// finds the connection of the next leader only when an earlier one wakes it. Commits would wait for that.
+/// The source ends this connection itself when the next one asks for binlog.
+async fn leave(mut session: Session, wire: &mut Wire<'_>) -> Over {
+    let mut unread = BytesMut::new();
+    let mut reminds = interval(REMIND);
+    for _ in 0..REMINDS_MAX {
+        reminds.tick().await;
+        session.step(Input::Remind);
+        let Some(Output::Send(bytes)) = session.poll() else {
+            break;
+        };
+        let sent = timeout(REMIND, wire.send(&bytes)).await;
+        unread.clear();
+        let read = timeout(Duration::ZERO, wire.stream.read_buf(&mut unread)).await;
+        if !matches!(sent, Ok(Ok(()))) || matches!(read, Ok(Ok(0) | Err(_))) {
+            break;
+        }
+    }
+    Over::Told
+}
+
+/// The same source without encryption, for one that has it and does not come to it with us, as an old one
+/// may: only where that is not asked for.
+fn unencrypted(definition: &SourceDefinition) -> Option<SourceDefinition> {
+    let mut definition = definition.clone();
+    let preferred = definition.encryption.mode == SslMode::Preferred;
+    definition.encryption.mode = SslMode::Disabled;
+    preferred.then_some(definition)
+}
+
+/// A connection, and what it takes to encrypt it.
+struct Wire<'a> {
+    stream: Stream,
+    definition: &'a SourceDefinition,
+    keys: &'a Keys,
+}
+
+impl Wire<'_> {
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.stream.write_all(bytes).await?;
+        self.stream.flush().await
+    }
+
+    async fn encrypt(&mut self) -> Result<(), Over> {
+        let Stream::Plain(stream) = std::mem::replace(&mut self.stream, Stream::Gone) else {
+            unreachable!("a connection is encrypted once");
+        };
+        let SourceDefinition {
+            host, encryption, ..
+        } = self.definition;
+        let encrypted = tls::encrypt(stream, host, encryption, self.keys).await;
+        self.stream = encrypted.map_err(Over::NotEncrypted)?;
+        Ok(())
+    }
+}
+
+async fn connect(address: &str) -> Result<TcpStream, Over> {
+    let connect = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+    let connected = connect.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let stream = connected.map_err(|error| {
+        let text =
+            format!("cannot be connected to: {error}; check host and port, and that it runs");
+        Over::Lost(text.into())
+    })?;
+    stream
+        .set_nodelay(true)
+        .map_err(|error| Over::Lost(error.to_string().into()))?;
+    Ok(stream)
+}
+
+fn settings(identity: &Identity, definition: &SourceDefinition, password: Password) -> Settings {
+    Settings {
+        user: definition.user.clone(),
+        password,
+        server_id: identity.server_id,
+        uuid: identity.server_uuid,
+        port: identity.port,
+        heartbeat_ms: HEARTBEAT_MS,
+        timeout_ms: TIMEOUT_MS,
+        semi_sync: definition.semi_sync,
+        compression: definition.compression.clone(),
+        ssl_mode: definition.encryption.mode,
+        public_key: definition.encryption.public_key.clone(),
+        random: os::random(),
+    }
+}
+
+async fn read(stream: &mut Stream, session: &mut Session) -> io::Result<usize> {
+    if let Some(mut memory) = session.memory() {
+        return stream.read_buf(&mut memory).await;
+    }
+    stream.read_buf(session.buffer()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_core::node::port::Input;
+
+    use super::*;
+    use crate::node::driver;
+
+    #[tokio::test]
+    async fn connection_that_panics_is_over() {
+        let (inbox, _answers, mut inputs) = driver::queues();
+        let (_to, orders) = mpsc::unbounded_channel();
+        let connection = Connection {
+            epoch: Epoch(3),
+            address: "db1:3306".to_owned(),
+            inbox,
+            orders,
+            given: VecDeque::new(),
+            _counted: Counted::new(&SOURCES),
+        };
+        let task = tokio::spawn(async move {
+            let _connection = connection;
+            panic!("a planned panic of a test");
+        });
+        assert!(task.await.is_err());
+        match inputs.next().await {
+            Some(Input::Source(SourceInput::Failed { epoch, failure })) => {
+                let text = failure.text;
+                assert!(
+                    epoch == Epoch(3) && text.starts_with("db1:3306: "),
+                    "{text}"
+                );
+            }
+            other => panic!("a failure, not {other:?}"),
+        }
+    }
+}
