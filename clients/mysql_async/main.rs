@@ -1,4 +1,4 @@
-//! Rows as mysql_async (Rust) reads them. See ../README.md for the arguments.
+//! Reads row events with mysql_async (Rust). See ../README.md for the arguments.
 
 use std::{env, fs};
 use std::error::Error;
@@ -67,7 +67,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             _ => {}
         }
         if ended && event.header().event_type()? == EventType::XID_EVENT {
-            // Kept for the next start, as an application would.
+            // Save the position for the next start, as an application would.
             let position = format!("{file}:{}", event.header().log_pos());
             let executed = format!("{first}:1-{last_gno}");
             fs::write(place, if how == "gtid" { executed } else { position })?;
@@ -77,7 +77,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Err("the stream ended".into())
 }
 
-/// A number of a row, as text.
+/// Returns a numeric column of a row as text.
 fn value(row: &Option<BinlogRow>, column: usize) -> String {
     let value = row.as_ref().and_then(|row| row.as_ref(column));
     format!("{value:?}")

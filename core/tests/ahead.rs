@@ -1,4 +1,4 @@
-//! What a leader acknowledges to the source while its own disk does not answer.
+//! Tests what a leader acknowledges to the source while its own disk is stalled.
 
 #[path = "source/binlog.rs"]
 #[allow(dead_code)]
@@ -27,7 +27,7 @@ use crate::nodes::{Cluster, Machine};
 
 const EPOCH: Epoch = Epoch(1);
 
-/// Three nodes that follow a source.
+/// Three nodes that replicate from a source.
 struct Following {
     cluster: Cluster,
     leader: u64,
@@ -36,7 +36,7 @@ struct Following {
 }
 
 impl Following {
-    /// They have the head of the first file.
+    /// Creates a cluster that has stored the header of the first file.
     fn new() -> Following {
         let mut cluster = Cluster::founded();
         let (leader, _) = cluster.roles();
@@ -71,14 +71,14 @@ impl Following {
         following
     }
 
-    /// From then on the leader's disk does not answer.
+    /// Like `new`, but the leader's disk then stalls.
     fn without_the_leaders_disk() -> Following {
         let mut following = Following::new();
         following.machine().unanswered = Some(0);
         following
     }
 
-    /// An operator has another source take over, which does not get beyond its first step.
+    /// Starts a switchover that never gets past its first step.
     fn begin_a_switch(&mut self) {
         let change = SuccessionChange::Add(Box::new(Candidate {
             definition: upstream::definition("db2", Start::Earliest),
@@ -104,7 +104,7 @@ impl Following {
         assert!(matches!(told, AdminEffect::Done { .. }), "{told:?}");
     }
 
-    /// The source says that it has purged all that it has, and the leader has the time to doubt it.
+    /// The source reports that it has purged everything, and the leader gets time to react.
     fn source_purges_up_to(&mut self, gno: u64) {
         let mut purged = GtidSet::new();
         purged.add_range(Tsid::untagged(UUID), 1, gno);
@@ -155,7 +155,8 @@ impl Following {
         self.tell(Input::Disk(DiskInput::Written { seq }));
     }
 
-    /// How many chunks were acknowledged: each once, and in order.
+    /// Returns the number of acknowledged chunks, asserting that each was acknowledged once and in
+    /// order.
     fn acknowledged(&mut self) -> u64 {
         let all = self.machine().for_source.iter();
         let all = all.filter_map(|effect| match effect {

@@ -1,4 +1,4 @@
-//! A node that began alone becomes one that others can join.
+//! Tests that a node that started standalone can be joined by others.
 
 use std::iter;
 
@@ -11,7 +11,7 @@ use kingbus_core::log::state::applied::Applied;
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
 
-/// A node that hears of no leader asks for votes before so many ticks have passed.
+/// A node without a leader starts an election within this many ticks.
 const ELECTION_TICKS_MAX: u64 = 200;
 
 fn config() -> Config {
@@ -32,7 +32,7 @@ fn config() -> Config {
     }
 }
 
-/// Lets the disk do all that it is asked for.
+/// Completes all pending disk writes.
 fn settle(node: &mut Node) {
     loop {
         let mut written = None;

@@ -1,6 +1,6 @@
-//! What a follower makes of a leader's appends: each is acknowledged once it is on its disk, and what tells
-//! of commits alone is not acknowledged again. What the leader's disk and its own have is committed, also
-//! before the leader says so.
+//! Tests how a follower responds to appends. Each is acknowledged once it is durable, and an append
+//! that only advances the commit index is not acknowledged again. An entry on both the leader's
+//! disk and the follower's is committed, even before the leader says so.
 
 mod member;
 
@@ -33,7 +33,7 @@ struct Follower {
     term: u64,
     /// The term of the last entry.
     last_term: u64,
-    /// The last entry on the leader's disk, as it says.
+    /// The last durable entry that the leader reports.
     leader_has: u64,
 }
 
@@ -48,7 +48,7 @@ impl Follower {
         }
     }
 
-    /// Its log says who the members are: entry 2, which is applied.
+    /// Creates a follower that has applied the membership in entry 2.
     fn of_three() -> Follower {
         let mut follower = Follower::new();
         follower.append(1, 2, 0);
@@ -62,7 +62,7 @@ impl Follower {
         self.node.commit().0
     }
 
-    /// Takes an input; the entries that it acknowledges.
+    /// Processes an input and returns the acknowledged indexes.
     fn told(&mut self, input: Input) -> Vec<u64> {
         self.node.step(input);
         let mut acknowledged = Vec::new();
@@ -80,7 +80,7 @@ impl Follower {
         acknowledged
     }
 
-    /// All that it wrote is on its disk.
+    /// Completes all pending writes.
     fn durable(&mut self) -> Vec<u64> {
         let mut acknowledged = Vec::new();
         let mut seq = 0;
@@ -91,7 +91,7 @@ impl Follower {
         acknowledged
     }
 
-    /// The leader sends entries `from..to` and says that all up to `commit` is committed.
+    /// Delivers entries `from..to` with commit index `commit`.
     fn append(&mut self, from: u64, to: u64, commit: u64) -> Vec<u64> {
         let entry = |index: u64| Entry {
             index,
@@ -101,7 +101,7 @@ impl Follower {
         self.entries(from, (from..to).map(entry).collect(), commit)
     }
 
-    /// The leader says what its disk has, and nothing else.
+    /// Delivers a note with only the leader's durable index.
     fn note(&mut self) -> Vec<u64> {
         self.message(Message {
             msg_type: NOTE,
@@ -225,7 +225,7 @@ fn nothing_is_counted_before_the_log_says_who_the_members_are() {
     assert_eq!(follower.commit(), 0);
 }
 
-/// The entry behind the change is committed by a majority of others, to which this node may not belong.
+/// The entry after the change is committed by a different quorum, which may not include this node.
 #[test]
 fn nothing_is_counted_over_a_change_of_the_members() {
     let mut follower = Follower::of_three();

@@ -1,4 +1,4 @@
-//! What a node keeps in memory while its disk does not answer.
+//! Tests that a node's memory stays bounded while its disk is stalled.
 
 mod member;
 
@@ -25,7 +25,7 @@ fn effects(node: &mut Node) -> Vec<Effect> {
     std::iter::from_fn(|| node.poll()).collect()
 }
 
-/// What node 1 says as the leader of term 1.
+/// Builds a heartbeat from node 1 as leader of term 1.
 fn heartbeat(commit: u64) -> Input {
     let message = Message {
         msg_type: MessageType::MsgHeartbeat,
@@ -97,7 +97,7 @@ fn a_disk_that_does_not_answer_does_not_fill_the_memory() {
     }
     assert!(written > 0 && waiting >= PENDING_MAX, "{written} {waiting}");
 
-    // As soon as it answers, all that waited is said, and the node goes on.
+    // Once the disk responds, all held messages are sent and the node continues.
     let said = told(&mut node, Input::Disk(DiskInput::Written { seq: written }));
     assert!(messages(&said) >= PENDING_MAX / 2);
     let said = told(&mut node, heartbeat(0));

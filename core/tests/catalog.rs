@@ -1,4 +1,5 @@
-//! Bounds and conditions hold when a command is applied, whatever its sender knew.
+//! Tests that limits and preconditions are enforced when a command is applied, regardless of what
+//! its proposer knew.
 
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{Index, SegmentId, Span};
@@ -11,7 +12,7 @@ use kingbus_core::log::state::schemas::NewSchemas;
 use kingbus_core::log::state::succession::{CANDIDATES_MAX, Candidate, SuccessionChange, Switch};
 use raft::eraftpb::Entry;
 
-/// The state behind these commands, which are the entries from 2 on.
+/// Returns the state after applying these commands as entries 2 and up.
 fn after(commands: impl IntoIterator<Item = Command>) -> Applied {
     let mut applied = Applied::default();
     for (index, command) in (1..).zip([Command::Speak(Version::LAST)].into_iter().chain(commands)) {

@@ -1,4 +1,4 @@
-//! What nodes say to each other beside Raft, where no message is lost.
+//! Tests the control messages that nodes exchange besides Raft, on a lossless network.
 
 #[allow(dead_code)]
 mod member;
@@ -101,7 +101,7 @@ fn node_that_was_removed_while_it_was_away_is_told_so() {
     assert_eq!(cluster.status(follower).role, "outside");
 }
 
-/// A cluster with the learner 4, which has caught up, and its leader.
+/// Returns a cluster with caught-up learner 4, and its leader.
 fn with_learner() -> (Cluster, u64) {
     let mut cluster = Cluster::founded();
     let (leader, _) = cluster.roles();
@@ -158,7 +158,7 @@ fn future_voter_is_refused_while_a_member_cannot_read_of_one() {
 fn node_that_runs_twice_does_not_count() {
     let mut cluster = Cluster::founded();
     let (leader, follower) = cluster.roles();
-    // Another process says once a second to be the follower.
+    // Another process claims to be the follower once a second.
     let wait_beside_a_copy = |cluster: &mut Cluster, seconds| {
         for _ in 0..seconds {
             let to = [NodeId(leader)].into_iter();

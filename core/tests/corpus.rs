@@ -1,6 +1,6 @@
-//! Our parsers against real binlog files, and against what the servers' own readers list of them
-//! (see `corpus/README.md`).
-// Tests read files; the machines under test do not.
+//! Tests the parsers against real binlog files and the output of the servers' own readers (see
+//! `corpus/README.md`).
+// Tests read files; the state machines under test do not.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 
 const MAGIC: &[u8] = b"\xfebin";
 
-/// The MySQL files that are binlogs to their end or to a cut.
+/// The MySQL files that are valid binlogs up to their end or truncation.
 const READABLE: [&str; 33] = [
     "mysql-5.6/anonymous.binlog",
     "mysql-5.6/ddl.binlog",
@@ -68,7 +68,7 @@ struct At<'a> {
     event: &'a [u8],
 }
 
-/// The whole events of a file, and how many bytes are left behind the last.
+/// Returns the complete events of a file and the number of trailing bytes.
 fn events(file: &[u8]) -> (Vec<At<'_>>, usize) {
     let mut rest = file.strip_prefix(MAGIC).expect("a binlog");
     let mut events = Vec::new();
@@ -92,10 +92,11 @@ fn checksum_of(events: &[At<'_>]) -> Checksum {
     FormatDescription::parse(events[0].event).unwrap().checksum
 }
 
-/// What a reader lists: position, server id, end position, text.
+/// A row of the reference listing: position, server ID, end position, text.
 type Listed = (u64, u32, u32, String);
 
-/// By file; without the events inside of payloads, which have no bytes of their own.
+/// Returns the reference listing by file, without the events inside payloads, which have no bytes
+/// of their own.
 fn listed() -> BTreeMap<String, Vec<Listed>> {
     let text = String::from_utf8(read("events.tsv")).unwrap();
     let mut files: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
@@ -164,8 +165,8 @@ fn every_event_is_where_and_what_the_real_reader_says() {
         assert_eq!(events.len(), list.len(), "{file}");
         let mut listed_before = 0;
         for (at, (position, server_id, end, text)) in events.iter().zip(list) {
-            // The reader shows these with the QUERY they are for; and behind a long row image it
-            // leaves out the line with the position. Where events end is always right.
+            // The reference reader prints these with their QUERY, and omits the position line after
+            // a long row image. End positions are always correct.
             let shown_late = matches!(at.head.kind, kind::INTVAR | kind::RAND | kind::USER_VAR);
             let left_out = *position == listed_before;
             let found = at.position == *position || shown_late || left_out;
@@ -197,7 +198,7 @@ fn every_checksum_is_right_and_no_flipped_bit_goes_unseen() {
         let checksum = checksum_of(&events);
         assert_eq!(checksum == Checksum::None, file.contains("no-checksum"));
         for at in &events {
-            // The format description has its checksum always.
+            // The format description always has a checksum.
             let has = checksum == Checksum::Crc32 || at.head.kind == kind::FORMAT_DESCRIPTION;
             assert_eq!(
                 event::checksum_ok(at.event),
@@ -427,7 +428,7 @@ fn files_of_others_and_cut_files_do_no_harm() {
                 .iter()
                 .all(|at| checksum == Checksum::None || event::checksum_ok(at.event))
         );
-        // No MySQL GTIDs in them: refused at the first transaction, if there is one.
+        // These have no MySQL GTIDs, so they are rejected at the first transaction, if any.
         let has_transactions = !file.contains("in-use");
         assert_eq!(walk(&events, checksum).is_err(), has_transactions, "{file}");
     }

@@ -1,6 +1,6 @@
-//! A node whose disk was emptied behind its back, and how a cluster knows it: by the disks that the log
-//! names, and at the very beginning by the votes of all. And one that began by itself in the place of
-//! joining.
+//! Tests that a cluster detects a node whose disk was wiped: by the disk IDs in the Raft log and,
+//! at bootstrap, by requiring all votes. Also tests a node that bootstrapped its own cluster
+//! instead of joining.
 
 mod member;
 
@@ -14,13 +14,13 @@ use kingbus_core::node::port::{
 };
 use raft::eraftpb::{Entry, Message, MessageType};
 
-/// Longest time to an election, in ticks.
+/// Maximum election timeout, in ticks.
 const ELECTION_TICKS_MAX: u64 = 200;
 
-/// Node 2 of three, with an empty disk. What it writes is durable at once.
+/// Node 2 of three, with an empty disk. Its writes are durable immediately.
 struct Two {
     node: Node,
-    /// What an operator was told last.
+    /// The last reply to an admin request.
     answer: Option<AdminEffect>,
 }
 
@@ -33,7 +33,7 @@ impl Two {
         Two { node, answer: None }
     }
 
-    /// Takes an input; the messages it sends.
+    /// Processes an input and returns the messages sent.
     fn told(&mut self, input: Input) -> Vec<Envelope> {
         let mut sent = Vec::new();
         let mut next = Some(input);
@@ -65,7 +65,7 @@ impl Two {
         status.expect("it answers")
     }
 
-    /// Changes a member; why not, if it is refused.
+    /// Requests a membership change and returns the error, if it is rejected.
     fn changes(&mut self, change: MemberChange) -> Option<String> {
         let changes = vec![change];
         self.told(Input::Admin(AdminInput::ChangeMembers {
@@ -78,7 +78,7 @@ impl Two {
         }
     }
 
-    /// Time passes until it asks for something.
+    /// Ticks until the node sends a message of this kind.
     fn waits_for(&mut self, kind: MessageType) -> Message {
         for _ in 0..ELECTION_TICKS_MAX {
             let sent = self.told(Input::Tick);
@@ -90,7 +90,8 @@ impl Two {
     }
 }
 
-/// What a node says to node 2, from this disk, knowing node 2 by that one.
+/// Builds a message to node 2, with the sender's disk ID and the disk ID that it has on record for
+/// node 2.
 fn says(from: u64, disk: u32, known: u32, message: Message) -> Input {
     Input::Peer(PeerInput::Message(Envelope {
         from: NodeId(from),
@@ -112,7 +113,7 @@ fn says(from: u64, disk: u32, known: u32, message: Message) -> Input {
     }))
 }
 
-/// What the leader of term 1 says.
+/// Builds a heartbeat from the leader of term 1.
 fn heartbeat(commit: u64) -> Message {
     Message {
         msg_type: MessageType::MsgHeartbeat,
@@ -130,7 +131,7 @@ fn grants(msg_type: MessageType, term: u64) -> Message {
     }
 }
 
-/// It says so, why, and nothing else.
+/// Asserts that the node reports itself as failed for this reason and sends no messages.
 fn is_out(two: &mut Two, why: &str) {
     let status = two.status();
     assert_eq!((&*status.role, &*status.disk.state), ("damaged", "damaged"));
@@ -171,7 +172,7 @@ fn a_heartbeat_with_nothing_to_count_on_is_no_proof() {
 fn a_node_tells_its_disk_when_it_has_something_to_lose() {
     let mut two = two();
     let asks = (0..ELECTION_TICKS_MAX).find_map(|_| two.told(Input::Tick).pop());
-    // Its term is durable, with the disk that it began on.
+    // Its term is durable, along with its disk ID.
     assert_eq!(asks.expect("it stands").disk, DiskId::new(2));
 }
 
@@ -224,7 +225,7 @@ fn a_leader_hears_nothing_of_another_disk_and_names_the_one_it_knows() {
     assert_eq!(known, DiskId::new(3));
 }
 
-/// The same from a node whose log began on this disk.
+/// Sets the founder's disk ID in a message.
 fn of_log(founder: u32, said: Input) -> Input {
     match said {
         Input::Peer(PeerInput::Message(envelope)) => Input::Peer(PeerInput::Message(Envelope {
@@ -235,7 +236,7 @@ fn of_log(founder: u32, said: Input) -> Input {
     }
 }
 
-/// Node 2, which leads a cluster of its own.
+/// Creates node 2 as the leader of its own cluster.
 fn alone() -> Two {
     let itself = Members::new(vec![Member::voter(NodeId(2), "n2")]);
     let mut two = Two::of(member::two_of(itself));
@@ -288,7 +289,7 @@ fn a_node_without_a_log_joins_any() {
 
 #[test]
 fn what_cannot_be_read_is_not_taken_and_the_node_says_why() {
-    // A command of version 200, and one that ends too early.
+    // A command of version 200, and a truncated one.
     for (body, why) in [
         (&[2u8, 200][..], "too old for its cluster"),
         (&[2, 1], "node 1 sends"),

@@ -1,4 +1,4 @@
-//! How a leader follows a source that fails again and again, and what it does not let into the log.
+//! Tests how a leader retries a repeatedly failing source, and what it keeps out of the Raft log.
 
 #[path = "source/binlog.rs"]
 #[allow(dead_code)]
@@ -30,10 +30,10 @@ use kingbus_core::source::{Failure, Finding, Retry};
 use crate::binlog::{Binlog, UUID};
 use crate::upstream::definition;
 
-/// It is asked at one tick whether it leads, and connects at the next.
+/// Leadership is confirmed in one tick, and the node connects in the next.
 const LEAD_CONFIRMED_MS: u64 = 2 * TICK_MS;
 
-/// A node alone that follows a source, its disk, and what it last wanted of the source's connection.
+/// A single node that replicates from a source, with its disk and its last source effects.
 struct Alone {
     node: Node,
     connects: Vec<u64>,
@@ -44,7 +44,7 @@ struct Alone {
     refused: Option<String>,
     /// The entries of its checkpoints.
     checkpoints: Vec<Index>,
-    /// Orders to servers that were not answered: number, host, and what.
+    /// Unanswered actions for servers: number, host and action.
     orders: Vec<(u64, String, Order)>,
 }
 
@@ -80,7 +80,7 @@ impl Alone {
         alone
     }
 
-    /// Follows, and has the head of the first file.
+    /// Creates a replicating node that has stored the header of the first file.
     fn following() -> Alone {
         let mut alone = Alone::new();
         alone.set_source(Start::Earliest);
@@ -105,7 +105,7 @@ impl Alone {
             token: 1,
             definition,
         }));
-        // It makes sure that it leads first.
+        // The node confirms its leadership first.
         self.wait(TICK_MS);
     }
 
@@ -212,7 +212,7 @@ impl Alone {
         }));
     }
 
-    /// The pauses before the last connections, as often as `ends` had each of them end.
+    /// Runs `times` connections, each ended after `ends`, and returns the intervals between them.
     fn pauses(&mut self, times: usize, ends: impl Fn(&mut Alone)) -> Vec<u64> {
         for _ in 0..times {
             self.established(GtidSet::new());
@@ -236,7 +236,8 @@ fn connections_that_end_inside_of_a_transaction_come_less_and_less_often() {
     let pauses = alone.pauses(16, |alone| alone.chunk(Part::First, 1));
     assert!(pauses.is_sorted() && pauses[0] < 1_000, "{pauses:?}");
     assert_eq!(pauses[15], RETRY_INSIDE_MS_MAX + LEAD_CONFIRMED_MS);
-    // One that cannot be connected to brings nothing, and may be there again at any time.
+    // An unreachable source adds nothing to the log and may be back at any time, so it is retried
+    // sooner.
     alone.fail();
     let before = alone.connects.len();
     alone.wait(2 * RETRY_MS_MAX);
@@ -244,7 +245,7 @@ fn connections_that_end_inside_of_a_transaction_come_less_and_less_often() {
     alone.fail();
     alone.wait(2 * RETRY_MS_MAX);
     assert_eq!(alone.connects.len(), before + 2);
-    // What it brings at last is what was waited for.
+    // A completed transaction resets the backoff.
     let pauses = alone.pauses(2, |alone| alone.chunk(Part::Whole, 1));
     assert!(pauses[1] < 1_000, "{pauses:?}");
 }
@@ -284,7 +285,7 @@ fn refused_account_and_doubled_identity_are_tried_seldom() {
     );
     assert!(pauses[8] >= RETRY_REFUSED_MS_MAX, "{pauses:?}");
     assert!(pause(&mut alone, Retry::Late) >= RETRY_DOUBLED_MS);
-    // What an operator says counts at once.
+    // An operator's change takes effect immediately.
     alone.fail_with(Failure {
         retry: Retry::Late,
         ..Failure::from("refused")
@@ -323,7 +324,7 @@ fn facts(purged: GtidSet, read_only: bool) -> SourceFacts {
     }
 }
 
-/// So many intervals.
+/// Builds a set with this many intervals.
 fn pieces(count: u64) -> GtidSet {
     let mut set = GtidSet::new();
     (0..count).for_each(|n| set.add_range(Tsid::untagged(UUID), 1 + 2 * n, 1 + 2 * n));
@@ -373,13 +374,13 @@ fn source_that_is_named_again_during_a_switch_takes_writes_again() {
     switch_comes_to_nothing(|alone| alone.set_source(Start::Earliest));
 }
 
-/// `retired` happens when the source has become read-only.
+/// `retired` is called when the source has become read-only.
 fn switch_comes_to_nothing(retired: fn(&mut Alone)) {
     let mut alone = Alone::following();
     alone.established(GtidSet::new());
     alone.add_candidate();
-    // Both answer what they are asked; the source is read-only when it was told so, and the candidate is gone
-    // as soon as it is.
+    // Both servers answer. The source becomes read-only when fenced, and the candidate disappears
+    // at that moment.
     let (mut read_only, mut stays) = (false, 0);
     let mut asked = false;
     for _ in 0..90_000 / TICK_MS {
@@ -466,7 +467,7 @@ fn what_an_operator_changes_makes_the_pauses_short_again() {
 #[test]
 fn source_that_is_named_before_its_refusal_is_logged_is_followed() {
     let mut alone = Alone::following();
-    // The operator's entry is not durable yet when the connection finds the loss.
+    // The operator's entry is not durable yet when the connection detects the loss.
     let definition = Some(definition("db2", Start::Earliest));
     alone.node.step(Input::Admin(AdminInput::SetSource {
         token: 1,
@@ -508,7 +509,7 @@ fn a_question_without_an_answer_is_repeated_soon() {
     assert_eq!([14_000, 7_000].map(&mut asked_after), [1, 2]);
 }
 
-/// A start passes over damage before the last checkpoint.
+/// Startup skips corruption before the last checkpoint.
 #[test]
 fn the_last_entry_gets_one_checkpoint_within_seconds() {
     let mut alone = Alone::following();

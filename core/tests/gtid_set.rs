@@ -1,4 +1,4 @@
-//! `GtidSet` against the simplest thing that could be right: a set of single GTIDs.
+//! Tests `GtidSet` against a simple model: a set of individual GTIDs.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 type Model = BTreeSet<Gtid>;
 
-/// Few axes and small numbers, so that all that can touch does.
+/// Few TSIDs and small numbers, so that intervals often touch.
 fn tsid() -> impl Strategy<Value = Tsid> {
     (0u8..2, 0usize..3).prop_map(|(uuid, tag)| Tsid {
         uuid: Uuid([uuid; 16]),
@@ -38,7 +38,7 @@ fn singles(set: &GtidSet) -> Model {
         .collect()
 }
 
-/// The set holds what the model holds, in the one way there is to hold it.
+/// Asserts that the set equals the model and is in canonical form.
 fn same(set: &GtidSet, model: &Model) -> Result<(), TestCaseError> {
     prop_assert_eq!(&singles(set), model);
     prop_assert_eq!(set.count(), model.len() as u64);
@@ -148,7 +148,7 @@ fn the_next_number_is_added_in_constant_time_and_space() {
 
 #[test]
 fn foreign_sets_in_the_worst_order_are_read_in_no_time() {
-    // One axis over and over, each time with a number below all before.
+    // One TSID repeated, with descending numbers.
     const TIMES: u64 = 200_000;
     let mut bytes = TIMES.to_le_bytes().to_vec();
     for n in 0..TIMES {

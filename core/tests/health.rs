@@ -1,4 +1,4 @@
-//! What a node says of the cluster's health.
+//! Tests the health alerts that a node reports.
 
 mod member;
 

@@ -1,4 +1,4 @@
-//! What a leader says to whom, and when: first to the follower at which replicas wait.
+//! Tests the order and timing of a leader's messages: followers with waiting replicas come first.
 
 mod member;
 #[allow(dead_code)]
@@ -19,19 +19,19 @@ use kingbus_core::node::port::{
 use kingbus_core::protocol::compression::Wanted;
 use raft::eraftpb::{Message, MessageType};
 
-/// Ticks in which it leads.
+/// The node is elected within this many ticks.
 const ELECTION_TICKS_MAX: u64 = 200;
 
-/// Node 2 of three, and what it was told of the others' replicas.
+/// Node 2 of three as leader, with simulated followers.
 struct Leader {
     node: Node,
-    /// What the replicas of nodes 1 and 3 need.
+    /// The entries that the replicas of nodes 1 and 3 need.
     needs: [u64; 2],
-    /// Who does not answer.
+    /// The node that does not respond.
     silent: Option<NodeId>,
-    /// What the others' programs know.
+    /// The highest version that the other nodes support.
     knows: Version,
-    /// What an operator was told that is not done.
+    /// Errors of rejected admin requests.
     refused: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ impl Leader {
         Leader::among(node, needs, Version::LAST)
     }
 
-    /// With others whose programs know so much.
+    /// Creates a leader whose peers support this version.
     fn among(node: Node, needs: [u64; 2], knows: Version) -> Leader {
         let mut leader = Leader {
             node,
@@ -55,7 +55,7 @@ impl Leader {
         leader
     }
 
-    /// Takes an input, with all that it writes durable at once; the messages it sends.
+    /// Processes an input, with all writes durable immediately, and returns the messages sent.
     fn told(&mut self, input: Input) -> Vec<Envelope> {
         let (mut inputs, mut sent) = (vec![input], Vec::new());
         while let Some(input) = inputs.pop() {
@@ -74,7 +74,7 @@ impl Leader {
         sent
     }
 
-    /// The same, and the others answer until all is said.
+    /// Processes an input and exchanges messages until the cluster is idle.
     fn talk(&mut self, input: Input) {
         let mut sent = self.told(input);
         while !sent.is_empty() {
@@ -96,7 +96,7 @@ impl Leader {
                 let last = message.index + message.entries.len() as u64;
                 (MessageType::MsgAppendResponse, last)
             }
-            // It says that it is as the leader is.
+            // Echo the leader's own health report.
             NOTE if asked.is_word() => (NOTE, 0),
             _ => return None,
         };
@@ -130,7 +130,8 @@ impl Leader {
         })))
     }
 
-    /// Who is sent an entry, and who hears at once that this disk has it.
+    /// Proposes an entry. Returns the nodes that are sent it, and those notified immediately that
+    /// it is durable on the leader.
     fn writes(&mut self) -> [Vec<u64>; 2] {
         let sent = self.told(entry());
         let to = |kind| {
@@ -141,7 +142,7 @@ impl Leader {
     }
 }
 
-/// The same word; a report says that the log was read back.
+/// Echoes a control message, marking a health report's log as verified.
 fn checked(word: &[u8]) -> Vec<u8> {
     let Ok(((0, mut report), rest)) = postcard::take_from_bytes::<(u8, Report)>(word) else {
         return word.to_vec();
@@ -150,7 +151,7 @@ fn checked(word: &[u8]) -> Vec<u8> {
     [&postcard::to_stdvec(&(0u8, report)).expect("encoded"), rest].concat()
 }
 
-/// What makes the leader write one entry.
+/// Builds an input that makes the leader write one entry.
 fn entry() -> Input {
     Input::Admin(AdminInput::SetSource {
         token: 1,
@@ -173,7 +174,7 @@ fn who_has_replicas_hears_first_and_who_has_none_at_the_next_tick() {
     assert_eq!(leader.writes(), [vec![1, 3], vec![1, 3]]);
 }
 
-/// What makes the leader write an entry of some more bytes than these.
+/// Builds an input that makes the leader write an entry slightly larger than `bytes`.
 fn long_entry(bytes: usize) -> Input {
     set_source(SourceDefinition {
         password: Sealed(vec![1; bytes]),
@@ -193,7 +194,7 @@ fn a_learner_is_promoted_only_when_it_lacks_little() {
     let mut members = [1, 2, 3].map(|id| Member::voter(NodeId(id), format!("n{id}")));
     members[2].role = Role::Learner;
     let members = Members::new(members.to_vec());
-    // A quarter of a segment has room for 256 KiB.
+    // A quarter of a segment is 256 KiB.
     for (lacks, bytes, refused) in [
         (PROMOTED_BEHIND_MAX, 1, false),
         (PROMOTED_BEHIND_MAX + 1, 1, true),

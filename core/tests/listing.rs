@@ -1,6 +1,6 @@
-//! What SHOW BINLOG EVENTS says of an event, against what a real server says of the same files (see
+//! Tests SHOW BINLOG EVENTS against a real server's output for the same files (see
 //! `corpus/README.md`).
-// Tests read files; the machines under test do not.
+// Tests read files; the state machines under test do not.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::path::Path;

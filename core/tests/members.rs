@@ -1,4 +1,5 @@
-//! Changes of the members: what is refused, what a step makes of them, and majorities while it runs.
+//! Tests membership changes: validation, the result of each step, and quorums during a joint
+//! configuration.
 
 use kingbus_core::base::types::{DiskId, NodeId};
 use kingbus_core::base::version::Version;

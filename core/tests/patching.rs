@@ -1,5 +1,5 @@
-//! Checks and patches of a log with damage anywhere: sealed segments are whole again, and the open one, which
-//! has the only durable term and vote, is never written.
+//! Tests checks and repairs of a log with corruption anywhere: sealed segments are restored, and
+//! the open segment, which has the only durable term and vote, is never written.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ const LAYOUT: Layout = Layout {
 };
 const ENTRIES: u64 = 18;
 
-/// Segments, as far as they were written, and their index.
+/// The written bytes of the segments, and their index.
 #[derive(Default)]
 struct Log {
     files: BTreeMap<SegmentId, Vec<u8>>,
@@ -37,7 +37,7 @@ fn body() -> Bytes {
 }
 
 impl Log {
-    /// Entries with a hard state before each, in several segments.
+    /// Builds several segments of entries, each preceded by a hard state.
     fn new() -> (Log, Settled) {
         let (mut log, mut out) = (Log::default(), Vec::new());
         let mut writer = Writer::new(LAYOUT, 6, &Recovered::default());

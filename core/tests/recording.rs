@@ -1,4 +1,4 @@
-//! Recordings: what is written is read back, and what is not as written is noticed.
+//! Tests that recordings round-trip and that corruption or divergence is detected.
 
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
@@ -119,7 +119,7 @@ fn message() -> Message {
     message
 }
 
-/// Every kind of input there is, each at least once.
+/// Returns at least one input of every kind.
 fn every_input() -> Vec<Input> {
     let facts = SourceFacts {
         version: "9.7.0".to_owned(),
@@ -248,7 +248,7 @@ fn every_input() -> Vec<Input> {
     ]
 }
 
-/// A recording of a node that is told these, and the node.
+/// Records a node that receives these inputs. Returns the file and the node's fingerprint.
 fn record(inputs: &[Input]) -> (Vec<u8>, u64) {
     let recovered = Recovered::default();
     let (mut recorder, bytes) = Recorder::begin(&config(), &recovered);
@@ -272,7 +272,7 @@ fn record(inputs: &[Input]) -> (Vec<u8>, u64) {
     (file, node.fingerprint())
 }
 
-/// All parts, and whether the file ends behind the last one.
+/// Returns all frames, and whether the file ends right after the last one.
 fn parts(file: &[u8]) -> Result<(Vec<Part>, bool), Unreadable> {
     let mut read = |offset: u64, len: usize| {
         let from = (offset as usize).min(file.len());
@@ -286,7 +286,7 @@ fn parts(file: &[u8]) -> Result<(Vec<Part>, bool), Unreadable> {
     Ok((parts, reading.offset() == file.len() as u64))
 }
 
-/// Replays; the state at the end.
+/// Replays a recording and returns the final fingerprint.
 fn replay(file: &[u8]) -> Result<u64, String> {
     let (parts, _) = parts(file).map_err(|error| error.to_string())?;
     let mut parts = parts.into_iter();
@@ -302,7 +302,7 @@ fn replay(file: &[u8]) -> Result<u64, String> {
     Ok(replay.state().node)
 }
 
-/// Ticks, and what disturbs nobody.
+/// Builds a long sequence of ticks and harmless inputs.
 fn long_life() -> Vec<Input> {
     let quiet = every_input().into_iter().filter(|input| {
         !matches!(
@@ -355,7 +355,7 @@ fn a_replay_says_where_it_parts() {
     let inputs = long_life();
     let (file, _) = record(&inputs);
     let (parts, _) = parts(&file).expect("readable");
-    // The same recording, in which one tick is not told.
+    // The same recording with one tick omitted.
     let mut parts = parts.into_iter();
     let Some(Part::Begin(begin)) = parts.next() else {
         panic!("no beginning");
@@ -386,7 +386,7 @@ fn a_torn_end_is_an_end() {
         let (some, whole) = parts(&file[..len]).expect("an end");
         assert!(some.len() < all.len());
         assert!(some.len() >= seen, "no part is lost");
-        // Whether the file ends behind a part or inside of one.
+        // Whether the file ends after a frame or inside one.
         let (_, before) = parts(&file[..len - 1]).unwrap_or((Vec::new(), false));
         assert!(!(whole && before));
         seen = some.len();

@@ -1,5 +1,6 @@
-//! The log after a crash: whatever the disk kept of unsynced writes, recovery finds every entry that
-//! was durable and nothing that was not written; damage before the tail is named, never cut.
+//! Tests crash recovery of the Raft log. Whichever unsynced writes survive, recovery finds every
+//! durable entry and nothing that was not written. Corruption before the tail is reported, never
+//! truncated.
 
 use std::collections::BTreeMap;
 
@@ -27,10 +28,10 @@ const LAYOUT: Layout = Layout {
 };
 const SECTOR: usize = 512;
 
-/// Drawn at the first opening, which made the disk too.
+/// The random ID drawn when the log was first opened, which also determined the disk ID.
 const OPENING: u32 = 6;
 
-/// Segment files, and the writes that are not durable yet.
+/// Segment files, plus the writes that are not durable yet.
 #[derive(Default)]
 struct Disk {
     files: BTreeMap<u64, Vec<u8>>,
@@ -69,7 +70,7 @@ impl Disk {
         }
     }
 
-    /// Of each unsynced write, the sectors that `keeps` says.
+    /// Keeps only those sectors of each unsynced write for which `keeps` returns true.
     fn crash(&mut self, mut keeps: impl FnMut() -> bool) {
         for (segment, offset, bytes) in std::mem::take(&mut self.pending) {
             let first_cut = SECTOR - offset as usize % SECTOR;
@@ -96,7 +97,7 @@ impl Disk {
         ))
     }
 
-    /// With what an index ends with, and a bookmark.
+    /// Recovers with the index's last checkpoint and row, and a bookmark.
     fn recover_with(
         &self,
         checkpoint: Option<Checkpoint>,
@@ -141,7 +142,7 @@ fn entry(term: u64, index: u64, filler: usize) -> Entry {
     }
 }
 
-/// A log being written, and what must be found of it.
+/// A log being written, and the entries that recovery must find.
 struct Log {
     writer: Writer,
     disk: Disk,
@@ -161,7 +162,7 @@ impl Log {
         }
     }
 
-    /// Writes `count` entries from `from` on, in place of what was there.
+    /// Writes `count` entries starting at `from`, overwriting any existing ones.
     fn append(&mut self, from: u64, count: u64, filler: usize) {
         let term = self.hard.term;
         let entries: Vec<Entry> = (from..from + count)
@@ -239,7 +240,7 @@ fn run(acts: &[Act]) -> Log {
                 filler,
             } => {
                 let back = (*back).min(log.written.len() as u64);
-                // An overwritten tail means a new term, and it was durable before.
+                // Overwriting the tail implies a new term, and the old tail was already durable.
                 if back > 0 {
                     log.sync();
                     log.hard = HardState {
@@ -284,8 +285,8 @@ proptest! {
         });
         let recovered = log.disk.recover().map_err(|d| TestCaseError::fail(d.to_string()))?;
         let found = found(&recovered);
-        // What follows the durable entries is a prefix of what was written after them; a tail that
-        // replaces durable entries may have arrived or not.
+        // Whatever follows the durable entries is a prefix of the later writes. A tail that
+        // overwrites durable entries may or may not have reached the disk.
         let common = log.written.iter().zip(&log.durable).take_while(|(a, b)| a == b).count();
         prop_assert!(found.len() >= common);
         prop_assert!(found == log.written[..found.len().min(log.written.len())]
@@ -298,7 +299,7 @@ proptest! {
     fn a_flipped_bit_before_the_tail_is_damage(acts in acts(), at in any::<u64>(), bit in 0u8..8) {
         let mut log = run(&acts);
         log.sync();
-        // A record behind all others of its segment says what was durable.
+        // A final record in the segment marks the earlier ones as durable.
         let mut durable = SegmentId(0);
         while durable != log.writer.segment() || log.written.len() < 2 {
             durable = log.writer.segment();
@@ -313,7 +314,7 @@ proptest! {
         file[offset] ^= 1 << bit;
         match log.disk.recover() {
             Err(damage) => prop_assert_eq!(damage.segment, durable),
-            // Padding between records is not covered by a checksum, and carries nothing.
+            // Padding between records holds no data and is not covered by a checksum.
             Ok(after) => prop_assert_eq!(found(&after), found(&before)),
         }
     }
@@ -377,7 +378,7 @@ fn a_log_of_another_cluster_is_refused() {
     assert!(damage.what.contains("belongs to cluster"), "{damage}");
 }
 
-/// An older program is started after a later one has written: what it does not know is no torn tail.
+/// After a downgrade, records written by a newer binary must not be mistaken for a torn tail.
 #[test]
 fn what_a_later_program_wrote_is_neither_damage_nor_cut() {
     let append = Act::Append {
@@ -388,7 +389,7 @@ fn what_a_later_program_wrote_is_neither_damage_nor_cut() {
     let log = run(&[append, Act::Sync]);
     let last = log.disk.recover().expect("no damage").metas.pop_back();
     let record = last.expect("three entries").row.span.offset - RECORD_HEADER_LEN;
-    // The version of the segment, and the kind of its last record.
+    // Offsets of the segment's version and of its last record's kind.
     for (header, at) in [(0, 8), (record, 4)] {
         let mut disk = Disk {
             files: log.disk.files.clone(),
@@ -410,15 +411,15 @@ fn what_a_later_program_wrote_is_neither_damage_nor_cut() {
     }
 }
 
-/// The disk may keep a later write and lose an earlier one. When the node goes on at the cut, with a
-/// record of the same length, what was left behind must not follow it.
+/// The disk may keep a later write and lose an earlier one. If the node resumes at the truncation
+/// point with a record of the same length, the stale record must not be accepted after it.
 #[test]
 fn what_a_crash_left_behind_a_torn_record_does_not_come_back() {
     written_again(HardState { term: 2, vote: 3 });
 }
 
-/// Nor when it goes on with the very same record: a voter alone, whose term was lost with it, leads in
-/// that term again.
+/// The same holds if it resumes with an identical record: a single voter whose term was lost along
+/// with the record becomes leader in that term again.
 #[test]
 fn what_a_crash_left_behind_does_not_follow_the_same_record_either() {
     written_again(HardState { term: 1, vote: 1 });
@@ -450,7 +451,8 @@ fn written_again(hard: HardState) {
     assert_eq!(recovered.hard, log.hard);
 }
 
-/// The last record of a log may be lost without a later one that says it was there: the index knows.
+/// The log's last record can be lost with no later record to prove that it existed. The index
+/// detects this.
 #[test]
 fn a_log_that_ends_before_its_index_is_damaged() {
     let mut log = run(&[
@@ -471,7 +473,7 @@ fn a_log_that_ends_before_its_index_is_damaged() {
     recover(&log, Some(behind(&row))).expect("no damage");
     let from = (row.span.offset - RECORD_HEADER_LEN) as usize;
     log.disk.files.get_mut(&1).expect("the segment")[from..].fill(0);
-    // After a planned stop there is a checkpoint behind it, and no entry has to be read.
+    // After a clean shutdown there is a checkpoint after the entry, so no entry has to be read.
     for checkpoint in [None, Some(behind(&row))] {
         let damage = recover(&log, checkpoint).expect_err("its last record is gone");
         assert_eq!(damage.segment, SegmentId(1));
@@ -479,7 +481,7 @@ fn a_log_that_ends_before_its_index_is_damaged() {
     }
 }
 
-/// The checkpoint behind an entry, in a log of one term.
+/// Returns the checkpoint after an entry, in a log with a single term.
 fn behind(row: &Row) -> Checkpoint {
     let mut applied = Recovered::default().applied;
     applied.index = row.index;
@@ -563,7 +565,7 @@ fn a_segment_that_was_cut_behind_its_last_record_is_sealed() {
         OPENING,
         &log.disk.recover().expect("nothing is missing"),
     );
-    // A write makes a real file longer.
+    // A write would extend a real file.
     log.disk
         .files
         .get_mut(&1)

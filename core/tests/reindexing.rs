@@ -1,4 +1,5 @@
-//! A new index is made in parts of a few segments, also where a purge has gone far ahead of it.
+//! Tests that the index is rebuilt a few segments at a time, even when a purge has advanced far
+//! beyond it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,19 +21,19 @@ const LAYOUT: Layout = Layout {
     long_body_bytes: 1_000,
 };
 
-/// Each has a segment of its own.
+/// Each entry has its own segment.
 const ENTRIES: u64 = 60;
 const PURGED: u64 = 57;
 
 #[derive(Default)]
 struct Log {
     files: BTreeMap<SegmentId, Vec<u8>>,
-    /// Segments that the present part has read.
+    /// Segments read during the current step.
     read: BTreeSet<SegmentId>,
     rows: Vec<u64>,
 }
 
-/// The last segment tells of a purge whose files are still there.
+/// Builds a log whose last segment records a purge, while the purged files still exist.
 fn purged_log() -> (Log, Settled) {
     let (mut log, mut out) = (Log::default(), Vec::new());
     let mut writer = Writer::new(LAYOUT, 6, &Recovered::default());
@@ -145,7 +146,7 @@ fn purged_segments_are_read_once() {
             Done::Reindexed(more) => read = more,
             other => panic!("{other:?}"),
         }
-        // Its own five at most, and the newest for the log's beginning.
+        // At most five segments for this step, plus the newest one to find the log's start.
         let segments = std::mem::take(&mut log.read);
         assert!(segments.len() <= 6, "{segments:?}");
         if read.is_none() {
@@ -155,7 +156,8 @@ fn purged_segments_are_read_once() {
     assert_eq!((read, log.rows), (None, (PURGED + 1..=ENTRIES).collect()));
 }
 
-/// A new leader has replaced the last entry, and that one is applied. Of its write, so many bytes are lost.
+/// Reindexes a log whose last entry was overwritten by a new leader and applied, with the last
+/// `lost` bytes of that write missing.
 fn index_of_a_replaced_entry(lost: usize) -> Done {
     let (mut log, mut out) = (Log::default(), Vec::new());
     let mut writer = Writer::new(LAYOUT, 6, &Recovered::default());

@@ -1,8 +1,8 @@
-//! What released programs stored is read as they meant it, and written again to the byte as long as a cluster
-//! speaks their version.
+//! Tests that data stored by released binaries is decoded correctly, and is encoded byte for byte
+//! the same while the cluster runs at that version.
 //!
-//! `released/COMMIT.txt` has one line for each form: its name, and the bytes that the program of that commit
-//! wrote for the values below.
+//! `released/COMMIT.txt` has one line per stored format: its name, and the bytes that the binary
+//! built from that commit wrote for the values below.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ use kingbus_core::protocol::encryption::Encryption;
 
 const FIRST: &str = include_str!("released/db0419e.txt");
 
-/// The bytes of each form.
+/// Returns the bytes of each stored format, by name.
 fn released(text: &str) -> BTreeMap<&str, Vec<u8>> {
     let bytes = |hex: &str| {
         let pairs = (0..hex.len()).step_by(2).map(|at| &hex[at..at + 2]);
@@ -213,7 +213,7 @@ fn account() -> AccountChange {
     }
 }
 
-/// A state that only version 2 can store.
+/// Returns a state that only version 2 can store.
 fn of_second() -> Applied {
     let second = |applied: Applied| Applied {
         speaks: Version::SECOND,

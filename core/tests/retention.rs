@@ -1,4 +1,4 @@
-//! What a leader purges by itself, and what it says when it cannot.
+//! Tests automatic purging by the leader, and what it reports when purging is blocked.
 
 use kingbus_core::api::limits::Limits;
 use kingbus_core::api::status::Status;
@@ -15,16 +15,16 @@ use kingbus_core::log::state::index::{BinlogFile, Checkpoint};
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
 
-/// More than an entry holds, as each piece takes some bytes.
+/// More GTID intervals than fit in an entry, since each takes several bytes.
 const PIECES_MANY: u64 = 300_000;
 
-/// A node that is a cluster, and is to keep no bytes at all.
+/// A single-node cluster with the given retention limits.
 struct Alone {
     node: Node,
     members: Members,
-    /// Pieces of the GTID set before the only binlog file that may go.
+    /// Number of intervals in the GTID set before the only binlog file that can be purged.
     pieces: u64,
-    /// How often the index was asked for files.
+    /// How many times the index was queried for files.
     searches: u64,
 }
 
@@ -54,7 +54,7 @@ impl Alone {
         }
     }
 
-    /// With a file that can be purged.
+    /// Creates a node with one file that can be purged.
     fn with_an_old_file(limits: Limits) -> Alone {
         let mut alone = Alone::new(limits);
         alone.pieces = 1;
@@ -64,7 +64,8 @@ impl Alone {
         alone
     }
 
-    /// The status when files were looked at, once a minute, behind this time of day.
+    /// Sets the wall clock and returns the status after the next retention check, which runs once a
+    /// minute.
     fn status_behind(&mut self, unix_s: u64) -> Status {
         self.told(Input::Clock(unix_s));
         (0..70)
@@ -73,7 +74,7 @@ impl Alone {
             .expect("one of them")
     }
 
-    /// Takes an input, and answers what the node asks of its disk; what an operator is told.
+    /// Feeds an input and serves the node's disk requests. Returns the admin reply, if any.
     fn told(&mut self, input: Input) -> Option<AdminEffect> {
         let (mut inputs, mut answer) = (vec![input], None);
         while let Some(input) = inputs.pop() {
@@ -112,7 +113,7 @@ impl Alone {
         }
     }
 
-    /// The state before that file.
+    /// Returns the state before that file.
     fn before_file(&self) -> Checkpoint {
         let mut executed = GtidSet::new();
         for piece in 1..=self.pieces {
@@ -131,7 +132,7 @@ impl Alone {
         }
     }
 
-    /// A second passes; what the status says then.
+    /// Advances time by one second and returns the status.
     fn status_after_a_second(&mut self) -> Status {
         for _ in 0..100 {
             self.told(Input::Tick);
@@ -142,13 +143,13 @@ impl Alone {
         }
     }
 
-    /// The same, of the disk.
+    /// Advances time by one second and returns the disk's state and error.
     fn disk_after_a_second(&mut self) -> (String, Option<String>) {
         let disk = self.status_after_a_second().disk;
         (disk.state, disk.error)
     }
 
-    /// Whether operators are told of it within ten seconds, or no more.
+    /// Whether the purge alert is raised (or cleared, if `wanted` is false) within ten seconds.
     fn is_found(&mut self, wanted: bool) -> bool {
         (0..10).any(|_| {
             let findings = self.status_after_a_second().findings;
@@ -158,7 +159,7 @@ impl Alone {
     }
 }
 
-/// It begins with the third entry, behind more than a segment.
+/// Returns a file that starts at the third entry, after more than a segment of log.
 fn file() -> BinlogFile {
     BinlogFile {
         ordinal: 2,
@@ -179,7 +180,7 @@ fn file() -> BinlogFile {
     }
 }
 
-/// When that file was begun, in seconds since 1970.
+/// Creation time of that file, in Unix seconds.
 const BEGUN: u64 = 1_700_000_000;
 
 fn head_of_file() -> Vec<u8> {
@@ -196,7 +197,7 @@ fn head_of_file() -> Vec<u8> {
     body
 }
 
-/// A source with a name so long that two of them fill a segment.
+/// Configures a source whose host name is so long that two such entries fill a segment.
 fn long_entry() -> Input {
     Input::Admin(AdminInput::SetSource {
         token: 2,
@@ -275,7 +276,7 @@ fn consumer_holds_an_old_file_for_so_long_and_is_named_meanwhile() {
     }
 }
 
-/// It would purge again and again for the same lack.
+/// Otherwise the leader would purge repeatedly for the same shortage.
 #[test]
 fn behind_a_purge_the_disks_have_time_to_say_how_much_is_free() {
     let mut alone = Alone::with_an_old_file(Limits {

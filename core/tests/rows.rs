@@ -1,5 +1,5 @@
-//! Changes of rows, out of real binlog files.
-// Tests read files; the machines under test do not.
+//! Tests decoding row changes from real binlog files.
+// Tests read files; the state machines under test do not.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 const MAGIC_LEN: usize = 4;
 
-/// Files of both versions that are whole.
+/// Complete files from both MySQL versions.
 const FILES: [&str; 20] = [
     "mysql-5.6/ddl.binlog",
     "mysql-5.6/no-checksum.binlog",
@@ -47,7 +47,7 @@ fn events(file: &str) -> Vec<u8> {
         .split_off(MAGIC_LEN)
 }
 
-/// All lines, where the stream comes in these pieces.
+/// Returns all output lines for a stream that arrives in these pieces.
 fn lines_of<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
     tables: &str,
@@ -83,7 +83,7 @@ fn lines(file: &str) -> Vec<Value> {
     lines_of([&*events(file)], "").unwrap_or_else(|error| panic!("{file}: {error}"))
 }
 
-/// Lines of this kind.
+/// Returns the lines with this `op`.
 fn of<'a>(lines: &'a [Value], op: &str) -> Vec<&'a Value> {
     lines.iter().filter(|line| line["op"] == op).collect()
 }
@@ -125,7 +125,7 @@ fn history_tells_what_full_metadata_does() {
     assert_eq!(of(&lines(unnamed), "insert")[0]["unknown"], "names");
 }
 
-/// The values are those of `row-full-metadata.sql`, but for a timestamp that is made 0.
+/// The values come from `row-full-metadata.sql`, except for one timestamp that is zeroed.
 #[test]
 fn update_of_all_types_in_each_format() {
     let mut events = events("mysql-9.7/row-full-metadata.binlog");
@@ -325,7 +325,7 @@ fn only_wanted_tables_are_told_and_the_clock_counts_all() {
             .all(|line| is_it(line) || line["table"].is_null())
     );
     assert!(!others.iter().any(is_it));
-    // The store says where it stands.
+    // The store announces its current SCN.
     let clock = make_clock(1_000);
     let later = lines_of([&clock[..], &file], "").expect("lines");
     let moved = |line: &Value| line["scn"].as_u64().expect("a number") + 1_000;
@@ -337,7 +337,7 @@ fn only_wanted_tables_are_told_and_the_clock_counts_all() {
     assert_eq!(scns, expected);
 }
 
-/// Where each event begins, and where the last one ends.
+/// Returns the start offset of each event, and the end offset of the last one.
 fn bounds(events: &[u8]) -> Vec<usize> {
     let mut bounds = vec![0];
     while let Some(head) = Header::parse(&events[bounds[bounds.len() - 1]..]) {
@@ -356,7 +356,7 @@ proptest! {
     ) {
         let events = events(FILES[file]);
         let bounds = bounds(&events);
-        // A piece never ends inside of a header.
+        // A piece never ends inside a header.
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| {
             let at = (events.len() as f64 * cut) as usize;
             let begins = bounds[bounds.partition_point(|bound| *bound <= at) - 1];
@@ -411,7 +411,7 @@ proptest! {
 const WORDS: &str = "a b t é ( ) , . ' ` \\ /* */ /*! -- ADD DROP CHANGE MODIFY RENAME COLUMN TO TABLE INT \
                      ENUM 'x' FIRST AFTER PRIMARY KEY CONVERT CHARSET LIKE INDEX";
 
-/// All lines, and a last one that says why they end.
+/// Returns all output lines, plus a final one that says why the stream ended.
 fn told(mut events: &[u8], wanted: Wanted) -> Vec<Value> {
     let (mut changes, mut all, mut why) = (Changes::new(wanted), Vec::new(), "end");
     while (!events.is_empty() || changes.has_more()) && !changes.is_done() && why == "end" {

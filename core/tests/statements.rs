@@ -1,5 +1,5 @@
-//! What a reader of changes is told of statements, what they make of the schema history, and how they are
-//! found.
+//! Tests how statements appear in the change stream, how they update the schema history, and how
+//! they are searched.
 
 #[path = "source/binlog.rs"]
 #[allow(dead_code)]
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::binlog::Binlog;
 
-/// A transaction for each list of statements, with nothing around them.
+/// Builds one transaction per list of statements, without adding BEGIN or COMMIT.
 fn events(transactions: &[&[&str]]) -> Vec<u8> {
     let mut binlog = Binlog::new(true);
     for texts in transactions {
@@ -29,7 +29,7 @@ fn events(transactions: &[&[&str]]) -> Vec<u8> {
     binlog.bytes
 }
 
-/// The lines for a reader of these tables, with a heartbeat at the end.
+/// Returns the output lines for a reader of these tables, ending with a heartbeat.
 fn told(transactions: &[&[&str]], tables: &str) -> Vec<Value> {
     let filter = tables.parse().expect("tables");
     let (mut changes, mut out) = (
@@ -130,7 +130,7 @@ fn a_history_that_is_brought_up_to_date_keeps_the_past_unless_in_doubt() {
     assert_eq!(columns(&after(true)), [None]);
 }
 
-/// A browser would go on behind transaction 0.
+/// Otherwise a browser would resume after transaction 0.
 #[test]
 fn an_error_before_the_first_transaction_is_no_place_to_go_on_from() {
     let (is_event_stream, mut out) = (true, Vec::new());

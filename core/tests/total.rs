@@ -1,4 +1,4 @@
-//! Every parser of events answers for any bytes, without a panic.
+//! Tests that every event parser handles arbitrary bytes without panicking.
 
 use kingbus_core::base::reader::Reader;
 use kingbus_core::binlog::event::boundary::Boundary;
@@ -24,7 +24,7 @@ fn all_parsers(event: &[u8]) {
     }
 }
 
-/// Bytes behind a header whose length is right, so that parsers get past it.
+/// Prefixes `body` with a header of the correct length, so that parsers get past the header.
 fn event_of(kind: u8, body: &[u8]) -> Vec<u8> {
     let head = Header {
         kind,
@@ -36,7 +36,7 @@ fn event_of(kind: u8, body: &[u8]) -> Vec<u8> {
     event
 }
 
-/// Small bytes are likely to be lengths and field codes that make sense.
+/// Favors small bytes, which are likely to be valid lengths and field codes.
 fn body() -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![3 => 0u8..12, 1 => any::<u8>()];
     prop_oneof![vec(byte, 0..160), vec(any::<u8>(), 0..160)]
@@ -68,7 +68,7 @@ proptest! {
         let checksum = if checksum { Checksum::Crc32 } else { Checksum::None };
         let mut boundary = Boundary::new();
         for (kind, body) in events {
-            // Transactions begin, so that what is inside of them is reached too.
+            // Start a transaction first, so that the in-transaction paths are covered too.
             let mut gtid = vec![0; 17 + 8 + checksum.trailer_len()];
             gtid[17] = 1;
             for event in [event_of(kind::GTID, &gtid), event_of(kind, &body)] {

@@ -1,5 +1,5 @@
-//! A seed, a scenario or a test. It runs once without a change, which shows the changes that it reaches; it
-//! cannot notice any other.
+//! Runs one test case: a seed, a scenario or a test. Each case first runs without a mutation to
+//! find the mutations that it reaches, since it cannot detect any others.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -8,32 +8,33 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-/// No case takes so long without a change.
+/// Timeout for a case without a mutation.
 const ENDLESS: Duration = Duration::from_secs(600);
 
-/// The simulator's exit code for a scenario that took another course. Any shift in time can lead to that, so
-/// it counts only if it comes with so many other seeds, too.
+/// The simulator's exit code for a scenario that missed its expectations. Any timing shift can
+/// cause that, so it counts only if it also happens with at least `VARIANTS_MIN` other seeds.
 const EXPECTATION: i32 = 13;
 const VARIANTS_MIN: usize = 2;
 
-/// So many changes before and behind one are around it.
+/// Number of mutations before and after a given one that form its neighborhood.
 const AROUND: u32 = 60;
 
-/// A program with its arguments.
+/// A test binary with its arguments.
 #[derive(Debug)]
 pub struct Case {
     program: PathBuf,
     arguments: Vec<String>,
-    /// Without a change.
+    /// Run time without a mutation.
     pub takes: Duration,
-    /// Ascending.
+    /// IDs of the mutations that it reaches, ascending.
     reached: Vec<u32>,
-    /// Of a scenario: the same with other seeds, as far as they meet its expectations.
+    /// For a scenario, the same scenario with other seeds that meet its expectations.
     pub variants: Vec<Case>,
 }
 
 impl Case {
-    /// Runs it without a change, with a scratch file in `folder`. Error: it fails even so.
+    /// Runs the case without a mutation, using a scratch file in `folder`. Returns an error if it
+    /// fails even so.
     pub fn survey(program: &Path, arguments: &[&str], folder: &Path) -> Result<Case, String> {
         let arguments = arguments.iter().map(|&one| one.to_owned()).collect();
         let mut case = Case {
@@ -77,14 +78,14 @@ impl Case {
         self.reached.binary_search(&change).is_ok()
     }
 
-    /// What it reaches of the code around a change.
+    /// Returns the mutations near `change` that this case reaches.
     pub fn around(&self, change: u32) -> &[u32] {
         let [from, to] = [change.saturating_sub(AROUND), change + AROUND]
             .map(|end| self.reached.partition_point(|id| *id < end));
         &self.reached[from..to]
     }
 
-    /// Whether it fails with the change, or does not end.
+    /// Whether the case fails or times out with the mutation enabled.
     pub fn notices(&self, change: u32) -> bool {
         match self.exit_code(change) {
             Some(EXPECTATION) => {
@@ -107,7 +108,7 @@ impl Case {
         ended.and_then(|ended| ended.code())
     }
 
-    /// None: it takes longer than it may.
+    /// Runs the case. Returns `None` on a timeout.
     fn run(&self, variable: &str, value: impl AsRef<OsStr>, may: Duration) -> Option<ExitStatus> {
         let mut command = Command::new(&self.program);
         command.args(&self.arguments).env(variable, value);
@@ -125,7 +126,7 @@ impl Case {
                 ended => return ended,
             }
         }
-        // An error means that it has ended just now.
+        // An error means that the process has just exited.
         let _ = child.kill();
         let _ = child.wait();
         None

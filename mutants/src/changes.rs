@@ -1,5 +1,5 @@
-//! What people get wrong: an operator, a condition, a return too early, a call or an assignment left out.
-//! Lines stay where they are.
+//! Generates mutations that mimic common mistakes: a wrong operator or condition, an early return,
+//! or a missing call or assignment. Line numbers are preserved.
 
 use std::ops::Range;
 
@@ -8,25 +8,25 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{Attribute, BinOp, Block, Expr, ExprBinary, ExprIf, ExprMethodCall, ExprRepeat, ExprUnary, GenericArgument, ImplItemFn, ItemConst, ItemFn, ItemImpl, ItemMod, ItemStatic, Lit, Pat, ReturnType, Signature, Stmt, Type, UnOp, Variant};
 
-/// One change.
+/// One mutation.
 #[derive(Debug)]
 pub struct Change {
-    /// From 1.
+    /// Starts at 1.
     pub id: u32,
-    /// Below the core's sources.
+    /// Path relative to the core's source directory.
     pub file: String,
-    /// From 1.
+    /// Starts at 1.
     pub line: usize,
-    /// In words.
+    /// Description of the mutation.
     pub what: String,
-    /// The text of its line.
+    /// The source text of its line.
     pub code: String,
-    /// Whether the changed file has it: some do not compile.
+    /// Whether the mutated file contains it. Some mutations do not compile.
     pub is_written: bool,
 }
 
-/// What is put in the place of some text. At one place, what ends an expression comes first, then what begins
-/// one, then what replaces it.
+/// A text replacement. Edits at the same offset are ordered: those that end an expression, then
+/// those that start one, then replacements.
 #[derive(Debug)]
 struct Edit {
     place: Range<usize>,
@@ -49,7 +49,8 @@ struct Changes<'a> {
     edits: Vec<Edit>,
 }
 
-/// The text with all changes in it, each behind its switch. Nothing is changed at lines that are `wrong`.
+/// Returns the text with all mutations inserted, each guarded by its switch. Lines listed in
+/// `wrong` are left unchanged.
 pub fn change(
     file: &str,
     text: &str,
@@ -66,7 +67,7 @@ pub fn change(
     };
     changes.visit_file(&parsed);
     let mut edits = changes.edits;
-    // What is at one place stays in the order in which it was found.
+    // The sort is stable, so edits at the same offset keep their order.
     edits.sort_by_key(|edit| (edit.place.start, edit.kind));
     let (mut out, mut done) = (String::new(), 0);
     for edit in edits {
@@ -79,7 +80,7 @@ pub fn change(
 }
 
 impl Changes<'_> {
-    /// The number of a change there. None: it is left out.
+    /// Registers a mutation at `span` and returns its ID, or `None` if it is excluded.
     fn found(&mut self, span: Span, what: impl Into<String>) -> Option<u32> {
         let (first, last) = (span.start().line, span.end().line);
         let is_written = !self
@@ -123,7 +124,7 @@ impl Changes<'_> {
         self.put(span.byte_range(), Kind::Replaces, text);
     }
 
-    /// Returns that come too early.
+    /// Adds early-return mutations.
     fn function(&mut self, head: &Signature, body: &Block) {
         let returns = match &head.output {
             ReturnType::Default => vec![""],
@@ -146,7 +147,8 @@ impl Changes<'_> {
         }
         for value in returns {
             let what = format!("{} returns {value} at once", head.ident);
-            // By itself: an error in the body does not come from here.
+            // Use only the name's span, so that a compile error in the body does not exclude this
+            // mutation.
             if let Some(id) = self.found(head.ident.span(), what) {
                 let at = body.brace_token.span.open().byte_range().end;
                 let text = format!(" if crate::mutants::on({id}) {{ return {value}; }}");
@@ -171,7 +173,7 @@ fn is_test(attributes: &[Attribute]) -> bool {
     })
 }
 
-/// Whether a condition holds only with a planted defect.
+/// Whether a condition can be true only with an injected bug.
 fn is_planted(expr: &Expr) -> bool {
     match expr {
         Expr::Call(call) => {
@@ -188,7 +190,7 @@ fn is_planted(expr: &Expr) -> bool {
     }
 }
 
-/// Whether a chain of conditions has a pattern in it.
+/// Whether a chain of conditions contains a `let` pattern.
 fn has_pattern(expr: &Expr) -> bool {
     match expr {
         Expr::Let(_) => true,
@@ -198,7 +200,7 @@ fn has_pattern(expr: &Expr) -> bool {
 }
 
 impl<'ast> Visit<'ast> for Changes<'_> {
-    // Values that the compiler needs, and what is not the product.
+    // Skip compile-time values and non-production code.
     fn visit_attribute(&mut self, _: &'ast Attribute) {}
     fn visit_type(&mut self, _: &'ast Type) {}
     fn visit_pat(&mut self, _: &'ast Pat) {}
@@ -207,7 +209,7 @@ impl<'ast> Visit<'ast> for Changes<'_> {
     fn visit_item_static(&mut self, _: &'ast ItemStatic) {}
     fn visit_variant(&mut self, _: &'ast Variant) {}
 
-    // Planted defects are not the product, and to switch one on would prove nothing.
+    // Injected bugs are not production code, and enabling one would prove nothing.
     fn visit_expr(&mut self, expr: &'ast Expr) {
         match expr {
             Expr::Unary(not) if is_planted(&not.expr) => {}
@@ -245,7 +247,7 @@ impl<'ast> Visit<'ast> for Changes<'_> {
             .trait_
             .as_ref()
             .and_then(|(_, path, _)| path.segments.last());
-        // How things are printed is for people.
+        // Formatting and similar traits are not mutated.
         if !of.is_some_and(|of| {
             ["Debug", "Display", "Drop", "Error"]
                 .iter()
@@ -342,7 +344,7 @@ impl<'ast> Visit<'ast> for Changes<'_> {
         if found.is_some() {
             let from = call.receiver.span().byte_range().end;
             let to = call.paren_token.span.open().byte_range().end;
-            // A name on a line of its own: lines stay where they are.
+            // The method name may be on its own line; preserve the line numbers.
             let lines = call.dot_token.span().start().line - call.receiver.span().end().line;
             self.put(
                 from..to,
@@ -409,7 +411,7 @@ impl<'ast> Visit<'ast> for Changes<'_> {
 }
 
 impl Changes<'_> {
-    /// `+ 1` and `- 1`.
+    /// Mutates `+ 1` and `- 1`.
     fn off_by_one(&mut self, binary: &ExprBinary) {
         let Expr::Lit(number) = &*binary.right else {
             return;

@@ -1,6 +1,8 @@
-//! Small mistakes that nobody planned, made in a copy of the core, and who notices them. See `ci/mutants`.
+//! Runs mutation testing on a copy of the core and reports which tests detect each mutation. See
+//! `ci/mutants`.
 //!
-//! All are in one build: each is behind a switch, and the variable `KINGBUS_MUTANT` turns one on.
+//! All mutations are compiled into one build. Each is guarded by a switch, and the variable
+//! `KINGBUS_MUTANT` enables one.
 
 mod case;
 mod changes;
@@ -16,7 +18,7 @@ use clap::{Parser, Subcommand};
 
 use crate::changes::Change;
 
-/// What the changed files call.
+/// The runtime that the mutated files call.
 const SWITCH: &str = include_str!("switch.rs");
 
 #[derive(Debug, Parser)]
@@ -66,7 +68,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The files below a folder, by their paths from there.
+/// Collects the Rust files under a directory, as relative paths.
 fn files(folder: &Path, below: &Path, all: &mut Vec<PathBuf>) -> std::io::Result<()> {
     for entry in fs::read_dir(folder.join(below))? {
         let entry = entry?;
@@ -80,7 +82,7 @@ fn files(folder: &Path, below: &Path, all: &mut Vec<PathBuf>) -> std::io::Result
     Ok(())
 }
 
-/// The words for an error with this file.
+/// Returns a formatter for I/O errors on this file.
 fn failed(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
@@ -98,7 +100,7 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
         let text = fs::read_to_string(from.join(&path)).map_err(failed(&path))?;
         let name = path.display().to_string();
         let wrong = lines_with_errors(&errors, &name);
-        // Defects that were planted are another matter, and tests are not to be changed.
+        // Do not mutate injected bugs or tests.
         let is_left = name == "planted.rs" || name.ends_with("tests.rs");
         let changed = match is_left {
             true => text,
@@ -129,7 +131,7 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
     fs::write(list, lines).map_err(failed(list))
 }
 
-/// A file that stays as it is need not be compiled again.
+/// Writes a file only if its content has changed, to avoid recompiling it.
 fn update(path: &Path, text: &str) -> Result<(), String> {
     match fs::read_to_string(path) {
         Ok(has) if has == text => Ok(()),
@@ -137,8 +139,9 @@ fn update(path: &Path, text: &str) -> Result<(), String> {
     }
 }
 
-/// `core/src/gtid/set.rs:12:7: error...`: 12. What comes again has its cause nearby: with each time, a line
-/// more on either side is left as it is.
+/// Returns the lines to exclude because of compiler errors, such as 12 for
+/// `core/src/gtid/set.rs:12:7: error...`. A recurring error has its cause nearby, so each
+/// repetition excludes one more line on either side.
 fn lines_with_errors(errors: &str, name: &str) -> Vec<usize> {
     let place = format!("core/src/{name}:");
     let lines = errors.lines().filter(|line| line.contains(": error"));

@@ -1,17 +1,19 @@
-//! The tables: who noticed how many changes of each file, and what is known of the survivors.
+//! Reports how many mutations of each file were detected and by what, and which survivors are
+//! unexplained.
 
 use std::collections::BTreeMap;
 
-/// A line of the list of changes.
+/// One line of the mutation list.
 #[derive(Debug)]
 pub struct Listed {
     pub id: u32,
     pub line: u32,
-    /// File, change and the text of its line, with tabs between them. It outlives edits elsewhere.
+    /// The file, the mutation and the source line, separated by tabs. This key is stable under
+    /// edits elsewhere.
     pub key: String,
 }
 
-/// Who noticed a change.
+/// What detected a mutation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caught {
     Simulator,
@@ -35,7 +37,7 @@ impl Listed {
     }
 }
 
-/// A line for each file, and one for all.
+/// Formats a table with one row per file and a total.
 pub fn table(tried: &[(&Listed, Caught)]) -> String {
     let (mut files, mut all) = (BTreeMap::<&str, [usize; 3]>::new(), [0; 3]);
     for (one, caught) in tried {
@@ -52,7 +54,7 @@ pub fn table(tried: &[(&Listed, Caught)]) -> String {
     text
 }
 
-/// The changes that nobody noticed and that no line of `explained` begins with.
+/// Returns the surviving mutations that are not listed in `explained`.
 pub fn unexplained<'a>(tried: &[(&'a Listed, Caught)], explained: &str) -> Vec<&'a Listed> {
     let survivors = tried
         .iter()

@@ -1,5 +1,5 @@
-//! Which change is on. Each function is what it says, but for the change of its number, and asks for its
-//! switch only where the change makes a difference.
+//! Selects the active mutation at run time. Each function behaves as its name says unless its
+//! mutation is enabled, and consults the switch only when the mutation would change the result.
 
 use std::fs::File;
 use std::io::Write;
@@ -12,13 +12,13 @@ static ON: LazyLock<u32> = LazyLock::new(|| {
     text.map_or(0, |text| text.parse().expect("the number of a change"))
 });
 
-/// Gets the number of each switch that is asked for.
+/// The file that records the ID of each switch that is consulted.
 static REACHED: LazyLock<Option<File>> = LazyLock::new(|| {
     let path = std::env::var_os("KINGBUS_REACHED")?;
     Some(File::options().append(true).open(path).expect("it was made"))
 });
 
-/// The switches that were asked for, and are off.
+/// The switches that have been consulted and are off.
 static OFF: [AtomicBool; 1 << 16] = [const { AtomicBool::new(false) }; 1 << 16];
 
 #[inline]

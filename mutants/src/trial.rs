@@ -1,4 +1,4 @@
-//! Changes that are tried: the simulator first, then the tests of the core.
+//! Tests a set of mutations, first with the simulator and then with the core's tests.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use crate::case::Case;
 use crate::failed;
 use crate::report::{Caught, Listed, table, unexplained};
 
-/// The other seeds with which a scenario is played.
+/// The additional seeds with which each scenario is run.
 const VARIANTS: [u64; 3] = [101, 102, 103];
 
-/// Scenarios that take longer get no variants, and no precedence.
+/// Slower scenarios get no variants and no priority.
 const SLOW: Duration = Duration::from_millis(150);
 
 /// What is tried, and how.
@@ -58,7 +58,7 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Tries them, and prints who noticed what.
+    /// Tests the mutations and prints what detected each one.
     pub fn run(&self) -> Result<(), String> {
         let read = |path: &Path| fs::read_to_string(path).map_err(failed(path));
         let explained = read(&self.tables.join("survivors.tsv"))?;
@@ -111,7 +111,8 @@ impl Trial {
                 .filter(|case| case.reaches(id))
                 .collect::<Vec<_>>()
         });
-        // Scenarios first. Then the quickest schedule for each way through the code, then the next one.
+        // Scenarios first, then the fastest schedule for each code path, then the second fastest,
+        // and so on.
         let mut ways = BTreeMap::<&[u32], usize>::new();
         schedules.sort_by_cached_key(|&case| match case.variants.is_empty() {
             true => *ways
@@ -139,7 +140,7 @@ impl Trial {
         }
     }
 
-    /// Scenarios and seeds, the quickest first.
+    /// Surveys the scenarios and seeds, and returns them fastest first.
     fn survey_schedules(&self) -> Result<Vec<Case>, String> {
         let files = fs::read_dir(&self.scenarios).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let mut cases = self.each(&files.map_err(failed(&self.scenarios))?, |file| {
@@ -180,7 +181,7 @@ impl Trial {
         Ok(case)
     }
 
-    /// The quickest first.
+    /// Surveys the tests, and returns them fastest first.
     fn survey_tests(&self) -> Result<Vec<Case>, String> {
         let mut all = Vec::new();
         for program in &self.tests {
@@ -208,7 +209,7 @@ impl Trial {
         )
     }
 
-    /// What `work` makes of each, on several threads.
+    /// Maps `work` over `all` on several threads.
     fn each<'a, T: Sync, U: Send>(&self, all: &'a [T], work: impl Fn(&'a T) -> U + Sync) -> Vec<U> {
         let mut done: Vec<Option<U>> = all.iter().map(|_| None).collect();
         let left = Mutex::new(all.iter().zip(&mut done));
@@ -230,12 +231,12 @@ fn quickest_first(cases: Vec<Result<Case, String>>) -> Result<Vec<Case>, String>
     Ok(cases)
 }
 
-/// So many of them, each as likely as the others.
+/// Draws a uniform random sample of `count` mutations.
 fn sample(all: &mut Vec<Listed>, count: usize, draw: u64) -> Vec<Listed> {
     let mut state = draw | 1;
     let mut drawn = Vec::new();
     while drawn.len() < count && !all.is_empty() {
-        // Xorshift, and the upper bits of a product.
+        // Xorshift, then the upper bits of a product.
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;

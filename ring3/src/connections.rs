@@ -1,5 +1,5 @@
-//! Connections between nodes. madsim carries datagrams here; each goes with the number of the connection
-//! that a shell would have sent it on, and is not heard if that has died.
+//! Models the connections between nodes. madsim carries datagrams; each is tagged with the ID of
+//! the connection that a shell would have used, and is dropped if that connection has failed.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,25 @@ use kingbus_sim::schedule::{Moment, Target};
 
 use crate::world::{World, now_us};
 
-/// One for each direction of each pair of nodes, by their numbers from 0.
+/// One connection per direction for each pair of nodes, keyed by zero-based node index.
 pub struct Connections {
     seed: u64,
     all: BTreeMap<(usize, usize), (Rng, Connection)>,
 }
 
-/// What becomes of a frame.
+/// The result of sending a frame.
 pub enum Fate {
-    /// It goes out with this number.
+    /// The frame is sent on the connection with this ID.
     Goes(u64),
-    /// It is lost; the sender knows it if `noticed`.
+    /// The frame is lost.
     Lost {
-        /// Whether the sender finds out.
+        /// Whether the sender detects the loss.
         noticed: bool,
     },
 }
 
 impl Connections {
-    /// All of a run.
+    /// Creates the connections for a run.
     pub fn new(seed: u64) -> Connections {
         Connections {
             seed,
@@ -43,7 +43,7 @@ impl Connections {
         })
     }
 
-    /// A frame of so many bytes is to go out.
+    /// Sends a frame of `len` bytes.
     pub fn send(&mut self, ends: (usize, usize), len: u64) -> Fate {
         let (rng, connection) = self.of(ends);
         match connection.take(rng, now_us(), len) {
@@ -53,12 +53,12 @@ impl Connections {
         }
     }
 
-    /// Whether a frame with this number still arrives.
+    /// Whether a frame sent on the connection with this ID is still delivered.
     pub fn delivers(&mut self, ends: (usize, usize), number: u64) -> bool {
         self.of(ends).1.delivers(now_us(), number)
     }
 
-    /// All are there, and stay.
+    /// Restores all connections permanently.
     pub fn heal(&mut self) {
         for (_, connection) in self.all.values_mut() {
             connection.heal();
@@ -67,7 +67,7 @@ impl Connections {
 }
 
 impl World {
-    /// The connection on which a node sends to another dies; it finds out after so long.
+    /// Breaks the connection from one node to another. The sender detects it after `unnoticed_ms`.
     pub fn disconnect(&mut self, (from, to): (Target, Target), moment: Moment, unnoticed_ms: u64) {
         let ends = (self.resolve(from), self.resolve(to));
         if ends.0 == ends.1 {

@@ -1,4 +1,5 @@
-//! A node's disk in time: `fdatasync` and reads take as long as the model says.
+//! Drives a node's model disk, with the latencies that the model specifies for `fdatasync` and
+//! reads.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use tokio::sync::mpsc;
 use crate::driver::Driver;
 use crate::world::{Shared, World};
 
-/// Syncs whenever something wants it.
+/// Syncs the disk whenever a sync is requested.
 pub async fn sync(shared: Shared, node: usize, life: u64, inbox: mpsc::Sender<Input>) {
     let wants = shared.lock().hosts[node].wants_sync.clone();
     loop {
@@ -41,7 +42,7 @@ pub async fn sync(shared: Shared, node: usize, life: u64, inbox: mpsc::Sender<In
     }
 }
 
-/// A crash that waits for an `fdatasync` comes while one is under way.
+/// Triggers a crash that is armed for an `fdatasync`, while one is in progress.
 fn strike(shared: &Shared, node: usize, life: u64) {
     let mut world = shared.lock();
     let Some(fault) = world.take_armed(node, Moment::Syncing) else {
@@ -81,8 +82,8 @@ impl World {
         Some(seq)
     }
 
-    /// The answer to a question, or what is wrong with the disk. None: an index that was given up says
-    /// nothing, and what was purged meanwhile nobody waits for.
+    /// Executes a read request, or reports a disk error. Returns `None` if the index has been
+    /// abandoned or the data was purged in the meantime.
     fn answer(&mut self, node: usize, question: &DiskEffect) -> Option<DiskInput> {
         let disk = &mut self.hosts[node].disk;
         let settings = &self.schedule.settings;
@@ -101,7 +102,7 @@ impl World {
     }
 }
 
-/// Answers a question after as long as a read takes.
+/// Answers a read request after the read latency.
 pub async fn read(
     shared: Shared,
     (node, life): (usize, u64),
@@ -116,13 +117,13 @@ pub async fn read(
         here.then(|| world.answer(node, &question)).flatten()
     };
     if let Some(answer) = answer {
-        // The node may have died meanwhile.
+        // The node may have crashed in the meantime.
         let _ = inbox.send(Input::Disk(answer)).await;
     }
 }
 
 impl Driver {
-    /// Something is wanted of the disk.
+    /// Executes a disk effect.
     pub fn disk(&mut self, world: &mut World, effect: DiskEffect) -> Result<(), Violation> {
         let host = &mut world.hosts[self.node];
         match effect {

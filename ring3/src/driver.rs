@@ -1,4 +1,5 @@
-//! A node's process: one task drives the state machine, others wait for clock, network and disk.
+//! Runs a node's process. One task drives the state machine, and others wait for the clock, the
+//! network and the disk.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -18,10 +19,10 @@ use crate::link::{self, Ends, Request};
 use crate::world::{Shared, World};
 use crate::{address, disk, peers, serve};
 
-/// Inputs that wait for a node, at most; who brings more waits.
+/// Capacity of a node's input queue. Senders block when it is full.
 const INPUTS_MAX: usize = 256;
 
-/// The process, until it is killed.
+/// Runs the process until it is killed.
 pub async fn run(shared: Shared, node: usize) {
     let nodes = shared.lock().hosts.len();
     let endpoint = Endpoint::bind(address::peer(node)).await;
@@ -35,7 +36,7 @@ pub async fn run(shared: Shared, node: usize) {
         world.judge(started).flatten()
     };
     let Some((machine, life)) = started else {
-        // The next start finds the addresses free.
+        // Release the addresses for the next start.
         drop((endpoint, listener));
         return pending().await;
     };
@@ -79,7 +80,7 @@ pub async fn run(shared: Shared, node: usize) {
         };
         driver.step(input);
     }
-    // It has crashed; the order to kill it is given.
+    // The node has crashed and is about to be killed.
     pending().await
 }
 
@@ -96,27 +97,26 @@ async fn tick(shared: Shared, node: usize, inbox: mpsc::Sender<Input>) {
 
 /// The task that drives the state machine.
 pub struct Driver {
-    /// What all share.
     pub shared: Shared,
-    /// The node, from 0.
+    /// Zero-based node index.
     pub node: usize,
-    /// The life that this is.
+    /// The node's current incarnation.
     pub life: u64,
     machine: Node,
-    /// By peer; the node's own is never used.
+    /// Indexed by peer. The node's own slot is unused.
     pub outboxes: Vec<mpsc::Sender<peers::Frame>>,
-    /// For the tasks that bring inputs.
+    /// Sender for the tasks that produce inputs.
     pub inbox: mpsc::Sender<Input>,
     /// The connection to the source.
     link: Option<(Epoch, mpsc::UnboundedSender<Request>)>,
-    /// What the node is told as soon as it has no more to say.
+    /// Inputs to deliver as soon as the node has no more effects.
     pub soon: VecDeque<Input>,
-    /// It has applied some parts of a transaction, and not all.
+    /// Whether the node has applied only some parts of a transaction.
     pub inside: bool,
 }
 
 impl Driver {
-    /// Carries out all that the node wants. False: the node is no more.
+    /// Executes all pending effects. Returns false if the node has stopped.
     fn drain(&mut self) -> bool {
         let shared = self.shared.clone();
         loop {
@@ -187,7 +187,7 @@ impl Driver {
                 world.operator_answered(self.node, token, false);
                 Ok(())
             }
-            // Nodes find each other by their numbers here.
+            // Nodes address each other by node ID here.
             Effect::Members(_) | Effect::Speaks(_) | Effect::Accounts(_) => Ok(()),
             Effect::Serving(serving) => {
                 let yes = matches!(serving, Serving::Yes { .. });
@@ -210,7 +210,7 @@ impl Driver {
         }
     }
 
-    /// The node, from 1.
+    /// Returns the one-based node ID.
     pub fn number(&self) -> u64 {
         self.node as u64 + 1
     }
@@ -254,7 +254,7 @@ impl Driver {
                 self.ask(epoch, Request::Look);
                 Ok(())
             }
-            // Its schedules have no candidates.
+            // madsim schedules have no failover candidates.
             SourceEffect::Order { .. } => Ok(()),
             SourceEffect::Committed { epoch, seq } => {
                 let is_there = self.ask(epoch, Request::Committed(seq));
@@ -267,13 +267,13 @@ impl Driver {
         }
     }
 
-    /// Tells a connection what is wanted of it; false: it is over.
+    /// Sends a request to a source connection. Returns false if the connection has ended.
     fn ask(&self, epoch: Epoch, request: Request) -> bool {
         let link = self.link.as_ref();
         let Some((_, link)) = link.filter(|(current, _)| *current == epoch) else {
             return false;
         };
-        // A connection that has just ended says so itself.
+        // A connection that has just ended reports that itself.
         let _ = link.send(request);
         true
     }

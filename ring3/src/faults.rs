@@ -1,4 +1,4 @@
-//! The faults of a schedule, mapped onto what madsim can do to machines and links.
+//! Maps the faults of a schedule to madsim's operations on machines and links.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use madsim::time::sleep;
 use crate::address::node_name;
 use crate::world::{Shared, Word, World, now_us};
 
-/// Settings of the network that madsim's has no counterpart for: its delays have one distribution, the
-/// order of datagrams is always free, none comes twice, and links have no capacity.
+/// Network settings that madsim cannot model: its delays follow a single distribution, datagrams
+/// can always be reordered and are never duplicated, and links have unlimited capacity.
 const WITHOUT_COUNTERPART: [&str; 6] = [
     "slow_ppm",
     "duplicate_ppm",
@@ -25,7 +25,7 @@ const WITHOUT_COUNTERPART: [&str; 6] = [
     "tail_ppm",
 ];
 
-/// Plays the faults, and heals everything when their time is over.
+/// Injects the faults, and heals everything when the fault phase ends.
 pub async fn play(shared: Shared) {
     let faults = {
         let mut world = shared.lock();
@@ -62,39 +62,39 @@ async fn wait_until(at_ms: u64) {
     }
 }
 
-/// What a fault undoes when it is over.
+/// The recovery action at the end of a fault.
 pub enum Over {
-    /// A node goes on.
+    /// Resume a node.
     Pause(usize),
-    /// A node is heard again.
+    /// Reconnect an isolated node.
     Isolate(usize, Sides),
-    /// A link works again.
+    /// Restore a link.
     Cut(usize, usize),
-    /// A node reaches the sources again.
+    /// Restore a node's access to the sources.
     SourceWall(usize),
-    /// A disk is as fast as before.
+    /// Restore a disk's speed.
     SlowDisk(usize),
-    /// A disk has room again.
+    /// Free space on a disk.
     FullDisk(usize),
-    /// A disk can be read again.
+    /// Make a disk readable again.
     BadReads(usize),
-    /// An `fdatasync` comes back.
+    /// Complete a stuck `fdatasync`.
     StuckDisk(usize),
-    /// A clock goes on.
+    /// Restart a stopped clock.
     ClockStop(usize),
-    /// The source comes back.
+    /// Restart the source.
     SourceDown,
-    /// A replica is as fast as before.
+    /// Restore a replica's speed.
     ReplicaSlow(usize),
 }
 
 impl World {
-    /// The node a fault is about, from 0.
+    /// Returns the zero-based index of the node that a fault targets.
     pub fn resolve(&self, target: Target) -> usize {
         target.resolve(self.hosts.len(), self.oracles.elections.leader())
     }
 
-    /// A fault begins. Some: what it undoes when it is over.
+    /// Starts a fault and returns its recovery action, if any.
     fn fault(&mut self, number: usize) -> Option<Over> {
         let Fault {
             at_ms,
@@ -188,7 +188,7 @@ impl World {
                 self.ask_purge(keep);
                 None
             }
-            // Nobody is a candidate here, and no majority is given up.
+            // There are no failover candidates here, and a new cluster is never forced.
             What::SwitchSource | What::Recover { .. } => None,
             What::Members { changes } => {
                 self.wish(&changes);
@@ -241,7 +241,7 @@ impl World {
         }
     }
 
-    /// All faults are over: everything runs, and must be everywhere in time.
+    /// Ends all faults. From here on everything runs, and must converge in time.
     fn heal(&mut self) {
         self.healed_us = Some(now_us());
         self.note(Note::Healed);
@@ -293,12 +293,12 @@ impl World {
         }
     }
 
-    /// A crash that waits for this moment.
+    /// Takes the crash that is armed for this moment, if any.
     pub fn take_armed(&mut self, node: usize, moment: Moment) -> Option<usize> {
         self.hosts[node].armed.take(&self.schedule.faults, moment)
     }
 
-    /// Counts a node's effects; true: it crashes before the next one.
+    /// Counts a node's effects. Returns true if the node crashes before the next one.
     pub fn strikes_now(&mut self, node: usize) -> bool {
         let host = &mut self.hosts[node];
         let life = host.life;
@@ -316,7 +316,7 @@ impl World {
         }
     }
 
-    /// A node dies, if it still runs.
+    /// Crashes a node if it is still running.
     pub fn crash(&mut self, node: usize, life: u64, fault: usize) {
         if !self.hosts[node].is(life) || self.healed_us.is_some() {
             return;
@@ -327,13 +327,13 @@ impl World {
         self.tell(Word::Start { node, after_ms });
     }
 
-    /// The end of a node's process.
+    /// Terminates a node's process.
     pub fn process_dies(&mut self, node: usize, index: IndexLoss) {
         let host = &mut self.hosts[node];
         host.armed.died(&self.schedule.faults);
         host.stop();
         let (writes, lost) = host.disk.crash(&self.schedule.settings, index);
-        // What a stopped process was about to do is lost with it.
+        // A paused process loses whatever it was about to do.
         Handle::current().resume(node_name(node));
         Handle::current().kill(node_name(node));
         self.note(Note::Crashed {
@@ -388,7 +388,7 @@ impl World {
         host.wants_sync.notify_one();
         let (inbox, told) = (inbox.clone(), Input::Disk(DiskInput::Full(full)));
         spawn(async move {
-            // The node may have died meanwhile.
+            // The node may have crashed in the meantime.
             let _ = inbox.send(told).await;
         });
     }
@@ -411,7 +411,7 @@ impl World {
         }
     }
 
-    /// A replica's connection is gone, and the node hears of it only much later.
+    /// Drops a replica's connection in such a way that the node detects it only much later.
     fn lose_replica(&mut self, number: u64) {
         if let Some(at) = self.replica(number) {
             self.clients[at].untold = true;
@@ -461,7 +461,7 @@ impl World {
     }
 }
 
-/// madsim's number for a node.
+/// Returns madsim's ID for a node.
 fn machine(node: usize) -> NodeId {
     let machine = Handle::current().get_node(node_name(node));
     machine

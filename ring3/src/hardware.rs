@@ -1,6 +1,5 @@
-//! Hardware fails and works again: disks that rot, lose writes, cannot be read or are stuck, and
-//! clocks that jump or stand still. And the operator, who looks after a node that does not trust its
-//! disk.
+//! Injects and heals hardware faults: bit rot, lost writes, unreadable or stuck disks, and clocks
+//! that jump or stop. Also models the operator who restarts a node with a corrupt disk.
 
 use std::time::Duration;
 
@@ -18,11 +17,11 @@ use crate::address::node_name;
 use crate::faults::Over;
 use crate::world::{Word, World, now_us};
 
-/// An operator looks after a node that does not trust its disk after so long.
+/// Delay before the operator restarts a node with a corrupt disk.
 pub const RESTART: Duration = Duration::from_secs(2);
 
 impl World {
-    /// Hardware fails. Some: what that undoes when it is over.
+    /// Starts a hardware fault and returns its recovery action, if any.
     pub fn hardware(&mut self, what: Hardware, (at_ms, for_ms): (u64, u64)) -> Option<Over> {
         let mut rng = Rng::new(self.schedule.seed, "hardware", at_ms);
         match what {
@@ -81,8 +80,8 @@ impl World {
         }
     }
 
-    /// A node dies, and when it starts again its disk is empty. Not before the cluster has begun: it
-    /// begins with all its voters, or has nothing to lose and is begun anew.
+    /// Kills a node and wipes its disk. Does nothing before the cluster has bootstrapped, because
+    /// bootstrapping needs all voters, and until then there is nothing to lose.
     fn wipe(&mut self, node: usize, for_ms: u64) {
         if !self.oracles.members.have_begun() {
             return;
@@ -101,8 +100,8 @@ impl World {
         self.note(Note::Damaged { node, text });
     }
 
-    /// The process of a node ends, and starts again after so long; its addresses are free when its tasks
-    /// are gone.
+    /// Kills a node's process and restarts it after `after_ms`. Its addresses are released once its
+    /// tasks are gone.
     fn kill(&mut self, node: usize, after_ms: u64) {
         self.hosts[node].stop();
         Handle::current().resume(node_name(node));
@@ -110,7 +109,7 @@ impl World {
         self.tell(Word::Start { node, after_ms });
     }
 
-    /// A clock makes up for so much at once.
+    /// Advances a node's clock by `by_ms` at once.
     fn jump(&self, node: usize, by_ms: u64) {
         let host = &self.hosts[node];
         let Some(inbox) = host.inbox.clone().filter(|_| host.paused == 0) else {
@@ -118,28 +117,28 @@ impl World {
         };
         spawn(async move {
             for _ in 0..by_ms / TICK_MS {
-                // The node may have died meanwhile.
+                // The node may have crashed in the meantime.
                 let _ = inbox.send(Input::Tick).await;
             }
         });
     }
 
-    /// An `fdatasync` that was stuck comes back, unless it is stuck by another fault too.
+    /// Completes a stuck `fdatasync`, unless another fault also blocks it.
     pub fn unstick(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         host.disk.stuck = host.disk.stuck.saturating_sub(1);
         host.wants_sync.notify_one();
     }
 
-    /// A clock goes on. It cannot know how long it stood still.
+    /// Restarts a stopped clock. The node cannot tell how long it was stopped.
     pub fn clock_goes_on(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         host.stopped = host.stopped.saturating_sub(1);
         host.heard_us = now_us();
     }
 
-    /// Everything works again: an operator puts back what is missing on a disk, and starts the node if
-    /// it is down, or does not trust the disk.
+    /// Heals a node's hardware. The operator restores missing data on the disk, and starts the node
+    /// if it is down or considers its disk corrupt.
     pub fn heal_hardware(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         host.disk.bad_reads = None;
@@ -152,14 +151,14 @@ impl World {
         self.restart(node, life);
     }
 
-    /// A node is told that its disk cannot be trusted.
+    /// Records that a node was told that its disk is corrupt.
     pub fn told_of_damage(&mut self, node: usize, text: &str) {
         if !self.hosts[node].damaged {
             self.damage(node, text);
         }
     }
 
-    /// A node does not trust its disk.
+    /// Marks a node's disk as corrupt and schedules a restart.
     pub fn damage(&mut self, node: usize, text: &str) {
         let host = &mut self.hosts[node];
         host.damaged = true;
@@ -170,7 +169,8 @@ impl World {
         self.note(Note::Damaged { node, text });
     }
 
-    /// An operator starts a node again that does not trust its disk, in case it was the reading only.
+    /// Restarts a node that considers its disk corrupt, in case the error was only a transient read
+    /// failure.
     pub fn restart(&mut self, node: usize, life: u64) {
         let host = &mut self.hosts[node];
         if host.life != life || !host.damaged {
@@ -187,12 +187,12 @@ impl World {
         self.begin(node);
     }
 
-    /// A node does something.
+    /// Checks that a node that performs an action is not corrupt.
     pub fn damaged_is_silent(&self, node: usize, does: &str) -> Result<(), Violation> {
         a_damaged_node_is_silent(node, self.hosts[node].damaged, does)
     }
 
-    /// What a node says of its disk is so.
+    /// Checks the disk state in a node's status.
     pub fn says_damaged(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         host.given_up = host.wiped && status.disk.state == "damaged";
@@ -203,7 +203,7 @@ impl World {
     }
 }
 
-/// What a node is told of a disk that cannot be read.
+/// Builds the input that reports an unreadable disk.
 pub fn damaged(text: String) -> Input {
     Input::Disk(DiskInput::Damaged { text })
 }

@@ -1,4 +1,5 @@
-//! A machine that a node runs on: what outlives the process, and what the others know of it.
+//! Models the machine that a node runs on: the state that outlives the process, and what the
+//! simulation has observed about it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,84 +16,83 @@ use tokio::sync::{Notify, mpsc, watch};
 
 const TICK_US: u64 = TICK_MS * 1_000;
 
-/// A machine.
+/// A node's machine.
 pub struct Host {
-    /// Its disk.
     pub disk: Disk,
-    /// Starts so far. What an earlier life left behind does nothing.
+    /// Number of starts so far. Tasks left over from an earlier incarnation have no effect.
     pub life: u64,
-    /// What its program knows.
+    /// The highest version that its binary supports.
     pub knows: Version,
-    /// Where the node takes its inputs, while it runs.
+    /// The node's input queue, while it is running.
     pub inbox: Option<mpsc::Sender<Input>>,
-    /// Whether something between it and the sources lets nothing through.
+    /// Whether a firewall blocks its access to the sources.
     pub walled: watch::Sender<bool>,
-    /// It is down until somebody starts it.
+    /// It stays down until something starts it.
     pub down: bool,
-    /// Stopped by so many faults.
+    /// Number of faults that are pausing it.
     pub paused: u32,
-    /// Its clock stands still by so many faults.
+    /// Number of faults that are stopping its clock.
     pub stopped: u32,
-    /// It was told that its disk cannot be trusted, or found it out at its start.
+    /// It was told that its disk is corrupt, or detected that at startup.
     pub damaged: bool,
-    /// Its disk was emptied.
+    /// Its disk was wiped.
     pub wiped: bool,
-    /// It says itself that its disk was emptied, and takes no part.
+    /// It has reported that its disk was wiped, and has withdrawn from the cluster.
     pub given_up: bool,
-    /// When a message of another node arrived last, or it came up or woke.
+    /// When it last received a message from another node, started or resumed.
     pub heard_us: u64,
     /// Whether it serves replicas.
     pub serves: bool,
-    /// Replicas that dump from it.
+    /// The replicas that are dumping from it.
     pub conns: BTreeMap<ReplicaId, Conn>,
-    /// Connections of replicas so far.
+    /// Number of replica connections so far.
     pub last_replica: u64,
-    /// Number of the last write.
+    /// Sequence number of the last write.
     pub last_seq: u64,
-    /// Effects still to be carried out before it crashes, and the fault that says so.
+    /// The number of effects to execute before it crashes, and the fault that causes the crash.
     pub effects_left: Option<(u64, usize)>,
-    /// Crashes that wait for their moment.
+    /// Crashes that are waiting for their trigger.
     pub armed: Armed,
-    /// The version and checksum algorithm that it tells replicas.
+    /// The version and checksum algorithm that it reports to replicas.
     pub greeting: Option<(String, String)>,
-    /// What it said last of its executed set.
+    /// The executed set in its last status.
     pub executed: GtidSet,
-    /// What it said last of its last applied entry.
+    /// The applied index in its last status.
     pub applied: u64,
-    /// What it said last of the version that the cluster speaks.
+    /// The cluster version in its last status.
     pub speaks: u8,
-    /// There is something to sync.
+    /// Signaled when there is something to sync.
     pub wants_sync: Arc<Notify>,
     /// Length of a tick of its clock.
     pub tick_us: u64,
-    /// For what no other model draws.
+    /// Randomness for anything that no other model covers.
     pub rng: Rng,
 }
 
-/// A replica's connection, as the node holds it.
+/// The node's side of a replica connection.
 pub struct Conn {
-    /// The replica's number, from 1.
+    /// One-based replica number.
     pub replica: u64,
-    /// What is to be sent.
+    /// The send queue.
     pub out: mpsc::UnboundedSender<Out>,
-    /// What the replica had when it asked.
+    /// The replica's executed set at the time of its request.
     pub executed: GtidSet,
-    /// Bytes that were sent and not taken.
+    /// Bytes sent but not yet consumed.
     pub outstanding: u64,
 }
 
-/// Something to send to a replica.
+/// An item to send to a replica.
 pub enum Out {
     /// Events.
     Data(Bytes),
-    /// An error, with what the node does not have any more; nothing comes after it.
+    /// A final error, with the GTIDs that the node has purged.
     Refused(GtidSet),
-    /// The end.
+    /// End of the stream.
     End,
 }
 
 impl Host {
-    /// A machine that has never run.
+    /// Creates a machine that has never run.
     pub fn new(seed: u64, number: u64, world: &Settings) -> Host {
         let drift_us = TICK_US * world.drift_ppm / 1_000_000;
         let mut clock = Rng::new(seed, "clock", number);
@@ -125,12 +125,12 @@ impl Host {
         }
     }
 
-    /// Whether it runs, and this is its life.
+    /// Whether the node is running in this incarnation.
     pub fn is(&self, life: u64) -> bool {
         self.inbox.is_some() && self.life == life
     }
 
-    /// The process is gone.
+    /// Records that the process has stopped.
     pub fn stop(&mut self) {
         self.inbox = None;
         self.serves = false;

@@ -1,5 +1,5 @@
-//! A node's connection to the source, at the node's end: events go into an [`Assembler`], its chunks
-//! to the node, acknowledgements back.
+//! Models the node's side of a source connection. Events go into an [`Assembler`], its chunks go to
+//! the node, and acknowledgements go back to the source.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,49 +25,49 @@ use crate::source::Welcome;
 use crate::wire::{self, Kind};
 use crate::world::{Shared, World};
 
-/// How long the source may take to say that it is there.
+/// Timeout for the source's greeting.
 const WELCOME: Duration = Duration::from_secs(2);
 
-/// Pieces that were read and not looked at, at most.
+/// Maximum number of frames read but not yet processed.
 const PIECES_MAX: usize = 32;
 
-/// Of a million reads inside of a small transaction: how many an armed cut strikes.
+/// Probability, in parts per million, that an armed disconnect triggers on a read inside a small
+/// transaction.
 const STRIKES_PPM: u64 = 100_000;
 
-/// What the node wants of its connection.
+/// A request from the node to its source connection.
 pub enum Request {
-    /// All but these GTIDs.
+    /// Dump everything except these GTIDs.
     Dump {
-        /// The GTIDs not to be sent.
+        /// The GTIDs that the source must not send.
         executed: GtidSet,
-        /// Those of them that the store lacks.
+        /// The subset that the cluster does not have.
         doubtful: GtidSet,
-        /// Where the store's binlog ends.
+        /// The end of the stored binlog.
         stored: Option<StoredFile>,
     },
-    /// What the source says of itself now.
+    /// Query the source's current state.
     Look,
     /// All chunks up to this one are committed.
     Committed(u64),
 }
 
-/// Between whom a connection is.
+/// The two endpoints of a connection.
 pub struct Ends {
-    /// What all share.
     pub shared: Shared,
-    /// The node, from 0.
+    /// Zero-based node index.
     pub node: usize,
-    /// Its life.
+    /// The node's incarnation.
     pub life: u64,
-    /// The connection's number.
+    /// Identifies the connection.
     pub epoch: Epoch,
-    /// The source, by its number.
+    /// The source's number.
     pub source: u64,
     /// The node's inputs.
     pub inbox: mpsc::Sender<Input>,
 }
 
-/// The connection, from its beginning to its end.
+/// Runs the connection until it ends.
 pub async fn run(ends: Ends, requests: mpsc::UnboundedReceiver<Request>) {
     let mut walled = ends.shared.lock().hosts[ends.node].walled.subscribe();
     let ended = tokio::select! {
@@ -91,19 +91,19 @@ pub async fn run(ends: Ends, requests: mpsc::UnboundedReceiver<Request>) {
 
 /// A running dump.
 struct Dump {
-    /// The history that is read.
+    /// The source history being read.
     history: usize,
     assembler: Assembler,
-    /// Pieces that are not in the assembler yet.
+    /// Frames not yet passed to the assembler.
     pieces: VecDeque<(Kind, Bytes)>,
-    /// Ends of transactions that were not acknowledged: chunk, transaction.
+    /// Unacknowledged transaction ends, as chunk and transaction.
     ends: VecDeque<(u64, usize)>,
-    /// The chunk given out last was a part of a transaction that goes on.
+    /// Whether the last chunk was part of an unfinished transaction.
     in_parts: bool,
 }
 
 impl Ends {
-    /// Ok: the node wants no more.
+    /// Replicates from the source. Returns `Ok` when the node closes the connection.
     async fn follow(&self, mut requests: mpsc::UnboundedReceiver<Request>) -> Result<(), Failure> {
         let stream = TcpStream::connect(address::source(self.source)).await;
         let (mut from, mut to) = split(stream.map_err(lost)?);
@@ -153,7 +153,7 @@ impl Ends {
         }
     }
 
-    /// A dump is asked for: of a source that may be followed, and from where.
+    /// Checks that a dump is requested only from a valid source, and records where it starts.
     fn judge_dump(
         &self,
         history: usize,
@@ -209,7 +209,7 @@ impl Ends {
         }
     }
 
-    /// Lets the assembler take what it has room for, and gives its chunks to the node.
+    /// Feeds the assembler as much as it accepts, and passes its chunks to the node.
     async fn assemble(
         &self,
         dump: &mut Dump,
@@ -243,7 +243,7 @@ impl Ends {
         Ok(())
     }
 
-    /// What a source says of itself in the middle of the stream.
+    /// Queries the source's state during streaming.
     async fn look(&self) {
         let facts = {
             let world = self.shared.lock();
@@ -259,8 +259,9 @@ impl Ends {
         }
     }
 
-    /// A source that has lost the end of its binlog and written another may be noticed so, and one that has
-    /// purged what is needed; nothing else is wrong with what sources send.
+    /// Checks that an assembler error is legitimate. It may only report a source that lost the end
+    /// of its binlog and rewrote it, or one that purged needed transactions; everything else that
+    /// sources send is valid.
     fn not_understood(&self, history: usize, failure: Failure) -> Result<(), Failure> {
         let world = self.shared.lock();
         let may = match &failure.finding {
@@ -312,7 +313,7 @@ impl Ends {
     }
 
     async fn give(&self, input: SourceInput) {
-        // The node may have died meanwhile.
+        // The node may have crashed in the meantime.
         let _ = self.inbox.send(Input::Source(input)).await;
     }
 }
@@ -324,13 +325,13 @@ fn lost(error: io::Error) -> Failure {
 async fn read(mut from: ReadHalf<TcpStream>, reads: mpsc::Sender<(Kind, Bytes)>) -> io::Result<()> {
     loop {
         let piece = wire::get(&mut from).await?;
-        // The other half ends with this one.
+        // The other half of the connection ends together with this one.
         let _ = reads.send(piece).await;
     }
 }
 
 impl Dump {
-    /// Some: the store has all transactions before this one.
+    /// Processes an event. Returns `Some(n)` if the cluster has all transactions before `n`.
     fn take(&mut self, kind: Kind, bytes: &Bytes) -> Result<Option<u64>, Failure> {
         let last = kind == Kind::LastEvent;
         let event = if last { &bytes[8..] } else { &bytes[..] };
@@ -346,7 +347,8 @@ impl Dump {
         Ok(None)
     }
 
-    /// The source may be told that all transactions before this one are safe.
+    /// Returns the transaction before which everything can be acknowledged, once chunk `seq` is
+    /// committed.
     fn ended_by(&mut self, seq: u64) -> Option<u64> {
         let mut before = None;
         while let Some((_, transaction)) = self.ends.pop_front_if(|(needed, _)| *needed <= seq) {
@@ -357,7 +359,7 @@ impl Dump {
 }
 
 impl World {
-    /// Whether a cut that waits for the middle of a transaction comes now.
+    /// Whether a disconnect that is armed for the middle of a transaction triggers now.
     fn strikes_source(&mut self, node: usize, dump: &Dump) -> bool {
         if !self.armed_source {
             return false;

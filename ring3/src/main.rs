@@ -1,12 +1,12 @@
-//! `kingbus-ring3`: plays the simulator's schedules on madsim's network and clock.
+//! `kingbus-ring3` runs the simulator's schedules on madsim's network and clock.
 //!
-//! Ring 1 (`kingbus-sim`) has models of its own of everything, network and time included, and a mistake
-//! in those would hide mistakes in the nodes. Here the same nodes, driven by async tasks, run over a
-//! network, timers and a scheduler that somebody else wrote; disks, source, replicas and oracles are
-//! those of ring 1. Each run is made twice, and madsim compares every one of its random draws, and when
-//! it was made.
+//! The core simulation (`kingbus-sim`) has its own models for everything, including the network and
+//! time, and a bug in those could hide bugs in the nodes. Here the same nodes are driven by async
+//! tasks over a third-party network, timers and scheduler; the disks, source, replicas and oracles
+//! are those of the core simulation. Each run executes twice, and madsim compares every random draw
+//! and its timing.
 //!
-//! Build it with `ci/ring3`: madsim needs a compiler flag.
+//! Build it with `ci/ring3`, because madsim needs a compiler flag.
 
 #![allow(clippy::print_stdout)]
 
@@ -47,7 +47,7 @@ use kingbus_sim::schedule::Schedule;
 
 use self::soak::{Order, soak};
 
-/// The exit code when the program is asked for something it cannot do.
+/// The exit code for an invalid request.
 const CANNOT: u8 = 2;
 
 /// Plays fault schedules of the simulator on madsim's network and clock.

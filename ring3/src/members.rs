@@ -1,4 +1,4 @@
-//! The operator changes who belongs to the cluster.
+//! Simulates the operator's membership changes.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use madsim::time::sleep;
 
 use crate::world::{Shared, World};
 
-/// Between two tries.
+/// Delay between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Tries what is wanted, until the end of the run.
+/// Retries the pending changes until the run ends.
 pub async fn change(shared: Shared) {
     loop {
         sleep(PAUSE).await;
@@ -23,7 +23,7 @@ pub async fn change(shared: Shared) {
 }
 
 impl World {
-    /// The operator wants one more step.
+    /// Queues another membership change.
     pub fn wish(&mut self, changes: &[(Change, Target)]) {
         let resolved = changes.iter().map(|(change, target)| {
             let node = self.resolve(*target);
@@ -43,13 +43,13 @@ impl World {
         let Some(inbox) = host.inbox.as_ref().filter(|_| host.paused == 0) else {
             return;
         };
-        // A node that has no room for it is asked again.
+        // If the node's queue is full, the request is retried.
         if inbox.try_send(Input::Admin(ask)).is_ok() {
             self.wishes.asked(node, host.life);
         }
     }
 
-    /// A node applies an entry: who belongs to the cluster may change.
+    /// Tracks the membership when a node applies an entry.
     pub fn members_applied(&mut self, node: usize, row: &Row) -> Result<(), Violation> {
         let body = match row.content {
             Content::Members => Some(self.hosts[node].disk.row_body(row)),

@@ -1,4 +1,4 @@
-//! Messages between nodes, as datagrams of madsim: each may be lost, and later ones overtake it.
+//! Carries messages between nodes as madsim datagrams, which can be lost or reordered.
 
 use bytes::Bytes;
 use kingbus_core::base::types::{Index, NodeId};
@@ -18,22 +18,22 @@ use crate::driver::Driver;
 use crate::hardware::damaged;
 use crate::world::{Shared, World, now_us};
 
-/// Messages to one peer that wait to be sent, at most.
+/// Maximum number of queued messages per peer.
 pub const WAITING_MAX: usize = 64;
 
-/// The number of a connection, and what was sent on it.
+/// A connection ID and the bytes sent on it.
 pub type Frame = (u64, Bytes);
 
-/// Sends what waits for a peer. A sender's number tells its messages apart at the other end.
+/// Sends the queued messages to a peer. The sender's index tags them for the receiver.
 pub async fn talk(endpoint: Endpoint, from: usize, to: usize, mut frames: mpsc::Receiver<Frame>) {
     while let Some(frame) = frames.recv().await {
         let sent = endpoint.send_to_raw(address::peer(to), from as u64, Box::new(frame));
-        // A datagram that cannot be sent is one that is lost.
+        // A datagram that cannot be sent is treated as lost.
         let _ = sent.await;
     }
 }
 
-/// Takes what comes from a peer.
+/// Receives messages from a peer.
 pub async fn listen(
     shared: Shared,
     endpoint: Endpoint,
@@ -71,7 +71,7 @@ pub async fn listen(
 }
 
 impl Driver {
-    /// A message goes to another node.
+    /// Sends a message to another node.
     pub fn send(&mut self, world: &mut World, envelope: Envelope) -> Result<(), Violation> {
         if !envelope.is_word() {
             world.damaged_is_silent(self.node, "sends a message")?;
@@ -118,7 +118,7 @@ impl Driver {
             body.map_err(|text| harm = Some(text)).ok().flatten()
         };
         let Some(mut frame) = frame_bytes(envelope, read) else {
-            // As where the connection drops it.
+            // Behave as if the connection had dropped the message.
             let peer = Input::Peer(PeerInput::Unreachable(NodeId(to as u64 + 1)));
             self.soon.push_back(peer);
             self.soon.extend(harm.map(damaged));

@@ -1,4 +1,4 @@
-//! One run in one of madsim's runtimes, from beginning to end.
+//! Executes one complete run in a madsim runtime.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -19,55 +19,54 @@ use crate::hardware::RESTART;
 use crate::world::{Shared, Word};
 use crate::{driver, faults, members, replica, source, upstream, watch};
 
-/// What runs play, by their seed: madsim's check takes a function without arguments, and tells it no
-/// more than the seed.
+/// The specification of each run, by seed. madsim's determinism check takes a function without
+/// arguments and provides only the seed.
 static PARTS: Mutex<BTreeMap<u64, Part>> = Mutex::new(BTreeMap::new());
 
-/// The worlds of runs that go on, by their seed: what is left of one that panics.
+/// The worlds of the active runs, by seed, so that they can be inspected after a panic.
 static WORLDS: Mutex<BTreeMap<u64, Shared>> = Mutex::new(BTreeMap::new());
 
-/// The machine for what runs on none of the others.
+/// The machine for tasks that belong to no node, replica or source.
 const STAGE: &str = "stage";
 
-/// What a run plays.
+/// The specification of a run.
 #[derive(Clone)]
 pub struct Part {
-    /// The schedule.
     pub schedule: Schedule,
-    /// A defect planted into the models.
+    /// A bug to inject into the models.
     pub plant: Option<Plant>,
-    /// Whether the story is printed as it goes on.
+    /// Whether to print the events as they happen.
     pub story: bool,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The hash of the event log.
     pub hash: u64,
-    /// Messages that madsim's network has carried.
+    /// Number of messages that madsim's network carried.
     pub messages: u64,
     /// Length of the run by madsim's clock.
     pub simulated: Duration,
-    /// What of the schedule has no counterpart here, and how often it was passed over.
+    /// The schedule features that madsim cannot model, and how often each was skipped.
     pub passed_over: BTreeMap<String, u64>,
     /// Why it failed, if it did.
     pub failure: Option<Failure>,
 }
 
-/// Says what the runs of this seed play from now on.
+/// Registers the specification for future runs of this seed.
 pub fn cast(seed: u64, part: Part) {
     let mut parts = PARTS.lock().expect("nobody panics with it");
     parts.insert(seed, part);
 }
 
-/// The last events of the run of this seed that went on last.
+/// Returns the last events of the most recent run of this seed.
 pub fn last_events(seed: u64) -> Vec<String> {
     let world = WORLDS.lock().expect("nobody panics with it").remove(&seed);
     world.map_or_else(Vec::new, |world| world.story())
 }
 
-/// Plays what was cast for the seed of the runtime that it is called in.
+/// Executes the run registered for the current runtime's seed.
 pub async fn play() -> Outcome {
     let seed = Handle::current().seed();
     let part = {
@@ -136,7 +135,7 @@ pub async fn play() -> Outcome {
     outcome
 }
 
-/// The names of all nodes, replicas and sources.
+/// Returns the names of all nodes, replicas and sources.
 fn machines(shared: &Shared) -> Vec<String> {
     let world = shared.lock();
     let nodes = (0..world.hosts.len()).map(node_name);
@@ -145,8 +144,8 @@ fn machines(shared: &Shared) -> Vec<String> {
     nodes.chain(replicas).chain(sources).collect()
 }
 
-/// Ends all tasks. Those of a runtime that is dropped stay in memory, with all that they hold, as they and
-/// its timers hold each other: many runs have no room for that.
+/// Kills all tasks. Dropping a runtime would leak them and everything they hold, because tasks and
+/// timers reference each other, and many runs would then exhaust memory.
 fn strike_down(shared: &Shared) {
     let handle = Handle::current();
     for name in machines(shared) {
@@ -156,7 +155,8 @@ fn strike_down(shared: &Shared) {
     handle.kill(STAGE);
 }
 
-/// madsim's check compares when random numbers are drawn; so the event log becomes time.
+/// Exposes the event log's hash to madsim's determinism check. The check compares the timing of
+/// random draws, so the hash is encoded as time.
 fn show_to_the_check(hash: u64) {
     for byte in hash.to_le_bytes() {
         advance(Duration::from_nanos(u64::from(byte)));
@@ -164,7 +164,7 @@ fn show_to_the_check(hash: u64) {
     }
 }
 
-/// The machines, and what runs on them.
+/// Creates the machines and their processes.
 fn build(shared: &Shared) {
     let (nodes, replicas, sources) = {
         let world = shared.lock();

@@ -1,4 +1,4 @@
-//! Nodes of two versions: each is stopped, and started with another program.
+//! Simulates mixed-version clusters, in which each node is restarted with a different binary.
 
 use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
@@ -8,7 +8,7 @@ use kingbus_sim::schedule::IndexLoss;
 use crate::world::{Word, World};
 
 impl World {
-    /// Whether a node may run a program that knows so many versions.
+    /// Whether a node may run a binary whose highest supported version is `version`.
     pub fn may_run(&self, node: usize, version: Version) -> bool {
         let members = self.oracles.members.last();
         let others = self.hosts.iter().enumerate();
@@ -18,7 +18,7 @@ impl World {
         may_run(version, knows, others.map(|(_, host)| host.knows))
     }
 
-    /// In the healed world all nodes run the same program.
+    /// Upgrades all nodes to the same binary when the faults end.
     pub fn end_upgrade(&mut self) {
         for node in 0..self.hosts.len() {
             let host = &mut self.hosts[node];

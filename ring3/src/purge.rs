@@ -1,4 +1,4 @@
-//! What is purged: the operator's word, and what nodes delete.
+//! Simulates the operator's purge requests and the deletion of segments by nodes.
 
 use kingbus_core::base::types::SegmentId;
 use kingbus_core::node::port::Input;
@@ -9,7 +9,7 @@ use kingbus_sim::trace::Note;
 use crate::world::World;
 
 impl World {
-    /// The operator has everything purged before one of the source's last files.
+    /// Requests a purge of everything before one of the source's last files.
     pub fn ask_purge(&self, keep: u64) {
         let Some(to) = self.oracles.history.files.newest(keep) else {
             return;
@@ -19,12 +19,12 @@ impl World {
         };
         let host = &self.hosts[node];
         if let Some(inbox) = host.inbox.as_ref().filter(|_| host.paused == 0) {
-            // A node that has no room for it purges nothing.
+            // If the node's queue is full, nothing is purged.
             let _ = inbox.try_send(Input::Admin(operator::purge(to, 0)));
         }
     }
 
-    /// A node deletes its segments before one.
+    /// Deletes a node's segments before `before`.
     pub fn delete(&mut self, node: usize, before: SegmentId) -> Result<(), Violation> {
         let disk = &mut self.hosts[node].disk;
         self.oracles.forgets(node, before, disk)?;

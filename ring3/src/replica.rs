@@ -1,5 +1,5 @@
-//! A replica's process: connects to a node that serves, checks what it gets, goes on elsewhere when
-//! nothing comes.
+//! Runs a replica's process, which connects to a serving node, verifies what it receives, and moves
+//! to another node when the stream stalls.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -18,13 +18,13 @@ use crate::address;
 use crate::wire::{self, Kind};
 use crate::world::{Shared, World};
 
-/// A node learns after so long that a connection is gone of which nobody told it.
+/// Time until a node detects a connection that was dropped silently.
 const FORGOTTEN: Duration = Duration::from_secs(8);
 
-/// Pause before it tries again.
+/// Delay before reconnecting.
 const RETRY: Duration = Duration::from_millis(60);
 
-/// The process; it never ends.
+/// Runs the process forever.
 pub async fn run(shared: Shared, replica: usize) {
     loop {
         let node = {
@@ -32,18 +32,18 @@ pub async fn run(shared: Shared, replica: usize) {
             world.clients[replica].model.next_node % world.hosts.len()
         };
         let ended = connect(&shared, replica, node).await;
-        // What else went wrong does not matter; another node is next.
+        // After any other failure, try the next node.
         let again = matches!(ended, Ok(Ended::Untold));
         shared.lock().clients[replica].model.next_node = node + usize::from(!again);
         sleep(RETRY).await;
     }
 }
 
-/// What the node knows of the end of a connection.
+/// Whether the node knows that a connection has ended.
 enum Ended {
-    /// That it is over.
+    /// The node knows.
     Told,
-    /// Nothing yet. The replica comes again to the same node.
+    /// The node does not know yet. The replica reconnects to the same node.
     Untold,
 }
 
@@ -92,7 +92,7 @@ async fn connect(shared: &Shared, replica: usize, node: usize) -> io::Result<End
     Ok(Ended::Untold)
 }
 
-/// Says what was taken, when it was.
+/// Reports consumed bytes to the node at the time they are consumed.
 async fn take(
     to: &mut WriteHalf<TcpStream>,
     mut taken: mpsc::UnboundedReceiver<(Instant, u64)>,
@@ -140,13 +140,13 @@ impl Reader {
         }
     }
 
-    /// Whether silence is a sign that the other end is gone.
+    /// Whether silence means that the node is unreachable.
     fn must_hear(&self) -> bool {
         let world = self.shared.lock();
         world.schedule.settings.heartbeat_ms > 0 || world.healed_us.is_none()
     }
 
-    /// A node does not have any more what is asked of it: the replica is set up anew.
+    /// Rebuilds the replica after a node refused it because the requested GTIDs were purged.
     fn refused(&self, purged: &[u8]) -> &'static str {
         let purged = GtidSet::decode(purged).expect("a node encoded it");
         let mut world = self.shared.lock();
@@ -161,7 +161,7 @@ impl Reader {
         "refused"
     }
 
-    /// Takes events. Some: why the connection ends.
+    /// Processes received events. Returns the reason if the connection ends.
     fn took(
         &mut self,
         bytes: &Bytes,
@@ -178,7 +178,7 @@ impl Reader {
         let client = &mut world.clients[self.replica];
         let us = client.model.drain_us(&settings);
         let at = Instant::now() + Duration::from_micros(us);
-        // The other half ends with this one.
+        // The other half of the connection ends together with this one.
         let _ = takes.send((at, bytes.len() as u64));
         let strikes = client.armed && self.stream.inside();
         strikes.then(|| {

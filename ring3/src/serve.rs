@@ -1,4 +1,4 @@
-//! Replicas' connections, at the node's end.
+//! Models the node's side of replica connections.
 
 use std::io;
 
@@ -19,10 +19,10 @@ use crate::host::{Conn, Out};
 use crate::wire::{self, Kind};
 use crate::world::{Shared, World};
 
-/// Of a million pieces for replicas: how many a planted defect leaves out.
+/// Probability, in parts per million, that an injected bug drops a frame for a replica.
 const SKIPS_PPM: u64 = 20_000;
 
-/// Takes connections.
+/// Accepts connections.
 pub async fn accept(
     shared: Shared,
     (node, life): (usize, u64),
@@ -32,7 +32,7 @@ pub async fn accept(
     while let Ok((stream, _)) = listener.accept().await {
         let (shared, inbox) = (shared.clone(), inbox.clone());
         spawn(async move {
-            // A replica that goes away is no error.
+            // A replica that disconnects is not an error.
             let _ = serve(shared, (node, life), stream, inbox).await;
         });
     }
@@ -75,7 +75,7 @@ async fn serve(
         replica: id,
         request,
     });
-    // A node that is gone takes nothing more.
+    // A stopped node accepts no more input.
     let _ = inbox.send(dump).await;
     let ended = tokio::select! {
         biased;
@@ -104,7 +104,7 @@ async fn write(
     Ok(())
 }
 
-/// The replica says what it has taken, as a socket's window does.
+/// Reads the replica's reports of consumed bytes, which model a socket's window.
 async fn read(
     shared: &Shared,
     (node, replica): (usize, ReplicaId),
@@ -125,7 +125,7 @@ async fn read(
 }
 
 impl Driver {
-    /// Something goes to a replica.
+    /// Executes an effect for a replica.
     pub fn replica(&mut self, world: &mut World, effect: ReplicaEffect) -> Result<(), Violation> {
         let (id, out) = match effect {
             ReplicaEffect::Send {
@@ -151,12 +151,12 @@ impl Driver {
             conn.outstanding += bytes.len() as u64;
             credit_is_kept(self.node, conn.outstanding)?;
         }
-        // A connection that has just ended says so itself.
+        // A connection that has just ended reports that itself.
         let _ = conn.out.send(out);
         Ok(())
     }
 
-    /// What goes out: events, or the end if they cannot be read, or are not there any more.
+    /// Returns the events to send, or the end of the stream if they are unreadable or purged.
     fn events(&mut self, world: &mut World, head: &[u8], body: Option<Slice>) -> Out {
         let host = &mut world.hosts[self.node];
         let mut bytes = BytesMut::from(head);
@@ -179,7 +179,8 @@ impl Driver {
         Out::Data(bytes.freeze())
     }
 
-    /// What a replica is told that is refused; nothing, where it came again by another connection.
+    /// Returns the response for a refused replica, which is just the end of the stream if the
+    /// replica has reconnected.
     fn refusal(&self, world: &mut World, id: ReplicaId, text: &str) -> Result<Out, Violation> {
         let Some(conn) = world.hosts[self.node].conns.get(&id) else {
             return Ok(Out::End);

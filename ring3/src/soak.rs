@@ -1,4 +1,4 @@
-//! Many runs, each made twice, and what they came to.
+//! Executes many runs, each twice, and summarizes the results.
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
@@ -15,17 +15,16 @@ use madsim::runtime::Runtime;
 
 use crate::play::{Outcome, Part, cast, last_events, play};
 
-/// A run that is wanted.
+/// A requested run.
 pub struct Order {
-    /// The schedule.
     pub schedule: Schedule,
-    /// A defect planted into the models.
+    /// A bug to inject into the models.
     pub plant: Option<Plant>,
-    /// The command that repeats it.
+    /// The command that reproduces it.
     pub again: String,
 }
 
-/// What many runs came to.
+/// The totals over many runs.
 #[derive(Default)]
 struct Total {
     runs: u64,
@@ -37,7 +36,7 @@ struct Total {
     failures: u64,
 }
 
-/// Makes all runs.
+/// Executes all runs.
 pub fn soak(orders: &[Order], jobs: u64, story: bool) -> ExitCode {
     let begun = Instant::now();
     let next = AtomicUsize::new(0);
@@ -59,7 +58,7 @@ pub fn soak(orders: &[Order], jobs: u64, story: bool) -> ExitCode {
     failed.map_or(ExitCode::SUCCESS, ExitCode::from)
 }
 
-/// Twice, with madsim's check that both are the same; or once, with its story.
+/// Executes a run twice under madsim's determinism check, or once while printing its events.
 fn one(order: &Order, story: bool) -> Outcome {
     let seed = order.schedule.seed;
     let part = Part {

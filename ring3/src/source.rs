@@ -1,5 +1,5 @@
-//! A source's process: sends its binlog to nodes, counts their acknowledgements, commits for its
-//! clients. Its data outlives it.
+//! Runs a source's process, which sends its binlog to nodes, tracks their acknowledgements and
+//! commits client transactions. Its data outlives the process.
 
 use std::future::pending;
 use std::io;
@@ -20,28 +20,28 @@ use crate::address;
 use crate::wire::{self, Kind};
 use crate::world::{Shared, World, now_us};
 
-/// Events sent at once, and bytes after which there are no more.
+/// Maximum number of events and of bytes in one batch.
 const EVENTS_MAX: usize = 200;
 const BYTES_MAX: usize = 256 << 10;
 
-/// What a source says when it is called: the history that it has, and the facts.
+/// A source's greeting: its history and its facts.
 pub type Welcome = (usize, SourceFacts);
 
-/// The process, until it is killed.
+/// Runs the process until it is killed.
 pub async fn run(shared: Shared, number: u64) {
     let listener = TcpListener::bind(address::source(number)).await;
     let listener = listener.expect("the address is free after a start");
     while let Ok((stream, _)) = listener.accept().await {
         let shared = shared.clone();
         spawn(async move {
-            // A node that goes away is no error.
+            // A node that disconnects is not an error.
             let _ = serve(shared, number, stream).await;
         });
     }
     pending().await
 }
 
-/// What a node asks for.
+/// A request from a node.
 enum Asked {
     Dump(GtidSet),
     More,
@@ -94,12 +94,12 @@ async fn listen(
             }
             other => panic!("a node sends a source {other:?}"),
         };
-        // The other half ends with this one.
+        // The other half of the connection ends together with this one.
         let _ = asks.send(ask);
     }
 }
 
-/// A dump of a node.
+/// A binlog dump to a node.
 struct Dump {
     shared: Shared,
     history: usize,
@@ -143,7 +143,7 @@ impl Dump {
         Ok(begun)
     }
 
-    /// Sends what there is, or waits until there is something.
+    /// Sends the available events, waiting until there are some.
     async fn send(&self, stream: &mut Stream, to: &mut WriteHalf<TcpStream>) -> io::Result<()> {
         let news = self.shared.lock().source_news.clone();
         loop {
@@ -187,7 +187,7 @@ impl Dump {
     }
 }
 
-/// The source's clients, for as long as there are faults.
+/// Runs the source's clients until the faults end.
 pub async fn clients(shared: Shared) {
     sleep(Duration::from_millis(300)).await;
     let (mut pauses, mean_us) = {
@@ -215,14 +215,14 @@ pub async fn clients(shared: Shared) {
 }
 
 impl World {
-    /// None: there is no such source.
+    /// Returns the source's greeting, or `None` if the source does not exist or is down.
     fn source_welcome(&self, number: u64) -> Option<Welcome> {
         let history = self.sources.of_number(number)?;
         let source = self.sources.history(history);
         source.up.then(|| (history, source.facts()))
     }
 
-    /// A client commits a transaction, of about so many bytes if that is given.
+    /// Commits a client transaction, of about `len` bytes if given.
     pub fn commit_now(&mut self, len: Option<usize>) {
         let source = self.sources.primary_mut();
         let ordinal = source.commit(&self.schedule.settings, len);
@@ -232,8 +232,8 @@ impl World {
         self.source_news.notify_waiters();
     }
 
-    /// The source takes it that a node has all transactions before this one, safe. `by_itself`: because
-    /// it passes over what the request names.
+    /// Records that the source considers all transactions before `before` durable on a node.
+    /// `by_itself` means that the source inferred this from the GTIDs in the dump request.
     fn source_acknowledged(&mut self, history: usize, before: usize, by_itself: bool) {
         let Some(source) = self.sources.present(history) else {
             return;
@@ -245,7 +245,7 @@ impl World {
         let told = &source.transactions()[known..before];
         let told = self.oracles.source_acknowledges(told, by_itself);
         source.acknowledge(before);
-        // A new file may have waited for it.
+        // A binlog rotation may have been waiting for the acknowledgement.
         self.source_news.notify_waiters();
         self.judge(told);
         let before = before as u64;

@@ -1,4 +1,4 @@
-//! A node starts: its disk is recovered as a shell does it.
+//! Starts a node and recovers its disk in the same way as the shell.
 
 use kingbus_core::log::state::index::Row;
 use kingbus_core::node::port::Input;
@@ -13,12 +13,12 @@ use tokio::sync::mpsc;
 
 use crate::world::{World, now_us};
 
-/// Effects that a node carries out at most which dies at its start.
+/// Maximum number of effects that a node executes before a crash at startup.
 const EFFECTS_MAX: u64 = 8;
 
 impl World {
-    /// Recovers a node's disk. The node, and the number of its life; None: it does not trust its disk,
-    /// rightly.
+    /// Recovers a node's disk. Returns the node and its incarnation, or `None` if it correctly
+    /// found its disk corrupt.
     pub fn start(
         &mut self,
         node: usize,
@@ -77,13 +77,14 @@ impl World {
             knows,
             ..self.schedule.config(node, life)
         };
-        // Nodes keep their numbers here.
+        // Node IDs never change here.
         config.conduct.rejoins = false;
         Ok(Some((Node::new(config, recovered), life)))
     }
 
-    /// A record says of what is committed as much as its entry came with: a node may recover as applied what
-    /// no running node has applied.
+    /// Reports entries first applied during recovery to the oracles. A record carries the commit
+    /// index that arrived with its entry, so recovery can apply entries that no running node has
+    /// applied.
     fn applied_at_the_start(&mut self, node: usize, opened: &Opened) -> Result<(), Violation> {
         let (state, applied) = (&self.oracles.state, opened.recovered.applied.index);
         if state.last().is_some_and(|(last, _)| applied <= last) {

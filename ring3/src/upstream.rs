@@ -1,5 +1,5 @@
-//! What happens on the source's side: it dies and comes back, another one takes over, binlogs are purged
-//! or lose their end.
+//! Injects faults on the source's side: crashes and restarts, failovers, and binlogs that are
+//! purged or truncated.
 
 use kingbus_sim::schedule::{Schedule, Upstream, What};
 use kingbus_sim::source::loaded;
@@ -10,7 +10,7 @@ use crate::address::source_name;
 use crate::faults::Over;
 use crate::world::World;
 
-/// Sources that there may be in a run, a standby and one that takes over at its end included.
+/// Returns the maximum number of sources in a run, including a standby and a final replacement.
 pub fn sources_max(schedule: &Schedule) -> u64 {
     let promotes = |what: &What| matches!(what, What::Upstream(Upstream::Promote { .. }));
     let faults = schedule.faults.iter();
@@ -18,7 +18,7 @@ pub fn sources_max(schedule: &Schedule) -> u64 {
 }
 
 impl World {
-    /// A fault on the source's side begins. Some: what it undoes when it is over.
+    /// Starts a fault on the source's side and returns its recovery action, if any.
     pub fn upstream(&mut self, what: Upstream) -> Option<Over> {
         match what {
             Upstream::Promote { lag, errant, dead } => {
@@ -92,7 +92,7 @@ impl World {
         history.is_some_and(|history| self.sources.history(history).up)
     }
 
-    /// The process of the source that clients write to dies. False: it was down.
+    /// Kills the primary source. Returns false if it was already down.
     pub fn source_down(&mut self) -> bool {
         let (history, source) = (self.sources.primary_history(), self.sources.primary_mut());
         if !source.up {
@@ -106,7 +106,7 @@ impl World {
         true
     }
 
-    /// It comes back, if it is down.
+    /// Restarts the primary source if it is down.
     pub fn source_up(&mut self) {
         let source = self.sources.primary_mut();
         if source.up {
@@ -118,7 +118,7 @@ impl World {
         Handle::current().restart(name);
     }
 
-    /// The source's machine dies, and so many of its last transactions are gone.
+    /// Crashes the source's machine, which loses its last `lost` transactions.
     fn lose_tail(&mut self, lost: usize) -> Option<Over> {
         self.source_down().then(|| {
             self.sources.lose_tail(lost.min(self.beyond_floor()));
@@ -127,7 +127,7 @@ impl World {
         })
     }
 
-    /// A replica of the source takes over; the operator names it.
+    /// Promotes a replica of the source, which the operator then configures as the source.
     fn promote(&mut self, lag: usize, errant: usize, dead: bool) {
         let lag = lag.min(self.beyond_floor());
         if dead {
@@ -138,21 +138,21 @@ impl World {
         self.name_again();
     }
 
-    /// How many transactions a source may lack of those that the primary has.
+    /// Returns how many of the primary's transactions a source is allowed to be missing.
     fn beyond_floor(&self) -> usize {
         let begin_after = self.schedule.settings.begin_after;
         let purged = self.oracles.history.purged();
         self.sources.beyond_floor(purged, begin_after)
     }
 
-    /// The source gets what it lacks of the store's.
+    /// Gives the source the cluster's transactions that it is missing.
     fn catch_up(&mut self) {
         if self.sources.catch_up(&self.oracles.history) {
             self.source_news.notify_waiters();
         }
     }
 
-    /// Files are purged that no connection reads.
+    /// Purges the files that no connection is reading.
     fn purge(&mut self, keep: usize) {
         let history = self.sources.primary_history();
         let dumps = self.dumps.values().filter(|(read, _)| *read == history);
@@ -161,8 +161,8 @@ impl World {
         source.purge(keep, used.unwrap_or(usize::MAX));
     }
 
-    /// All faults are over. A source that cannot be followed any more is replaced by one that has
-    /// everything, as the store says that it must.
+    /// Settles the source after the faults end. A source that the cluster can no longer replicate
+    /// from is replaced by one that has every transaction, as the cluster's alert advises.
     pub fn settle_upstream(&mut self) {
         if self.oracles.history.files.is_empty() {
             self.sources.restore_beginning(&self.schedule.settings);
@@ -181,7 +181,7 @@ impl World {
         self.watch_upstream();
     }
 
-    /// In the healed world the source follows the store like any replica.
+    /// After the faults end, lets the source replicate from the cluster like any replica.
     pub fn watch_upstream(&mut self) {
         let executed = self.oracles.history.executed();
         let lacking = self.sources.primary().lacks(executed);

@@ -1,5 +1,5 @@
-//! The operator, who names the source, and the watch that asks everybody for the status and looks for
-//! the end.
+//! Runs the operator, who configures the source, and the monitor, which polls every node's status
+//! and detects the end of the run.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use madsim::time::sleep;
 use crate::host::Host;
 use crate::world::{Shared, Word, World, now_us};
 
-/// The operator tries again after so long.
+/// The operator's retry interval.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Between two looks at everybody.
+/// The status polling interval.
 const WATCH: Duration = Duration::from_millis(250);
 
-/// Names the source until a node says that it is done.
+/// Configures the source, retrying until a node confirms it.
 pub async fn operate(shared: Shared) {
     sleep(Duration::from_millis(50)).await;
     loop {
@@ -29,7 +29,7 @@ pub async fn operate(shared: Shared) {
     }
 }
 
-/// Watches until the end.
+/// Monitors the cluster until the run ends.
 pub async fn watch(shared: Shared) {
     loop {
         sleep(WATCH).await;
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// The operator names the source at once, and again until it is taken.
+    /// Configures the source now, and retries until that is accepted.
     pub fn name_again(&mut self) {
         self.naming.again();
         self.name_source();
@@ -71,22 +71,22 @@ impl World {
         let history = &mut self.oracles.history;
         let (node, ask) = self.naming.ask(nodes, settings, &self.sources, history);
         if let Some(inbox) = &self.hosts[node].inbox {
-            // A node that has no room for it is asked again.
+            // If the node's queue is full, the request is retried.
             let _ = inbox.try_send(Input::Admin(ask));
         }
     }
 
-    /// The operator has the leader hand over.
+    /// Requests a leadership transfer.
     pub fn ask_hand_over(&self) {
         let node = self.oracles.elections.leader().unwrap_or(0);
         let host = &self.hosts[node];
         if let Some(inbox) = host.inbox.as_ref().filter(|_| host.paused == 0) {
-            // A node that has no room for it goes on leading.
+            // If the node's queue is full, it remains the leader.
             let _ = inbox.try_send(Input::Admin(hand_over()));
         }
     }
 
-    /// The operator hears whether it is done.
+    /// Handles the response to an operator's request.
     pub fn operator_answered(&mut self, node: usize, token: u64, done: bool) {
         let node = node as u64 + 1;
         let note = match Asked::of(token) {
@@ -121,13 +121,13 @@ impl World {
         for host in self.hosts.iter().filter(|host| host.paused == 0) {
             if let Some(inbox) = &host.inbox {
                 let token = STATUS_TOKEN;
-                // A node that has no room for it is asked again.
+                // If the node's queue is full, the request is retried.
                 let _ = inbox.try_send(Input::Admin(AdminInput::Status { token }));
             }
         }
     }
 
-    /// A node says what it has.
+    /// Checks and records a node's status.
     pub fn status(&mut self, node: usize, life: u64, status: &Status) -> Result<(), Violation> {
         self.oracles.status(node, life, status)?;
         self.says_damaged(node, status)?;
@@ -146,7 +146,7 @@ impl World {
         Ok(())
     }
 
-    /// What is not everywhere yet.
+    /// Describes what has not converged yet, if anything.
     fn lacks(&mut self) -> Option<String> {
         let said = self.hosts.iter().map(|host| Said {
             executed: &host.executed,
@@ -154,7 +154,7 @@ impl World {
             greeting: &host.greeting,
             given_up: host.given_up,
             speaks: host.speaks,
-            // Ring 1 looks after these.
+            // Alerts are checked by the core simulation.
             findings: &[],
         });
         let replicas = self.clients.iter_mut().map(|client| &mut client.model);

@@ -1,6 +1,6 @@
-//! Pieces on a stream between source, nodes and replicas: kind `u8`, length `u32`, bytes.
+//! Frames the streams between sources, nodes and replicas: kind `u8`, length `u32`, then the bytes.
 //!
-//! MySQL's protocol is tested elsewhere; here it matters when pieces come and whether they do.
+//! The MySQL protocol is tested elsewhere. Only the timing and delivery of frames matter here.
 
 use std::io;
 
@@ -8,33 +8,35 @@ use bytes::Bytes;
 use madsim::net::TcpStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
-/// Longest piece: a chunk's events and what is made up before them.
+/// Maximum frame size: a chunk's events plus the generated events before them.
 const PIECE_BYTES_MAX: usize = 8 << 20;
 
-/// What a piece is.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Who calls: a replica's number.
+    /// Identifies the connecting replica by number.
     Hello,
-    /// The other side is there; a source says which history it has, and what it says of itself.
+    /// The greeting. A source includes its history and its facts.
     Welcome,
-    /// A node asks the source for all but these GTIDs.
+    /// A node requests everything except these GTIDs from the source.
     Dump,
-    /// A node has room for more events.
+    /// A node is ready for more events.
     More,
     /// An event.
     Event,
-    /// The last event of a transaction, whose number in the source's history comes before it.
+    /// The last event of a transaction, prefixed with the transaction's number in the source's
+    /// history.
     LastEvent,
-    /// No more events come before the next `More`.
+    /// No more events follow until the next `More`.
     Pause,
-    /// The node has all transactions before this one, safe.
+    /// The node has durably stored all transactions before this one.
     Acknowledge,
     /// Events for a replica.
     Data,
-    /// A request is refused: by a source with its error, by a node with what it does not have any more.
+    /// A request is refused. A source sends its error, and a node sends the GTIDs that it has
+    /// purged.
     Refused,
-    /// A replica has taken so many bytes.
+    /// A replica has consumed this many bytes.
     Taken,
 }
 
@@ -52,13 +54,13 @@ const KINDS: [Kind; 11] = [
     Kind::Taken,
 ];
 
-/// Sends a piece.
+/// Sends a frame.
 pub async fn put(to: &mut WriteHalf<TcpStream>, kind: Kind, bytes: &[u8]) -> io::Result<()> {
     write(to, kind, bytes).await?;
     to.flush().await
 }
 
-/// Sends pieces as one packet.
+/// Sends several frames as one packet.
 pub async fn put_all(
     to: &mut WriteHalf<TcpStream>,
     pieces: Vec<(Kind, Vec<u8>)>,
@@ -77,12 +79,12 @@ async fn write(to: &mut WriteHalf<TcpStream>, kind: Kind, bytes: &[u8]) -> io::R
     to.write_all(bytes).await
 }
 
-/// Sends a piece that is a number.
+/// Sends a frame that contains a number.
 pub async fn put_number(to: &mut WriteHalf<TcpStream>, kind: Kind, number: u64) -> io::Result<()> {
     put(to, kind, &number.to_le_bytes()).await
 }
 
-/// Waits for the next piece.
+/// Waits for the next frame.
 pub async fn get(from: &mut ReadHalf<TcpStream>) -> io::Result<(Kind, Bytes)> {
     let kind = KINDS[from.read_u8().await? as usize];
     let len = from.read_u32().await? as usize;
@@ -92,7 +94,7 @@ pub async fn get(from: &mut ReadHalf<TcpStream>) -> io::Result<(Kind, Bytes)> {
     Ok((kind, bytes.into()))
 }
 
-/// The number a piece begins with.
+/// Returns the number at the start of a frame.
 pub fn number(bytes: &[u8]) -> u64 {
     let bytes = bytes.first_chunk().expect("a number has 8 bytes");
     u64::from_le_bytes(*bytes)

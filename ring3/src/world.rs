@@ -1,4 +1,4 @@
-//! What all tasks of a run share: models, oracles, event log.
+//! Defines the state that all tasks of a run share: the models, the oracles and the event log.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,96 +16,89 @@ use tokio::sync::{Notify, mpsc};
 use crate::connections::Connections;
 use crate::host::Host;
 
-/// Microseconds since the beginning, by madsim's clock.
+/// Returns the microseconds since the start of the run, by madsim's clock.
 pub fn now_us() -> u64 {
     TimeHandle::current().elapsed().as_micros() as u64
 }
 
-/// What somebody tells the task that leads the run.
+/// A message to the task that coordinates the run.
 pub enum Word {
-    /// A node that died is to start again after so long.
+    /// Restart a crashed node after a delay.
     Start {
-        /// The node.
         node: usize,
-        /// In milliseconds.
         after_ms: u64,
     },
-    /// An operator is to look after a node in this life, which does not trust its disk.
+    /// Have the operator restart a node whose disk is corrupt in this incarnation.
     Restart {
-        /// The node.
         node: usize,
-        /// The life.
         life: u64,
     },
-    /// A property is broken.
+    /// A property was violated.
     Broken(Violation),
-    /// Everything is everywhere.
+    /// The cluster has converged.
     Complete,
-    /// The healed world had its time; this was still missing.
+    /// The cluster did not converge in time after the faults ended. The text says what was missing.
     TooLate(String),
 }
 
-/// Everything that is shared.
+/// The state that all tasks share.
 pub struct World {
-    /// What is played.
     pub schedule: Schedule,
-    /// A defect planted into the models.
+    /// A bug to inject into the models.
     pub plant: Option<Plant>,
     /// The nodes' machines.
     pub hosts: Vec<Host>,
-    /// The sources' data; it outlives their processes.
+    /// The sources' data, which outlives their processes.
     pub sources: Sources,
-    /// Dumps under way, by number: the history that is read, and the first file that is still needed.
+    /// Active dumps by number: the history being read, and the first file still needed.
     pub dumps: BTreeMap<u64, (usize, usize)>,
-    /// Dumps so far.
+    /// Number of dumps so far.
     pub last_dump: u64,
-    /// Rings when there is more to read at a source.
+    /// Signaled when a source has new binlog.
     pub source_news: Arc<Notify>,
-    /// Rings when all connections to sources break.
+    /// Signaled to break all source connections.
     pub source_cut: Arc<Notify>,
-    /// A connection to a source is cut as soon as it is inside of a transaction.
+    /// Whether a source connection is to be broken as soon as it is inside a transaction.
     pub armed_source: bool,
     /// The replicas.
     pub clients: Vec<Client>,
-    /// How the operator names the source.
+    /// The operator's progress in configuring the source.
     pub naming: Naming,
-    /// What the operator wants of the members.
+    /// The operator's pending membership changes.
     pub wishes: Wishes,
-    /// The oracles.
     pub oracles: Oracles,
     /// The event log.
     pub trace: Trace,
     /// The connections between nodes.
     pub connections: Connections,
-    /// Links cut by faults, by their ends, and by how many.
+    /// The number of faults that are cutting each link, keyed by its endpoints.
     pub cuts: BTreeMap<(usize, usize), u32>,
-    /// What of the schedule has no counterpart here, by name.
+    /// The schedule features that madsim cannot model, by name.
     pub passed_over: BTreeMap<String, u64>,
-    /// When all faults were over.
+    /// When the faults ended.
     pub healed_us: Option<u64>,
     leader: mpsc::UnboundedSender<Word>,
 }
 
 /// A replica.
 pub struct Client {
-    /// What it has and wants.
     pub model: Replica,
-    /// Its connection goes on only under the number it began with.
+    /// The current connection's number. A connection ends when this changes.
     pub number: u64,
-    /// The connection is cut as soon as it is inside of a transaction.
+    /// Whether the connection is to be broken as soon as it is inside a transaction.
     pub armed: bool,
-    /// Nobody tells the node that the connection is cut.
+    /// Whether the connection is dropped without notifying the node.
     pub untold: bool,
-    /// Rings when the connection is cut.
+    /// Signaled when the connection is broken.
     pub cut: Arc<Notify>,
 }
 
-/// The world, as a task holds it.
+/// A task's handle to the world.
 #[derive(Clone)]
 pub struct Shared(Arc<Mutex<World>>);
 
 impl Shared {
-    /// The world of a schedule, before anything has happened.
+    /// Creates the initial world for a schedule.
     pub fn new(
         schedule: Schedule,
         plant: Option<Plant>,
@@ -147,12 +140,12 @@ impl Shared {
         })))
     }
 
-    /// The world; never held while a task waits.
+    /// Locks the world. Never hold the guard across an await.
     pub fn lock(&self) -> MutexGuard<'_, World> {
         self.0.lock().expect("a task that panics ends the run")
     }
 
-    /// The last events, also when a task has panicked.
+    /// Returns the last events, even after a task has panicked.
     pub fn story(&self) -> Vec<String> {
         let world = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         world.trace.story()
@@ -160,24 +153,24 @@ impl Shared {
 }
 
 impl World {
-    /// Adds to the event log.
+    /// Appends to the event log.
     pub fn note(&mut self, note: Note) {
         self.trace.note(now_us(), note);
     }
 
-    /// Tells the task that leads the run.
+    /// Sends a message to the coordinating task.
     pub fn tell(&self, word: Word) {
-        // Nobody listens any more when the run is over.
+        // The receiver is gone once the run has ended.
         let _ = self.leader.send(word);
     }
 
-    /// What an oracle says; None ends the run.
+    /// Handles an oracle's result. On a violation, ends the run and returns `None`.
     pub fn judge<T>(&self, said: Result<T, Violation>) -> Option<T> {
         said.map_err(|violation| self.tell(Word::Broken(violation)))
             .ok()
     }
 
-    /// Something of the schedule has no counterpart here.
+    /// Records that a schedule feature was skipped because madsim cannot model it.
     pub fn pass_over(&mut self, what: &str) {
         *self.passed_over.entry(what.to_owned()).or_default() += 1;
     }

@@ -1,4 +1,4 @@
-//! Runs on madsim find what they must, and come out the same in every process.
+//! Tests that madsim runs detect injected bugs and are identical in every process.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ fn told(arguments: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), text)
 }
 
-/// The lines that the machine's speed has no part in.
+/// Returns the output lines that do not depend on the machine's speed.
 fn runs(text: &str) -> Vec<&str> {
     text.lines().filter(|l| l.starts_with("seed ")).collect()
 }

@@ -1,55 +1,57 @@
-//! A connection on which a node sends to another. It dies: from then on nothing arrives that was sent on
-//! it, a half frame included. The sender finds out later, or at once; until then what it says is lost
-//! without a word, then dropped with one, until it has connected again.
+//! Models the connection on which one node sends to another. Once it breaks, nothing sent on it
+//! arrives, including a partial frame. The sender notices immediately or after a delay. Until it
+//! notices, its messages are lost silently; after that they are dropped with an error until it
+//! reconnects.
 
 use crate::rng::Rng;
 
-/// A connection dies inside of a frame of so many bytes.
+/// Minimum size of a frame in the middle of which a connection can break.
 pub const LARGE_FRAME_BYTES: u64 = 1_000;
 
-/// Longest time for which a receiver still gets what arrived on a dead connection.
+/// Maximum time for which a receiver still reads buffered data from a broken connection.
 pub const BUFFERED_US_MAX: u64 = 5_000;
 
-/// Shortest and longest time until a sender has connected again.
+/// Minimum time a sender takes to reconnect.
 const RECONNECT_US_MIN: u64 = 50_000;
-/// Longest.
+/// Maximum time a sender takes to reconnect.
 pub const RECONNECT_US_MAX: u64 = 1_000_000;
 
-/// A connection in one direction, and those that took its place.
+/// A one-way connection, across reconnects.
 #[derive(Debug, Default)]
 pub struct Connection {
-    /// Connections before this one.
+    /// The number of earlier connections.
     number: u64,
-    /// What the one before had on its way is lost from then on.
+    /// The time from which frames in flight on the previous connection are lost.
     dead_from_us: u64,
-    /// When the sender finds out that its connection is dead, and when it has the next one.
+    /// When the sender notices that the connection is broken, and when it has reconnected.
     noticed_us: u64,
     again_us: u64,
-    /// It dies inside of the next large frame; the sender finds out after so long.
+    /// If set, the connection breaks in the middle of the next large frame, and the sender notices
+    /// after this delay.
     dies_inside: Option<u64>,
 }
 
-/// What becomes of a frame that is given to a connection.
+/// The result of sending a frame on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// It is on its way.
+    /// The frame is in flight.
     Sent,
-    /// There is no connection; the sender knows it if `noticed`.
+    /// The connection is down.
     Lost {
-        /// Whether the sender finds out.
+        /// Whether the sender knows that the connection is down.
         noticed: bool,
     },
-    /// The connection dies inside of it.
+    /// The connection breaks in the middle of the frame.
     DiesInside,
 }
 
 impl Connection {
-    /// Connections before this one.
+    /// Returns the number of earlier connections.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// It dies, and the sender finds out after so long.
+    /// Breaks the connection. The sender notices after `unnoticed_us`.
     pub fn die(&mut self, rng: &mut Rng, now_us: u64, unnoticed_us: u64) {
         self.number += 1;
         self.dead_from_us = now_us + rng.below(BUFFERED_US_MAX);
@@ -57,23 +59,23 @@ impl Connection {
         self.again_us = self.noticed_us + rng.range(RECONNECT_US_MIN, RECONNECT_US_MAX);
     }
 
-    /// It dies inside of the next large frame.
+    /// Makes the connection break in the middle of the next large frame.
     pub fn die_inside(&mut self, unnoticed_us: u64) {
         self.dies_inside = Some(unnoticed_us);
     }
 
-    /// Whether it waits for a large frame to die in.
+    /// Whether the connection is set to break in the next large frame.
     pub fn waits_to_die(&self) -> bool {
         self.dies_inside.is_some()
     }
 
-    /// It is there, and stays.
+    /// Restores the connection and cancels any pending break.
     pub fn heal(&mut self) {
         self.dies_inside = None;
         (self.noticed_us, self.again_us) = (0, 0);
     }
 
-    /// A frame of so many bytes is given to it.
+    /// Sends a frame of `len` bytes.
     pub fn take(&mut self, rng: &mut Rng, now_us: u64, len: u64) -> Taken {
         if now_us < self.again_us {
             return Taken::Lost {
@@ -89,7 +91,7 @@ impl Connection {
         }
     }
 
-    /// Whether what was sent on the connection of this number still arrives.
+    /// Whether a frame sent on connection `number` is still delivered.
     pub fn delivers(&self, now_us: u64, number: u64) -> bool {
         self.number == number || (self.number == number + 1 && now_us < self.dead_from_us)
     }

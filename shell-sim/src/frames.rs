@@ -1,4 +1,4 @@
-//! Messages between nodes, as a shell frames them.
+//! Frames messages between nodes as a real shell does.
 
 use bytes::{Bytes, BytesMut};
 use kingbus_core::base::types::Span;
@@ -7,11 +7,13 @@ use raft::eraftpb::MessageType;
 
 use crate::rng::Rng;
 
-/// Of a million frames with payload: how many a planted defect alters. Longer ones have payload.
+/// Frames per million that an injected bug alters, among those with a payload (longer than
+/// `ALTERED_FROM`).
 const ALTERED_PPM: u64 = 50_000;
 const ALTERED_FROM: usize = 400;
 
-/// A frame as it goes over the wire: payloads that lie in the log are read. None: one cannot be.
+/// Encodes a frame for the wire, reading payloads from the log. Returns `None` if a payload cannot
+/// be read.
 pub fn frame_bytes(
     envelope: Envelope,
     mut read: impl FnMut(Span) -> Option<Bytes>,
@@ -28,7 +30,7 @@ pub fn frame_bytes(
     Some(bytes)
 }
 
-/// A planted defect changes a byte of a frame now and then.
+/// Injected bug: occasionally changes one byte of a frame.
 pub fn alter(frame: &mut BytesMut, rng: &mut Rng) {
     if frame.len() > ALTERED_FROM && rng.chance(ALTERED_PPM) {
         let at = frame.len() - ALTERED_FROM / 2;
@@ -36,7 +38,7 @@ pub fn alter(frame: &mut BytesMut, rng: &mut Rng) {
     }
 }
 
-/// What a message is, in a word.
+/// Returns a short name for a message type.
 pub fn kind_name(kind: MessageType) -> &'static str {
     match kind {
         MessageType::MsgAppend => "append",

@@ -1,4 +1,4 @@
-//! What a healed world still lacks: everything must be everywhere.
+//! Checks that the cluster has converged after all faults have healed.
 
 use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
@@ -9,24 +9,25 @@ use crate::oracles::{Oracles, members_text};
 use crate::replica::Replica;
 use crate::source::Sources;
 
-/// What a node said last.
+/// The last status that a node reported.
 #[derive(Clone, Copy)]
 pub struct Said<'a> {
-    /// Its executed set.
+    /// Its executed GTID set.
     pub executed: &'a GtidSet,
     /// Its last applied entry.
     pub applied: u64,
-    /// The version and checksum algorithm that it tells replicas.
+    /// The server version and checksum algorithm that it reports to replicas.
     pub greeting: &'a Option<(String, String)>,
-    /// Its disk was emptied, and it takes no part.
+    /// Its disk was wiped and it no longer participates.
     pub given_up: bool,
-    /// The version that the cluster speaks.
+    /// The cluster version.
     pub speaks: u8,
-    /// What it says is wrong.
+    /// Its active alerts.
     pub findings: &'a [String],
 }
 
-/// What is not everywhere yet. Nodes are all there are, also those outside of the cluster.
+/// Describes the first thing that has not converged yet. `nodes` includes all nodes, even
+/// non-members.
 pub fn lacks<'a>(
     sources: &Sources,
     oracles: &Oracles,
@@ -57,7 +58,7 @@ pub fn lacks<'a>(
     let greeting = Some((version, checksum.to_owned()));
     let mut applied = Vec::new();
     let nodes: Vec<Said<'a>> = nodes.collect();
-    // One that was emptied says nothing, and may run an older program for all that others know.
+    // A wiped node reports nothing, so the others must assume that it may run an older binary.
     let all_are_there = !nodes.iter().any(|said| said.given_up);
     for (id, said) in (1..).map(NodeId).zip(nodes) {
         if members.get(id).is_none() || said.given_up {

@@ -1,8 +1,10 @@
-//! The simulator: nodes of `kingbus-core` in a world made of models, all of it a function of a seed.
+//! The deterministic simulator. Runs `kingbus-core` nodes in a simulated environment that is
+//! entirely a function of a seed.
 //!
-//! A [`Schedule`](schedule::Schedule) says what goes wrong; [`run`](run::run) plays it in a
-//! [`World`](world::World) of nodes, network, disks, one source and its replicas, while the
-//! [`oracles`] watch. First come the faults, then everything heals and must be everywhere in time.
+//! A [`Schedule`](schedule::Schedule) lists the faults. [`run`](run::run) executes it in a
+//! [`World`](world::World) of nodes, a network, disks, one source and its replicas, while the
+//! [`oracles`] check invariants. After the fault phase everything heals, and the cluster must
+//! converge within a deadline.
 
 pub mod connection;
 pub mod disk;

@@ -1,4 +1,4 @@
-//! `kingbus-sim`: plays schedules.
+//! `kingbus-sim`: runs fault schedules from the command line.
 
 use std::fs;
 use std::io::{BufWriter, stdout};
@@ -17,7 +17,7 @@ use kingbus_sim::shrink::shrink;
 use kingbus_sim::soak::{Summary, soak};
 use kingbus_sim::trace::Print;
 
-/// The exit code when the program is asked for something it cannot do.
+/// The exit code for a request that cannot be carried out.
 const CANNOT: u8 = 2;
 
 /// Simulates a cluster of kingbus nodes, its source and its replicas, with faults.
@@ -131,7 +131,7 @@ impl Which {
         }
     }
 
-    /// The command that plays it once more.
+    /// Returns the command that reproduces the run.
     fn again(&self) -> String {
         match (&self.file, self.seed) {
             (Some(file), _) => command(&format!("--file {}", file.display()), self.plant),
@@ -265,14 +265,14 @@ fn play(which: &Which, how: How) -> Result<u8, String> {
     Ok(code)
 }
 
-/// The version, and the commit that the program was built from, as far as that was told to the build:
-/// by `ci/prepare`, with a plus sign where files were changed.
+/// Returns the version and, if known, the commit that the binary was built from. `ci/prepare`
+/// passes the commit to the build, with a plus sign if the working tree was modified.
 fn built_from() -> String {
     let commit = option_env!("KINGBUS_COMMIT").unwrap_or("unknown");
     format!("version {}, commit {commit}", env!("CARGO_PKG_VERSION"))
 }
 
-/// What a person needs to look into a failure.
+/// Prints a failure and the command to reproduce it.
 fn failed(seed: u64, failure: &Failure, again: &str) {
     let version = built_from();
     say(format_args!(

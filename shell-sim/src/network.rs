@@ -1,11 +1,12 @@
-//! The network between nodes: delays with slow tails, losses, doubles, overtaking, cut links, links of
-//! bounded capacity and queue, connections that die.
+//! Models the network between nodes: tail latency, loss, duplication, reordering, partitions,
+//! limited bandwidth and queue size, and broken connections.
 //!
-//! A shell keeps one connection for each direction of each pair. What is sent on it arrives in order, or
-//! not at all from the place on where it died, a half frame included. The sender finds out later, or at
-//! once; until then what it says is lost without a word, then dropped with one, until it has connected
-//! again. The receiver reads each connection for itself, so what the new one brings may overtake what it
-//! still had of the old one.
+//! A shell keeps one connection per direction for each pair of nodes. Data arrives in order until
+//! the connection breaks; everything after that point is lost, including a partial frame. The
+//! sender notices immediately or after a delay. Until it notices, its messages are lost silently;
+//! after that they are dropped with an error until it reconnects. The receiver reads each
+//! connection independently, so messages on the new connection may overtake those still buffered
+//! from the old one.
 
 use std::collections::BTreeMap;
 
@@ -13,51 +14,51 @@ use crate::connection::{Connection, Taken};
 use crate::rng::Rng;
 use crate::schedule::Settings;
 
-/// A link from one node to another, by their numbers from 0.
+/// A directed link, as a pair of zero-based node indexes.
 pub type Ends = (usize, usize);
 
-/// All links.
+/// All links between nodes.
 #[derive(Debug)]
 pub struct Network {
     seed: u64,
     links: BTreeMap<Ends, Link>,
-    /// No faults any more.
+    /// Faults have ended.
     pub healed: bool,
-    /// When the last message arrives that was sent before all links were healed.
+    /// The arrival time of the last message that was sent before the network healed.
     pub late_us: u64,
 }
 
 #[derive(Debug)]
 struct Link {
     rng: Rng,
-    /// Cut by so many faults.
+    /// The number of active faults that cut the link.
     cuts: u32,
-    /// When the last message in order arrives.
+    /// The arrival time of the last in-order message.
     last_us: u64,
-    /// Bytes on their way.
+    /// Bytes in flight.
     bytes: u64,
-    /// Until when it is busy with the bytes before.
+    /// The time until which the link is busy transmitting earlier bytes.
     busy_us: u64,
     connection: Connection,
 }
 
-/// Doublings of a delay at most.
+/// The maximum number of times that a delay is doubled.
 const DOUBLINGS_MAX: u32 = 10;
 
-/// What becomes of a message.
+/// The result of sending a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It arrives then on this connection; and again then, if doubled.
+    /// The arrival time, the connection number, and the arrival time of a duplicate, if any.
     Arrives(u64, u64, Option<u64>),
-    /// It is lost; the sender notices if `noticed`.
+    /// The message is lost.
     Lost {
-        /// Whether the sender finds out.
+        /// Whether the sender notices the loss.
         noticed: bool,
     },
 }
 
 impl Network {
-    /// A network without a fault.
+    /// Creates a network without faults.
     pub fn new(seed: u64) -> Network {
         Network {
             seed,
@@ -79,65 +80,65 @@ impl Network {
         })
     }
 
-    /// Nothing passes any more.
+    /// Cuts a link in one direction.
     pub fn cut(&mut self, ends: Ends) {
         self.link(ends).cuts += 1;
     }
 
-    /// One cut less.
+    /// Removes one cut from a link.
     pub fn mend(&mut self, ends: Ends) {
         let link = self.link(ends);
         link.cuts = link.cuts.saturating_sub(1);
     }
 
-    /// All links work, and nothing is lost from now on.
+    /// Restores all links and stops losing messages.
     pub fn heal(&mut self) {
         self.healed = true;
         for link in self.links.values_mut() {
             link.cuts = 0;
             link.connection.heal();
             self.late_us = self.late_us.max(link.last_us).max(link.busy_us);
-            // What waits on a slow link holds up nothing that comes now.
+            // Messages still queued on a slow link do not delay new ones.
             (link.last_us, link.busy_us, link.bytes) = (0, 0, 0);
         }
     }
 
-    /// Whether nothing passes here.
+    /// Whether the link is cut.
     pub fn is_cut(&self, ends: Ends) -> bool {
         self.links.get(&ends).is_some_and(|link| link.cuts > 0)
     }
 
-    /// Whether everything may pass everywhere.
+    /// Whether no link is cut.
     pub fn is_whole(&self) -> bool {
         self.links.values().all(|link| link.cuts == 0)
     }
 
-    /// The connection dies, and the sender finds out after so long.
+    /// Breaks the connection. The sender notices after `unnoticed_us`.
     pub fn kill(&mut self, now_us: u64, ends: Ends, unnoticed_us: u64) {
         let link = self.link(ends);
         link.connection.die(&mut link.rng, now_us, unnoticed_us);
         link.begins_anew();
     }
 
-    /// It dies inside of the next large frame.
+    /// Makes the connection break in the middle of the next large frame.
     pub fn kill_inside(&mut self, ends: Ends, unnoticed_us: u64) {
         self.link(ends).connection.die_inside(unnoticed_us);
     }
 
-    /// Whether a connection waits for a large frame to die in.
+    /// Whether the connection is set to break in the next large frame.
     pub fn waits_to_die(&self, ends: Ends) -> bool {
         self.links
             .get(&ends)
             .is_some_and(|link| link.connection.waits_to_die())
     }
 
-    /// Whether a message that is on its way on this connection gets through now.
+    /// Whether a message in flight on this connection can be delivered now.
     pub fn passes(&mut self, now_us: u64, ends: Ends, connection: u64) -> bool {
         let link = self.link(ends);
         link.cuts == 0 && link.connection.delivers(now_us, connection)
     }
 
-    /// A message of so many bytes leaves.
+    /// Sends a message of `len` bytes.
     pub fn send(&mut self, now_us: u64, ends: Ends, len: u64, world: &Settings) -> Fate {
         let healed = self.healed;
         let link = self.link(ends);
@@ -168,7 +169,7 @@ impl Network {
         Fate::Arrives(first, link.connection.number(), again)
     }
 
-    /// A message has arrived, or was lost on its way.
+    /// Records that a message was delivered or lost in flight.
     pub fn arrived(&mut self, ends: Ends, len: u64) {
         let link = self.link(ends);
         link.bytes = link.bytes.saturating_sub(len);
@@ -176,12 +177,12 @@ impl Network {
 }
 
 impl Link {
-    /// Nothing of the next connection waits for what was sent on the one before.
+    /// Resets the link so that a new connection does not queue behind the old one's data.
     fn begins_anew(&mut self) {
         (self.last_us, self.busy_us) = (0, 0);
     }
 
-    /// When the last byte has left.
+    /// Returns the time at which the last byte has been transmitted.
     fn transmitted(&mut self, now_us: u64, len: u64, world: &Settings, healed: bool) -> u64 {
         if world.link_kib_s == 0 || healed {
             return now_us;

@@ -1,5 +1,6 @@
-//! The operator, as each world has one: names the source until that is taken, and changes who belongs to the
-//! cluster, one step after the other, each tried until it is done or was refused often enough.
+//! Models the operator that every simulation has. The operator configures the source, retrying
+//! until that succeeds, and makes membership changes one at a time, retrying each until it succeeds
+//! or has been refused too often.
 
 use std::collections::VecDeque;
 
@@ -14,54 +15,54 @@ use crate::oracles::OneHistory;
 use crate::schedule::{Change, Settings, address};
 use crate::source::Sources;
 
-/// Requests for the status have this number.
+/// The token of status requests.
 pub const STATUS_TOKEN: u64 = 0;
 
-/// Requests to change the members have numbers from here on, and requests to purge and to hand over
-/// these; the first ones are to name the source.
+/// The first tokens of membership changes, purges and leadership transfers. Lower tokens are for
+/// configuring the source.
 const MEMBERS_TOKENS: u64 = 1 << 32;
 const PURGE_TOKEN: u64 = 1 << 40;
 const HAND_OVER_TOKEN: u64 = 1 << 41;
 
-/// The first request about who can take the source's place.
+/// The first token of failover requests.
 pub const SUCCESSION_TOKEN: u64 = 1 << 42;
 
-/// The request to keep binlog for a time.
+/// The token of the request that sets the retention period.
 pub const RETENTION_TOKEN: u64 = 1 << 43;
 
-/// The requests of a program that reads changes of rows have numbers from here on.
+/// The first token of requests from a row change consumer.
 pub const FIND_TOKENS: u64 = 1 << 44;
 
-/// Those of somebody who has logged in to a node have numbers from here on.
+/// The first token of requests from a DBA logged in to a node.
 pub const DBA_TOKENS: u64 = 1 << 45;
 
-/// Those of an operator who tries all other requests have numbers from here on.
+/// The first token of the operator who exercises all other admin requests.
 pub const ADMIN_TOKENS: u64 = 1 << 46;
 
-/// A step that was refused so often is given up.
+/// A step is abandoned after this many refusals.
 const TRIES_MAX: u32 = 8;
 
-/// What a request was about.
+/// The kind of an admin request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asked {
-    /// To name the source.
+    /// Configure the source.
     Source,
-    /// To change who belongs to the cluster.
+    /// Change the membership.
     Members,
-    /// To purge.
+    /// Purge binlog.
     Purge,
-    /// To hand over.
+    /// Transfer leadership.
     HandOver,
-    /// To say who can take the source's place.
+    /// Configure failover candidates.
     Succession,
-    /// To say for how long binlog is kept.
+    /// Set the retention period.
     Retention,
-    /// To find a transaction.
+    /// Find a transaction.
     Find,
 }
 
 impl Asked {
-    /// What the request with this number was about.
+    /// Returns the kind of the request with this token.
     pub fn of(token: u64) -> Asked {
         match token {
             FIND_TOKENS.. => Asked::Find,
@@ -75,7 +76,7 @@ impl Asked {
     }
 }
 
-/// A request to purge everything before a file, which `nth` tells from others.
+/// Builds a request to purge everything before a file. `nth` makes its token unique.
 pub fn purge(to: String, nth: u64) -> AdminInput {
     AdminInput::Purge {
         token: PURGE_TOKEN + nth,
@@ -83,14 +84,14 @@ pub fn purge(to: String, nth: u64) -> AdminInput {
     }
 }
 
-/// The request that another node lead.
+/// Builds a leadership transfer request.
 pub fn hand_over() -> AdminInput {
     AdminInput::HandOver {
         token: HAND_OVER_TOKEN,
     }
 }
 
-/// How the source is named.
+/// Tracks the operator's attempts to configure the source.
 #[derive(Debug, Default)]
 pub struct Naming {
     done: bool,
@@ -98,19 +99,19 @@ pub struct Naming {
 }
 
 impl Naming {
-    /// Whether it was taken.
+    /// Whether the source has been configured.
     pub fn is_done(&self) -> bool {
         self.done
     }
 
-    /// It is to be named once more.
+    /// Marks the source as needing to be configured again.
     pub fn again(&mut self) {
-        // An answer that is under way is about what was named before.
+        // Any reply still in flight refers to the previous configuration.
         self.tried += 1;
         self.done = false;
     }
 
-    /// The next try: the node that is asked, of so many, and how.
+    /// Returns the next attempt: which of `nodes` nodes to ask, and the request.
     pub fn ask(
         &mut self,
         nodes: usize,
@@ -125,14 +126,15 @@ impl Naming {
         (node, AdminInput::SetSource { token, definition })
     }
 
-    /// A request is answered. Whether it was the last one, and is done.
+    /// Handles a reply. Returns whether it reports success for the latest request.
     pub fn answered(&mut self, token: u64, done: bool) -> bool {
         let is_taken = done && token == self.tried;
         self.done |= is_taken;
         is_taken
     }
 
-    /// Looks which source is followed, and from where: of two requests the earlier one may win.
+    /// Checks which source is configured and where replication starts, because the earlier of two
+    /// requests may win.
     pub fn look(&mut self, status: &Status, sources: &Sources) {
         let named = sources.primary().number.to_string();
         let is_other = status.source.host.as_ref().is_some_and(|is| *is != named);
@@ -148,7 +150,7 @@ impl Naming {
     }
 }
 
-/// The source that clients write to, as nodes are told of it.
+/// Returns the source definition for the current primary.
 fn definition(
     settings: &Settings,
     sources: &Sources,
@@ -158,7 +160,7 @@ fn definition(
         _ if settings.begin_now > 0 => Start::Now,
         0 => Start::Earliest,
         count => {
-            // With what never was in a file of the source, as a node says that it must be.
+            // Include the GTIDs that were never in the source's binlog files, as a node requires.
             let mut set = sources.history(0).prefix(count);
             set.union(sources.primary().given());
             Start::After(set)
@@ -173,7 +175,7 @@ fn definition(
     }
 }
 
-/// How a server is followed, from its first transaction on.
+/// Returns a definition that replicates from a server's first transaction.
 pub fn server(host: String, settings: &Settings) -> SourceDefinition {
     SourceDefinition {
         host,
@@ -187,14 +189,14 @@ pub fn server(host: String, settings: &Settings) -> SourceDefinition {
     }
 }
 
-/// What the operator still wants of the members.
+/// The membership changes that the operator has yet to make.
 #[derive(Debug, Default)]
 pub struct Wishes {
     steps: VecDeque<Vec<MemberChange>>,
     tries: u32,
-    /// Requests so far.
+    /// The number of requests sent.
     asked: u64,
-    /// The request without an answer: at which node, in which of its lives.
+    /// The node and incarnation that the outstanding request was sent to.
     waits: Option<(usize, u64)>,
 }
 
@@ -204,7 +206,7 @@ impl Wishes {
         self.steps.is_empty()
     }
 
-    /// Nothing of it is wanted any more.
+    /// Drops all pending changes.
     pub fn forget(&mut self) {
         *self = Wishes {
             asked: self.asked,
@@ -212,7 +214,7 @@ impl Wishes {
         };
     }
 
-    /// One more step; nodes go from 0.
+    /// Queues one step. Node indexes are zero-based.
     pub fn wish(&mut self, changes: impl Iterator<Item = (Change, usize)>) {
         let step = changes.map(|(change, node)| {
             let id = NodeId(node as u64 + 1);
@@ -228,7 +230,7 @@ impl Wishes {
         self.steps.push_back(step.collect());
     }
 
-    /// The next request, unless a node that `runs` in the same life owes the answer to one.
+    /// Returns the next request, unless one is outstanding at a node incarnation that still `runs`.
     pub fn next(&self, runs: impl Fn(usize, u64) -> bool) -> Option<AdminInput> {
         if self.waits.is_some_and(|(node, life)| runs(node, life)) {
             return None;
@@ -238,13 +240,13 @@ impl Wishes {
         Some(AdminInput::ChangeMembers { token, changes })
     }
 
-    /// The request goes to a node.
+    /// Records that the request was sent to a node.
     pub fn asked(&mut self, node: usize, life: u64) {
         self.asked += 1;
         self.waits = Some((node, life));
     }
 
-    /// A node answers. Whether this was waited for.
+    /// Handles a reply. Returns whether it answers the outstanding request.
     pub fn answered(&mut self, token: u64, done: bool) -> bool {
         if token != MEMBERS_TOKENS + self.asked || self.waits.take().is_none() {
             return false;

@@ -1,4 +1,4 @@
-//! Defects planted into the models' wiring, to show that the oracles bite.
+//! Bugs injected into the simulator's own models, to verify that the oracles detect them.
 
 /// A defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -18,7 +18,6 @@ pub enum Plant {
 }
 
 impl Plant {
-    /// All of them.
     pub const ALL: [Plant; 6] = [
         Plant::WrittenBeforeDurable,
         Plant::AlteredBytes,
@@ -28,7 +27,7 @@ impl Plant {
         Plant::OpenedUnsynced,
     ];
 
-    /// Its name on the command line.
+    /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Plant::WrittenBeforeDurable => "written-before-durable",

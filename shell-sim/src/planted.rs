@@ -1,4 +1,5 @@
-//! The core's planted defects: after how many seeds each is caught, and by what.
+//! Measures how many seeds it takes to catch each of the core's injected bugs, and which oracle
+//! catches it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -10,32 +11,32 @@ use crate::run::{Failure, FailureKind, run};
 use crate::schedule::Schedule;
 use crate::trace::Print;
 
-/// The first seeds of three ranges, so that one lucky seed says little.
+/// The first seeds of three ranges. Using three limits the effect of one lucky seed.
 const RANGES: [u64; 3] = [0, 1_000_000, 2_000_000];
 
-/// A defect for all threads of the process.
+/// The bug that is injected on all threads of the process.
 static EVERYWHERE: OnceLock<Bug> = OnceLock::new();
 
-/// Plants a defect for all runs from now on, once in a process.
+/// Injects a bug into all later runs. May be called once per process.
 pub fn plant_everywhere(bug: Option<Bug>) {
     if let Some(bug) = bug {
         EVERYWHERE.set(bug).expect("it is said once");
     }
 }
 
-/// The defect that is planted for all runs.
+/// Returns the bug that is injected into all runs.
 pub fn planted_everywhere() -> Option<Bug> {
     EVERYWHERE.get().copied()
 }
 
-/// Plants it on this thread.
+/// Enables the process-wide bug on this thread.
 pub(crate) fn plant_here() {
     if let Some(bug) = planted_everywhere() {
         plant(Some(bug));
     }
 }
 
-/// The defect of this name.
+/// Looks up a bug by name.
 pub fn bug(name: &str) -> Result<Bug, String> {
     let found = Bug::ALL.iter().find(|bug| bug.name() == name);
     found.copied().ok_or_else(|| {
@@ -44,20 +45,22 @@ pub fn bug(name: &str) -> Result<Bug, String> {
     })
 }
 
-/// How a defect shows.
+/// How an injected bug was detected.
 #[derive(Debug, Serialize)]
 pub struct Finding {
-    /// The defect.
+    /// The name of the bug.
     pub name: &'static str,
-    /// What caught it, in the range with the median number of seeds; None: nothing in some range.
+    /// The oracle that caught it in the range with the median seed count. `None` if some range did
+    /// not catch it.
     pub oracle: Option<String>,
-    /// Seeds until then, the median of three ranges.
+    /// The number of seeds until detection, as the median of three ranges.
     pub seeds: Option<u64>,
-    /// The seeds that showed it, and what caught it there.
+    /// The seeds that exposed it, each with the oracle that caught it.
     pub caught: Vec<(u64, String)>,
 }
 
-/// Looks for all of these defects, on so many threads. `told` hears of each as it is done.
+/// Searches for each of these bugs on `jobs` threads. Calls `told` with each result as it
+/// completes.
 pub fn search(
     bugs: &[Bug],
     seeds_max: u64,
@@ -85,7 +88,7 @@ pub fn search(
     found.into_iter().map(|(_, finding)| finding).collect()
 }
 
-/// What catches a defect in a run of this schedule.
+/// Returns the oracle that catches a bug in a run of this schedule.
 pub fn caught(bug: Bug, schedule: &Schedule) -> Option<String> {
     plant(Some(bug));
     let failure = run(schedule, None, Print::Nothing).failure;
@@ -114,7 +117,7 @@ fn search_for(bug: Bug, seeds_max: u64) -> Finding {
     }
 }
 
-/// Seeds until a run fails, that seed, and what failed.
+/// Returns the number of seeds until a run fails, the failing seed, and the oracle.
 fn first_caught(first: u64, seeds_max: u64) -> Option<(u64, u64, String)> {
     (first..first + seeds_max).find_map(|seed| {
         let failure = run(&Schedule::generate(seed, None), None, Print::Nothing).failure?;
@@ -122,7 +125,7 @@ fn first_caught(first: u64, seeds_max: u64) -> Option<(u64, u64, String)> {
     })
 }
 
-/// What noticed a failure.
+/// Returns the name of the check that detected a failure.
 fn oracle(failure: &Failure) -> String {
     match failure.kind {
         FailureKind::Correctness => {

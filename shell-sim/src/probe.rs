@@ -1,4 +1,4 @@
-//! Probes count rare situations, so that it shows which of them a set of seeds has reached.
+//! Probes count rare situations, to show which of them a set of seeds covers.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -7,8 +7,8 @@ use kingbus_core::api::finding::Kind;
 
 use crate::schedule::{Harm, Structure};
 
-/// Situations that the seeds of `ci/test` reach, each at least once. One that they reach no more says
-/// that the simulator has become weaker.
+/// Situations that the seeds of `ci/test` must each reach at least once. A probe that is no longer
+/// hit means that the simulator has lost coverage.
 pub const EXPECTED: [&str; 197] = [
     "account_of_the_log_used",
     "acknowledged_before_it_was_applied",
@@ -209,7 +209,7 @@ pub const EXPECTED: [&str; 197] = [
     "write_waits_for_space",
 ];
 
-/// Situations that some seed or scenario reaches, and the seeds of `ci/test` need not.
+/// Situations that some seed or scenario reaches, but that the seeds of `ci/test` need not.
 const RARER: [&str; 13] = [
     "applied_first_at_a_start",
     "chunk_void",
@@ -226,7 +226,7 @@ const RARER: [&str; 13] = [
     "replica_told_of_a_loss",
 ];
 
-/// All names. Each finding of a node counts under its own.
+/// Returns all probe names. Each alert kind is also a probe.
 pub fn known() -> impl Iterator<Item = &'static str> {
     expected().chain(RARER).chain(Kind::ALL.map(Kind::name))
 }
@@ -237,51 +237,51 @@ fn expected() -> impl Iterator<Item = &'static str> {
         .chain(ATLAS.iter().flatten().map(String::as_str))
 }
 
-/// The atlas: each harm is expected in each structure, too.
+/// The fault matrix: each kind of corruption is also expected in each structure.
 static ATLAS: LazyLock<[[String; Harm::ALL.len()]; Structure::ALL.len()]> = LazyLock::new(|| {
     Structure::ALL
         .map(|(_, name)| Harm::ALL.map(|harm| format!("atlas_{name}_{harm}").replace('-', "_")))
 });
 
-/// The name of one of its cells.
+/// Returns the probe name of one cell of the fault matrix.
 pub fn cell(structure: Structure, harm: Harm) -> &'static str {
     &ATLAS[structure as usize][harm as usize]
 }
 
-/// Whether there is a situation of this name.
+/// Whether a probe with this name exists.
 pub fn is_known(name: &str) -> bool {
     known().any(|known| known == name)
 }
 
-/// Counts by name.
+/// Hit counts by probe name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Probes(BTreeMap<&'static str, u64>);
 
 impl Probes {
-    /// The situation of this name came up.
+    /// Counts a hit.
     pub fn hit(&mut self, name: &'static str) {
         *self.0.entry(name).or_default() += 1;
     }
 
-    /// The same, if `is`.
+    /// Counts a hit if `is` is true.
     pub fn hit_if(&mut self, is: bool, name: &'static str) {
         if is {
             self.hit(name);
         }
     }
 
-    /// How often it came up.
+    /// Returns a probe's hit count.
     pub fn count(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }
 
-    /// What was expected and never came up.
+    /// Returns the expected probes that were never hit.
     pub fn missed(&self) -> Vec<&'static str> {
         let missed = expected().filter(|name| self.count(name) == 0);
         missed.collect()
     }
 
-    /// All counts, by name.
+    /// Returns all counts, sorted by name.
     pub fn list(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         self.0.iter().map(|(name, count)| (*name, *count))
     }
@@ -305,7 +305,7 @@ mod tests {
         assert!(RARER.is_sorted_by(|one, next| one < next));
     }
 
-    /// The names in a call that counts, which begins behind its `hit`.
+    /// Extracts the probe names from the source text that follows a `hit`.
     fn names(call: &str) -> Vec<&str> {
         let open = call.find('(').expect("a call");
         let mut depth = 0;
@@ -315,7 +315,7 @@ mod tests {
         });
         let inside = &call[open + 1..open + end.expect("it ends")];
         let texts: Vec<&str> = inside.split('"').skip(1).step_by(2).collect();
-        // What is chosen by is told from the names by its length.
+        // In a `match`, probe names are distinguished from patterns by their underscores.
         let chosen = inside.contains("=>");
         let is_name = |text: &&str| !chosen || text.contains('_');
         texts.into_iter().filter(is_name).collect()

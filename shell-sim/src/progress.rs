@@ -1,17 +1,17 @@
-//! How far many runs have come: a bar on a terminal, a line now and then elsewhere.
+//! Shows the progress of a batch of runs: as a bar on a terminal, otherwise as periodic lines.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Characters of the bar.
+/// The width of the bar in characters.
 const BAR: usize = 30;
 
-/// Between two pictures on a terminal, and between two lines elsewhere.
+/// The update intervals on a terminal and elsewhere.
 const PICTURE: Duration = Duration::from_millis(200);
 const LINE: Duration = Duration::from_secs(10);
 
-/// Runs that are under way.
+/// The progress of a batch of runs.
 pub struct Progress {
     total: u64,
     terminal: bool,
@@ -26,7 +26,7 @@ struct State {
 }
 
 impl Progress {
-    /// So many runs begin.
+    /// Starts tracking `total` runs.
     pub fn new(total: u64) -> Progress {
         let now = Instant::now();
         Progress {
@@ -41,7 +41,7 @@ impl Progress {
         }
     }
 
-    /// One more is done.
+    /// Counts a finished run.
     pub fn done(&self, failed: bool) {
         let mut state = self.state.lock().expect("nobody panics with it");
         state.done += 1;
@@ -53,14 +53,14 @@ impl Progress {
         state.shown = Instant::now();
         let seconds = self.begun.elapsed().as_secs_f64();
         let text = text(self.terminal, self.total, &state, seconds);
-        // Nobody looks; the runs go on.
+        // Ignore write errors, so that the runs continue.
         let _ = match self.terminal {
             true => write!(stderr(), "\r\x1b[K{text}"),
             false => writeln!(stderr(), "{text}"),
         };
     }
 
-    /// Makes room for something else on the terminal.
+    /// Clears the bar so that other output can be printed.
     pub fn clear(&self) {
         if self.terminal {
             let _ = write!(stderr(), "\r\x1b[K");

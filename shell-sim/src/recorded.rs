@@ -1,4 +1,4 @@
-//! `replay --recorded`: does again what a node in production did.
+//! Implements `replay --recorded`, which replays a recording of a production node.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,38 +9,38 @@ use kingbus_core::node::recording::{Difference, Part, Reading, Replay};
 
 use crate::run::{self, FailureKind};
 
-/// What a replay came to.
+/// The result of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Version of the program that recorded.
+    /// The version of the binary that made the recording.
     pub program: String,
-    /// Inputs that were told.
+    /// The number of inputs replayed.
     pub inputs: u64,
-    /// Of these, ticks.
+    /// The number of those inputs that were ticks.
     pub ticks: u64,
-    /// The state of the node after them.
+    /// The fingerprint of the node's final state.
     pub state: u64,
     /// How the recording ends.
     pub end: End,
-    /// Where the replay parts from the recording, if it does.
+    /// The point at which the replay diverges from the recording, if it does.
     pub difference: Option<Difference>,
-    /// The words of the node's panic, if it had one.
+    /// The node's panic message, if it panicked.
     pub panic: Option<String>,
 }
 
 /// How a recording ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// In good order, with the state.
+    /// Cleanly, with the final state.
     Whole,
-    /// Behind a frame: the recording was stopped, or the process killed.
+    /// After a complete frame, because the recording was stopped or the process was killed.
     Cut,
-    /// Inside of the frame at this offset: the process was killed.
+    /// In the middle of the frame at this offset, because the process was killed.
     Torn(u64),
 }
 
 impl Report {
-    /// The program's exit code.
+    /// Returns the process exit code.
     pub fn exit_code(&self) -> u8 {
         match (&self.panic, &self.difference) {
             (Some(_), _) => FailureKind::Crash.exit_code(),
@@ -81,7 +81,7 @@ impl std::fmt::Display for Report {
     }
 }
 
-/// Replays the recording in this file. Error: it is not one, or is damaged.
+/// Replays the recording in a file. Fails if the file is not a recording or is corrupt.
 pub fn replay_file(path: &Path) -> Result<Report, String> {
     let named = |text: String| format!("{}: {text}", path.display());
     let file = File::open(path).map_err(|error| named(error.to_string()))?;

@@ -1,4 +1,5 @@
-//! A model replica: connects to any node that serves, asks for what it lacks, checks what it gets.
+//! Models a replica that connects to any serving node, requests the transactions that it is
+//! missing, and verifies what it receives.
 
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::base::types::{Coordinate, ReplicaId};
@@ -10,23 +11,22 @@ use crate::rng::Rng;
 use crate::schedule::Settings;
 use crate::source::Source;
 
-/// Transactions that a bad backup lacks at most.
+/// The maximum number of transactions missing from a bad backup.
 const LOST_MAX: u64 = 3;
 
-/// A replica.
+/// A simulated replica.
 #[derive(Debug)]
 pub struct Replica {
-    /// Its number, from 1.
+    /// Its one-based number.
     pub number: u64,
-    /// What it has.
+    /// The transactions that it has.
     pub have: Have,
-    /// Its connection.
     pub conn: Option<Conn>,
     /// The node it tries next.
     pub next_node: usize,
-    /// Connections so far.
+    /// The number of connections so far.
     pub conns: u64,
-    /// Added to the time it takes to read a piece.
+    /// Extra time that it takes to read each piece of the stream.
     pub slow_us: u64,
     pub(crate) rng: Rng,
 }
@@ -36,32 +36,33 @@ pub struct Replica {
 pub struct Conn {
     /// Its number among this replica's connections.
     pub number: u64,
-    /// The node, from 0.
+    /// The zero-based node index.
     pub node: usize,
-    /// The node's start that it belongs to.
+    /// The incarnation of the node.
     pub life: u64,
-    /// The node's number for it.
+    /// The node's ID for this connection.
     pub id: ReplicaId,
-    /// What came in.
+    /// Verifies the received events.
     pub stream: ReplicaStream,
-    /// When something came last.
+    /// When data last arrived.
     pub heard_us: u64,
-    /// When the last byte under way arrives.
+    /// When the last byte in flight arrives.
     pub arrives_us: u64,
-    /// Bytes that the node has sent and was not told to have left.
+    /// Bytes that the node has sent and that have not been reported to it as drained.
     pub outstanding: u64,
-    /// Up to where it has everything; only a semi-synchronous one says so.
+    /// The position up to which it has everything. Tracked only for a semi-sync replica.
     pub has: Option<Coordinate>,
-    /// What it told the node of that.
+    /// The position that it last acknowledged to the node.
     pub told: Option<Coordinate>,
-    /// The conversation, where all its bytes are played.
+    /// The protocol client, if the connection is simulated byte by byte.
     pub client: Option<Box<Client>>,
-    /// Whether a transaction has come since the node asked for an acknowledgement.
+    /// Whether a transaction has arrived since the node last requested an acknowledgement.
     pub is_unasked: bool,
 }
 
 impl Conn {
-    /// Says all that comes before a dump. The node's session must make this request of it.
+    /// Logs in and starts the dump. Checks that the node's session derives exactly `request` from
+    /// it.
     pub fn ask(&mut self, request: &DumpRequest, semi_sync: bool) -> Result<(), String> {
         let Some(client) = &mut self.client else {
             return Ok(());
@@ -75,7 +76,7 @@ impl Conn {
         }
     }
 
-    /// Bytes arrive. Returns the transactions that they complete.
+    /// Processes received bytes. Returns the transactions that they complete.
     pub fn read(
         &mut self,
         bytes: &[u8],
@@ -100,7 +101,7 @@ impl Conn {
             self.stream
                 .feed(&event, history, have, &mut |at| got.push(at))?;
             let ends = got.len() > before;
-            // Of transactions in a row, only the last one has to ask.
+            // Of consecutive transactions, only the last has to request an acknowledgement.
             if !ends && (asks || self.is_unasked && !self.stream.inside()) {
                 return Err(clients_are_understood(
                     "the wrong event asks for an acknowledgement".to_owned(),
@@ -118,7 +119,8 @@ impl Conn {
 }
 
 impl Replica {
-    /// A replica that has all the store will never have, and something more with `replica_holes`.
+    /// Creates a replica that has everything from before the store's start, plus scattered later
+    /// transactions if `replica_holes` is set.
     pub fn new(seed: u64, number: u64, world: &Settings, source: &Source) -> Replica {
         let mut replica = Replica {
             number,
@@ -137,14 +139,14 @@ impl Replica {
             }
         }
         if world.replica_holes % 2 == 1 {
-            // Transactions of its own, as a replica has that is written to.
+            // Errant transactions, as on a replica that accepts writes.
             let Gtid { tsid, gno } = replica.own();
             replica.have.executed.add_range(tsid, gno, 5);
         }
         replica
     }
 
-    /// The first transaction that it made itself, if it made any.
+    /// Returns the GTID that its first errant transaction has, or would have.
     pub fn own(&self) -> Gtid {
         Gtid {
             tsid: Tsid::untagged(Uuid([self.number as u8; 16])),
@@ -152,7 +154,8 @@ impl Replica {
         }
     }
 
-    /// It has all that the source has now, from a backup; or from an old one just what it was refused for.
+    /// Restores the replica from a backup: either a current one with everything that the source
+    /// has, or an old one with just the GTIDs that it was refused for.
     pub fn set_up(&mut self, source: &Source, purged: &GtidSet) {
         self.have.executed.union(match self.rng.chance(500_000) {
             true => source.executed(),
@@ -160,7 +163,8 @@ impl Replica {
         });
     }
 
-    /// It has nothing but what the store will never have; or nothing at all, and will be refused.
+    /// Resets the replica to only the transactions from before the store's start, or to an empty
+    /// set, for which it will be refused.
     pub fn forget(&mut self, world: &Settings, source: &Source) {
         self.have = Have::default();
         if self.rng.chance(200_000) {
@@ -169,7 +173,7 @@ impl Replica {
         self.have.executed = source.prefix(world.begin_after as usize);
     }
 
-    /// It has all that it had but some transactions from long ago.
+    /// Removes a few old transactions from the replica's executed set.
     pub fn lose(&mut self, source: &Source) {
         let mut executed = std::mem::take(&mut self.have).executed;
         let made = source.transactions();
@@ -190,17 +194,17 @@ impl Replica {
         self.number % 2 == 1
     }
 
-    /// What nodes call it.
+    /// Returns the client name that nodes report for it.
     pub fn client(&self) -> String {
         format!("replica {}", self.number)
     }
 
-    /// Whether it wants checksums in events that are made up for it.
+    /// Whether it requests checksums in artificial events.
     pub fn checksum(&self) -> bool {
         self.number != 3
     }
 
-    /// What it asks for.
+    /// Builds its dump request.
     pub fn request(&self, world: &Settings) -> DumpRequest {
         DumpRequest {
             executed: self.have.executed.clone(),
@@ -218,12 +222,12 @@ impl Replica {
         }
     }
 
-    /// How long bytes to or from it are under way.
+    /// Returns a random one-way network latency.
     pub fn way_us(&mut self, world: &Settings) -> u64 {
         self.rng.range(20, world.client_us_max.max(20))
     }
 
-    /// How long it takes to read a piece.
+    /// Returns the time that it takes to read one piece of the stream.
     pub fn drain_us(&mut self, world: &Settings) -> u64 {
         self.slow_us + self.rng.range(1, world.drain_us_max.max(1))
     }

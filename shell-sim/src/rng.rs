@@ -1,9 +1,10 @@
-//! Keyed randomness: a draw depends on the seed, the name of who draws, and how often it drew.
+//! Keyed random numbers: each value depends only on the seed, the component's name and the number
+//! of earlier draws by that component.
 //!
-//! There is no shared stream of random numbers, so taking one fault out of a schedule leaves the
-//! draws of everybody else as they were.
+//! There is no shared stream, so removing one fault from a schedule does not change the values that
+//! other components draw.
 
-/// A stream of draws of one component.
+/// The random number stream of one component.
 #[derive(Clone, Debug)]
 pub struct Rng {
     key: u64,
@@ -11,7 +12,7 @@ pub struct Rng {
 }
 
 impl Rng {
-    /// The stream of component `name`, number `number`, under `seed`.
+    /// Creates the stream for instance `number` of component `name`.
     pub fn new(seed: u64, name: &str, number: u64) -> Rng {
         let mut key = mix(seed);
         for byte in name.bytes() {
@@ -23,7 +24,7 @@ impl Rng {
         }
     }
 
-    /// The stream of something that this component makes.
+    /// Derives an independent child stream.
     pub fn fork(&mut self) -> Rng {
         Rng {
             key: self.draw(),
@@ -31,7 +32,7 @@ impl Rng {
         }
     }
 
-    /// The next draw.
+    /// Returns the next random value.
     pub fn draw(&mut self) -> u64 {
         self.counter += 1;
         mix(self
@@ -39,23 +40,24 @@ impl Rng {
             .wrapping_add(self.counter.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
     }
 
-    /// A number below `bound`; 0 when the bound is 0.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         let draw = self.draw();
         if bound == 0 { 0 } else { draw % bound }
     }
 
-    /// A number from `first` to `last`, both included.
+    /// Returns a number in `first..=last`.
     pub fn range(&mut self, first: u64, last: u64) -> u64 {
         first + self.below(last.saturating_sub(first) + 1)
     }
 
-    /// True so many times in a million.
+    /// Returns true with a probability of `ppm` parts per million.
     pub fn chance(&mut self, ppm: u64) -> bool {
         self.below(1_000_000) < ppm
     }
 
-    /// A place in `weights`, as likely as its weight; 0 when all are 0.
+    /// Picks an index with a probability proportional to its weight. Returns 0 if all weights are
+    /// 0.
     pub fn weighted(&mut self, weights: &[u64]) -> usize {
         let mut at = self.below(weights.iter().sum());
         for (place, weight) in weights.iter().enumerate() {
@@ -67,13 +69,13 @@ impl Rng {
         0
     }
 
-    /// One of these.
+    /// Picks a random element.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
         &of[self.below(of.len() as u64) as usize]
     }
 }
 
-/// The finisher of splitmix64.
+/// The splitmix64 finalizer.
 pub fn mix(x: u64) -> u64 {
     let x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,4 @@
-//! One run: a schedule from its beginning to its end.
+//! Runs one schedule to completion and reports the outcome.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,14 +10,14 @@ use crate::schedule::Schedule;
 use crate::trace::{Print, Trace};
 use crate::world::{Progress, World};
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The hash of the event log.
     pub hash: u64,
-    /// Events of the run.
+    /// The number of simulated events.
     pub steps: u64,
-    /// Rare situations.
+    /// Hit counts of rare situations.
     pub probes: Probes,
     /// Why it failed, if it did.
     pub failure: Option<Failure>,
@@ -26,17 +26,15 @@ pub struct Outcome {
 /// A failed run.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// In which way.
     pub kind: FailureKind,
-    /// What was found.
+    /// A description of the failure.
     pub text: String,
-    /// The last notes of the event log.
+    /// The last lines of the event log.
     pub story: Vec<String>,
 }
 
 impl Failure {
-    /// Whether both are the same defect, as far as that shows: the same oracle, the same place of a
-    /// panic, the same probe.
+    /// Whether two failures appear to be the same bug: the same oracle, panic location or probe.
     pub fn is_like(&self, other: &Failure) -> bool {
         self.kind == other.kind && self.what() == other.what()
     }
@@ -51,21 +49,21 @@ impl Failure {
     }
 }
 
-/// Ways to fail, each with an exit code of its own.
+/// The kinds of failure, each with its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailureKind {
     /// A node panicked.
     Crash,
-    /// The healed world did not bring everything everywhere in time.
+    /// The cluster did not converge in time after healing.
     Liveness,
-    /// An oracle found a property broken.
+    /// An oracle detected a violation.
     Correctness,
     /// A probe that the schedule expects was never hit, or one that it excludes was.
     Expectation,
 }
 
 impl FailureKind {
-    /// The program's exit code.
+    /// Returns the process exit code.
     pub fn exit_code(self) -> u8 {
         match self {
             FailureKind::Crash => 10,
@@ -83,7 +81,7 @@ thread_local! {
 static QUIET: Once = Once::new();
 static SPEAKS: Mutex<()> = Mutex::new(());
 
-/// Panics on this program's threads are kept for the report instead of being printed.
+/// Installs a panic hook that captures panics during a run for the report instead of printing them.
 fn keep_panics() {
     QUIET.call_once(|| {
         let usual = std::panic::take_hook();
@@ -103,7 +101,7 @@ thread_local! {
     static RUNNING: RefCell<bool> = const { RefCell::new(false) };
 }
 
-/// Does something in which a node may panic. Error: its words.
+/// Runs `act` and catches any panic. Returns the panic message as the error.
 pub(crate) fn guarded<T>(act: impl FnOnce() -> T) -> Result<T, String> {
     keep_panics();
     #[cfg(feature = "planted")]
@@ -118,7 +116,7 @@ pub(crate) fn guarded<T>(act: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// Plays a schedule; its event log is printed as `print` says.
+/// Runs a schedule. `print` selects how much of the event log is printed.
 pub fn run(schedule: &Schedule, plant: Option<Plant>, print: Print) -> Outcome {
     let trace = Trace::new(print);
     let mut world = None;

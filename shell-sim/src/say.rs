@@ -1,4 +1,4 @@
-//! What the programs print. A reader that goes away, as `head` does, ends the printing and nothing else.
+//! Prints to standard output. A closed pipe, as with `head`, stops the output but not the run.
 
 use std::fmt::Display;
 use std::io::{Write, stdout};
@@ -8,8 +8,8 @@ pub fn say(line: impl Display) {
     put(format_args!("{line}\n"));
 }
 
-/// Prints a text that brings its own ends of lines.
+/// Prints text without appending a newline.
 pub fn put(text: impl Display) {
-    // Nobody reads it any more; the run goes on, for its exit code.
+    // Ignore a closed pipe, so that the run still produces its exit code.
     let _ = write!(stdout().lock(), "{text}");
 }

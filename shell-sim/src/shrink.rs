@@ -1,18 +1,18 @@
-//! Makes a failing schedule small: leaves out faults, then nodes, then load, as long as it fails in
-//! the same way.
+//! Minimizes a failing schedule by removing faults, then nodes, then load, as long as it still
+//! fails in the same way.
 //!
-//! Randomness is keyed, so what is left out changes nothing else; what is left is what the failure
-//! needs.
+//! Randomness is keyed, so removing one part does not affect the others. What remains is what the
+//! failure needs.
 
 use crate::plant::Plant;
 use crate::run::{Failure, FailureKind, run};
 use crate::schedule::{Fault, Schedule, Settings, What};
 use crate::trace::Print;
 
-/// Runs that one shrinking makes at most.
+/// The maximum number of runs for one minimization.
 const RUNS_MAX: u64 = 3_000;
 
-/// Settings that are load: the less of them, the less happens.
+/// The settings that control load. Lower values mean less activity.
 const LOAD: [&str; 9] = [
     "replicas",
     "clients",
@@ -25,18 +25,18 @@ const LOAD: [&str; 9] = [
     "faults_ms",
 ];
 
-/// What shrinking came to.
+/// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     /// The smallest schedule found.
     pub schedule: Schedule,
     /// How it fails.
     pub failure: Failure,
-    /// Runs made.
+    /// The number of runs used.
     pub runs: u64,
 }
 
-/// Makes a schedule smaller until nothing more can go. None: it does not fail.
+/// Shrinks a schedule until nothing more can be removed. Returns `None` if it does not fail.
 pub fn shrink(schedule: &Schedule, plant: Option<Plant>) -> Option<Shrunk> {
     let failure = run(schedule, plant, Print::Nothing).failure?;
     let mut shrinking = Shrinking {
@@ -68,7 +68,7 @@ pub fn shrink(schedule: &Schedule, plant: Option<Plant>) -> Option<Shrunk> {
     Some(shrunk)
 }
 
-/// The failure on one line, without what a schedule's text has a meaning for.
+/// Formats a failure as a one-line title, without characters that are special in a schedule file.
 fn title(failure: &Failure) -> String {
     let line = failure.text.lines().next().unwrap_or_default();
     let text = format!("{:?}, {line}", failure.kind);
@@ -99,7 +99,7 @@ impl Shrinking {
         }
     }
 
-    /// Leaves out half of the faults, a quarter, and so on, at last one by one.
+    /// Tries to remove faults in groups, halving the group size down to one.
     fn faults(&mut self) {
         let mut count = self.best.schedule.faults.len();
         while count > 0 {
@@ -128,7 +128,7 @@ impl Shrinking {
         }
     }
 
-    /// Brings settings back to what is usual, all at once and then one by one.
+    /// Resets settings to their defaults, first all at once and then one by one.
     fn settings(&mut self) {
         let usual = Settings::default();
         let less = Schedule {
@@ -146,7 +146,7 @@ impl Shrinking {
         }
     }
 
-    /// Brings what is load to nothing, or halves it for as long as that goes.
+    /// Reduces each load setting to its minimum, or halves it while the failure persists.
     fn load(&mut self) {
         for name in LOAD {
             let least = u64::from(name == "transaction_bytes_max");
@@ -175,14 +175,14 @@ impl Shrinking {
         }
         let mut less = self.best.schedule.clone();
         less.settings.set(name, value);
-        // What refers to the source's history cannot reach beyond it.
+        // Settings that refer to the source's history must not exceed its length.
         let history = less.settings.history;
         less.settings.begin_after = less.settings.begin_after.min(history);
         less.settings.replica_holes = less.settings.replica_holes.min(history);
         self.attempt(less)
     }
 
-    /// Shortens what lasts, and makes ordered transactions smaller.
+    /// Shortens fault durations and shrinks scheduled transactions.
     fn durations(&mut self) {
         for number in 0..self.best.schedule.faults.len() {
             while let Some(fault) = shorter(&self.best.schedule.faults[number]) {
@@ -196,7 +196,7 @@ impl Shrinking {
     }
 }
 
-/// The same fault with less of it; None: there is no less.
+/// Returns a smaller version of a fault, or `None` if it is already minimal.
 fn shorter(fault: &Fault) -> Option<Fault> {
     let mut less = fault.clone();
     match &mut less.what {

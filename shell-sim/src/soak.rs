@@ -1,4 +1,4 @@
-//! Many seeds.
+//! Runs many seeds in parallel and summarizes the results.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,32 +16,33 @@ use crate::run::{Failure, FailureKind, Outcome, run};
 use crate::schedule::Schedule;
 use crate::trace::Print;
 
-/// Failures kept in full.
+/// The maximum number of failures kept in full.
 const FAILURES_MAX: usize = 50;
 
-/// A seed takes milliseconds, seldom seconds. One that takes more processor time than this never ends.
+/// A seed takes milliseconds, rarely seconds. One that uses more CPU time than this is considered
+/// hung.
 const ENDLESS: Duration = Duration::from_secs(120);
 
-/// What many runs came to.
+/// The combined results of many runs.
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// Runs.
+    /// The number of runs.
     pub seeds: u64,
-    /// Events of all of them.
+    /// The total number of simulated events.
     pub steps: u64,
-    /// How long it took.
+    /// Elapsed wall-clock time.
     pub seconds: f64,
-    /// Processor time of all threads.
+    /// CPU time of all threads.
     pub cpu_seconds: f64,
-    /// Failed runs.
+    /// The number of failed runs.
     pub failed: u64,
-    /// The first that were found, by seed.
+    /// The first failures found, sorted by seed.
     pub failures: Vec<(u64, Failure)>,
-    /// Rare situations.
+    /// Hit counts of rare situations.
     pub probes: Probes,
 }
 
-/// The summary for programs.
+/// The machine-readable summary.
 #[derive(Debug, Serialize)]
 pub struct Report {
     seeds: u64,
@@ -61,13 +62,13 @@ struct ReportedFailure {
 }
 
 impl Summary {
-    /// The exit code: that of the worst failure.
+    /// Returns the exit code of the most severe failure.
     pub fn exit_code(&self) -> u8 {
         let worst = self.failures.iter().map(|(_, failure)| failure.kind).max();
         worst.map_or(0, FailureKind::exit_code)
     }
 
-    /// For programs.
+    /// Returns the machine-readable summary.
     pub fn report(&self) -> Report {
         let failures = self.failures.iter().map(|(seed, failure)| ReportedFailure {
             seed: *seed,
@@ -90,7 +91,8 @@ impl Summary {
     }
 }
 
-/// Runs seeds on so many threads. `told` hears of each as it is done, and how it failed.
+/// Runs seeds on `jobs` threads. Calls `told` for each finished seed, with its failure if it had
+/// one.
 pub fn soak(
     seeds: Range<u64>,
     nodes: Option<u64>,
@@ -99,18 +101,18 @@ pub fn soak(
     told: impl FnMut(u64, Option<&Failure>),
 ) -> Summary {
     let play = move |seed| twice_now_and_then(seed, nodes, plant);
-    // By the wall clock, a seed would also be late on a machine that sleeps or has other work.
+    // Use CPU time. By the wall clock a seed would also time out on a suspended or busy machine.
     let clock = || Duration::from_secs_f64(cpu_seconds() / jobs.max(1) as f64);
     soak_with(play, seeds, jobs, (clock, ENDLESS), told)
 }
 
-/// What a thread says.
+/// A message from a worker thread.
 enum Said {
     Begins(u64),
     Done(u64, Box<Outcome>),
 }
 
-/// Threads that never end are left behind, and others take their places.
+/// Runs the seeds, abandoning and replacing any thread that hangs.
 fn soak_with(
     play: impl Fn(u64) -> Outcome + Copy + Send + 'static,
     seeds: Range<u64>,
@@ -126,7 +128,7 @@ fn soak_with(
         thread::spawn(move || {
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
-                // Nobody listens when everything is told.
+                // The receiver is dropped once all results are reported.
                 if seed >= end || sender.send(Said::Begins(seed)).is_err() {
                     return;
                 }
@@ -145,7 +147,7 @@ fn soak_with(
                 told(seed, outcome.failure.as_ref());
                 summary.add(seed, *outcome);
             }
-            // It came to an end after all.
+            // A seed that was declared hung finished after all.
             Ok(Said::Done(..)) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => unreachable!("this thread can send, too"),
         }
@@ -180,13 +182,13 @@ fn without_end(after: Duration) -> Outcome {
     }
 }
 
-/// Processor time of this process so far.
+/// Returns the CPU time that this process has used.
 fn cpu_seconds() -> f64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// Plays a seed. Some are played twice, and must come out alike.
+/// Runs a seed. Every 20th seed is run twice to check determinism.
 fn twice_now_and_then(seed: u64, nodes: Option<u64>, plant: Option<Plant>) -> Outcome {
     let schedule = Schedule::generate(seed, nodes);
     let mut outcome = run(&schedule, plant, Print::Nothing);

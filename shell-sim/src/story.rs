@@ -1,25 +1,25 @@
-//! What happened, told short: what decides is a line, what goes on all the time is counted.
+//! Summarizes the event log: significant events get a line each, and routine ones are counted.
 
 use std::fmt;
 
 use crate::trace::{Note, line};
 
-/// Turns notes into lines of a story.
+/// Turns trace events into summary lines.
 #[derive(Debug, Default)]
 pub struct Teller {
     meanwhile: Meanwhile,
 }
 
-/// A line of a story.
+/// A line of the summary.
 #[derive(Clone, Debug)]
 pub enum Told {
-    /// Something that decides, and when.
+    /// A significant event and its time.
     Event(u64, Note),
-    /// What went on between two such things.
+    /// The routine activity between two significant events.
     Meanwhile(Meanwhile),
 }
 
-/// Counts of what goes on all the time.
+/// Counts of routine events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meanwhile {
     committed: u64,
@@ -34,7 +34,7 @@ pub struct Meanwhile {
 }
 
 impl Teller {
-    /// Takes the next note: the lines it makes.
+    /// Processes a trace event. Returns the summary lines that it produces.
     pub fn tell(&mut self, at_us: u64, note: &Note) -> Option<(Option<Meanwhile>, Told)> {
         if self.meanwhile.counts(note) {
             return None;
@@ -44,14 +44,14 @@ impl Teller {
         Some((some, Told::Event(at_us, note.clone())))
     }
 
-    /// What went on since the last line.
+    /// Returns the routine activity since the last line.
     pub fn rest(&self) -> Option<Meanwhile> {
         (self.meanwhile != Meanwhile::default()).then(|| self.meanwhile.clone())
     }
 }
 
 impl Meanwhile {
-    /// Counts a note; false if it is a line of its own.
+    /// Counts a routine event. Returns false if the event needs its own line.
     fn counts(&mut self, note: &Note) -> bool {
         match note {
             Note::Sent { lost, .. } => {

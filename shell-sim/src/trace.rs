@@ -1,4 +1,4 @@
-//! The event log of a run: what happened, as text for people and as one hash for comparing runs.
+//! Records the event log of a run, as readable text and as a single hash for comparing runs.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -8,19 +8,19 @@ use std::io::Write;
 use crate::rng::mix;
 use crate::story::{Teller, Told};
 
-/// Lines kept for the story of a failure.
+/// The number of summary lines kept for a failure report.
 const STORY_LINES_MAX: usize = 40;
 
-/// Notes kept for its last moments.
+/// The number of final events kept in full.
 const TAIL_MAX: usize = 20;
 
-/// Something that happened. Nodes and replicas go by their number from 1.
+/// An entry in the event log. Node and replica numbers are one-based.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub enum Note {
-    /// A fault begins, an armed one strikes, or one is over.
+    /// A fault started, was triggered or ended.
     Fault(String),
-    /// A node came up with what was recovered.
+    /// A node started with its recovered state.
     Started {
         node: u64,
         term: u64,
@@ -28,21 +28,21 @@ pub enum Note {
         last: u64,
         cut_bytes: u64,
     },
-    /// A node died; so many of its unsynced writes were lost or torn.
+    /// A node crashed, and `lost` of its unsynced writes were lost or torn.
     Crashed { node: u64, writes: u64, lost: u64 },
-    /// A node does not trust its disk any more.
+    /// A node declared its disk corrupt.
     Damaged { node: u64, text: String },
-    /// A node speaks as the leader of a term for the first time.
+    /// A node sent its first message as leader of a term.
     Leads { node: u64, term: u64 },
-    /// A node answers the operator who wants something purged.
+    /// A node answered a purge request.
     Purge { node: u64, done: bool },
-    /// A node answers the operator who wants another one to lead.
+    /// A node answered a leadership transfer request.
     HandOver { node: u64, done: bool },
-    /// A snapshot takes the place of a node's log.
+    /// A snapshot replaced a node's log.
     Restored { node: u64, index: u64 },
-    /// A node deletes its segments before one.
+    /// A node deleted the segments before `before`.
     Deleted { node: u64, before: u64 },
-    /// A message between nodes left, or was lost.
+    /// A message between nodes was sent or lost.
     Sent {
         from: u64,
         to: u64,
@@ -64,9 +64,9 @@ pub enum Note {
         len: u64,
         sync: bool,
     },
-    /// `fdatasync` came back.
+    /// An `fdatasync` completed.
     Synced { node: u64, seq: u64 },
-    /// An entry took effect on a node.
+    /// A node applied an entry.
     Applied {
         node: u64,
         index: u64,
@@ -74,19 +74,19 @@ pub enum Note {
         crc: u32,
         void: bool,
     },
-    /// A node serves replicas from now on, or no more.
+    /// A node started or stopped serving replicas.
     Serving { node: u64, yes: bool },
     /// The source committed a transaction.
     Committed { transaction: u64, len: u64 },
-    /// The source's clients were told that all before this transaction are safe.
+    /// The source acknowledged all transactions before this one to its clients.
     Acknowledged { before: u64 },
-    /// The source came or went.
+    /// The source came up or went down.
     Source { up: bool },
     /// A node connects to the source.
     Connect { node: u64, epoch: u64 },
-    /// A node asks the source for a dump; it begins with this transaction.
+    /// A node requested a dump from the source, starting with transaction `from`.
     Dump { node: u64, epoch: u64, from: u64 },
-    /// A node gets a chunk.
+    /// A node received a chunk.
     Chunk {
         node: u64,
         epoch: u64,
@@ -95,17 +95,17 @@ pub enum Note {
     },
     /// A node's connection to the source ended.
     Disconnect { node: u64, epoch: u64 },
-    /// A node says why it does not read from its source.
+    /// A node reported why it does not replicate from its source.
     SourceRefused { node: u64, why: String },
-    /// The operator was answered.
+    /// A node answered an operator's request.
     Operator { node: u64, done: bool },
-    /// A change of the members took effect for the first time.
+    /// The first node applied a membership change.
     Members { index: u64, text: String },
-    /// A replica begins a dump.
+    /// A replica started a dump.
     ReplicaDump { replica: u64, node: u64 },
-    /// Bytes for a replica left a node.
+    /// A node sent bytes to a replica.
     ReplicaSent { replica: u64, len: u64, crc: u32 },
-    /// A replica has this transaction now.
+    /// A replica received a transaction.
     ReplicaGot { replica: u64, transaction: u64 },
     /// A replica's connection ended.
     ReplicaLost {
@@ -113,7 +113,7 @@ pub enum Note {
         node: u64,
         why: &'static str,
     },
-    /// What a node says of itself.
+    /// A node reported its status.
     Status {
         node: u64,
         leader: bool,
@@ -123,7 +123,7 @@ pub enum Note {
     },
     /// All faults are over.
     Healed,
-    /// Everything is everywhere.
+    /// The cluster has converged.
     Complete,
 }
 
@@ -278,13 +278,13 @@ impl fmt::Display for Note {
     }
 }
 
-/// What of an event log is printed as it comes.
+/// Selects what is printed from the event log during a run.
 pub enum Print {
     /// Nothing.
     Nothing,
-    /// Every note.
+    /// Every event.
     Full(Box<dyn Write + Send>),
-    /// The [story](crate::story).
+    /// The summary of significant events.
     Story(Box<dyn Write + Send>),
 }
 
@@ -299,7 +299,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// A log that is printed too.
+    /// Creates an event log that prints as `print` specifies.
     pub fn new(print: Print) -> Trace {
         Trace {
             hash: Fold(0),
@@ -311,12 +311,12 @@ impl Trace {
         }
     }
 
-    /// Adds what happened at `now_us`.
+    /// Records an event at `now_us`.
     pub fn note(&mut self, now_us: u64, note: Note) {
         self.count += 1;
         (now_us, &note).hash(&mut self.hash);
         if let Print::Full(out) = &mut self.print {
-            // A reader that went away does not change the run.
+            // A closed pipe must not affect the run.
             let _ = writeln!(out, "{}", line(now_us, &note));
         }
         if let Some((meanwhile, event)) = self.teller.tell(now_us, &note) {
@@ -341,17 +341,17 @@ impl Trace {
         self.story.push_back(told);
     }
 
-    /// The hash of everything so far.
+    /// Returns the hash of all events so far.
     pub fn hash(&self) -> u64 {
         self.hash.finish()
     }
 
-    /// Number of notes so far.
+    /// Returns the number of events so far.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// The last lines of the story, and the last notes in full.
+    /// Returns the last summary lines, followed by the last events in full.
     pub fn story(&self) -> Vec<String> {
         let rest = self.teller.rest().map(Told::Meanwhile);
         let story = self.story.iter().chain(&rest).map(Told::to_string);
@@ -361,13 +361,14 @@ impl Trace {
     }
 }
 
-/// A checksum that tells pieces apart in the event log: of their first bytes.
+/// Returns a short checksum of the first bytes and the length, to distinguish payloads in the event
+/// log.
 pub fn mark(bytes: &[u8]) -> u32 {
     const BYTES_MAX: usize = 512;
     crc32c::crc32c(&bytes[..bytes.len().min(BYTES_MAX)]) ^ bytes.len() as u32
 }
 
-/// A note with its time in milliseconds.
+/// Formats an event with its time in milliseconds.
 pub(crate) fn line(now_us: u64, note: &Note) -> String {
     let (ms, us) = (now_us / 1_000, now_us % 1_000);
     format!("{ms:>7}.{us:03} {note}")

@@ -1,4 +1,4 @@
-//! The program as others use it: in a pipe, and for its numbers.
+//! Tests that the simulator's command line works in a pipe and writes its JSON report.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};

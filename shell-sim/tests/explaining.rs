@@ -1,4 +1,4 @@
-//! What a person is told of a run.
+//! Tests the human-readable output of a run.
 
 use std::process::Command;
 

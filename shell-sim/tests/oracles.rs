@@ -1,13 +1,13 @@
-//! A violation leads to its oracle: each is in the file of its name, and told of in
-//! `docs/internals/simulator.md`.
+//! Tests that a violation can be traced to its oracle: each oracle is in the file of the same name
+//! and is documented in `docs/internals/simulator.md`.
 
 use std::fs;
 use std::path::Path;
 
-/// What several oracles go by, and what holds them together.
+/// The modules that hold shared state or dispatch events and are not oracles.
 const NO_ORACLES: [&str; 5] = ["mod", "all", "configurations", "logs", "record"];
 
-/// Names and texts of the files with oracles.
+/// Returns the name and source text of each oracle file.
 fn oracles() -> Vec<(String, String)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracles");
     let files = fs::read_dir(folder).expect("the folder is there");

@@ -1,4 +1,4 @@
-//! The oracles bite: each defect planted into the models is caught, and by the right oracle.
+//! Tests that each bug injected into the models is caught, and by the right oracle.
 
 use kingbus_sim::plant::Plant;
 use kingbus_sim::run::{FailureKind, run};
@@ -7,7 +7,7 @@ use kingbus_sim::trace::Print;
 
 const SEEDS_MAX: u64 = 60;
 
-/// Shows a defect that few seeds show.
+/// A scenario that exposes a bug that few seeds do.
 const KILLED_THEN_POWER: &str = include_str!("../../scenarios/killed-process-then-power.txt");
 
 fn caught_by(plant: Plant) -> &'static [&'static str] {

@@ -1,5 +1,6 @@
-//! Each of the core's planted defects is still caught: by what `planted_core.tsv` names for it, a scenario
-//! or a seed, or by another seed. How many seeds each takes is for `ci/planted` to say.
+//! Tests that each of the core's injected bugs is still caught, either by the scenario or seed that
+//! `planted_core.tsv` lists for it or by another seed. `ci/planted` measures how many seeds each
+//! takes.
 
 use std::fs;
 use std::path::Path;
@@ -12,11 +13,11 @@ use kingbus_sim::trace::Print;
 
 const TABLE: &str = include_str!("planted_core.tsv");
 
-/// Seeds that are tried where what the table names does not catch a defect any more: as many as a defect
-/// may take. The table is to be mended then, for trying takes long.
+/// The number of seeds to try when the listed seed or scenario no longer catches a bug. This is the
+/// most that any bug may take. The search is slow, so update the table when it happens.
 const SEEDS_MAX: u64 = 2_000;
 
-/// What a line names: a seed, or a scenario.
+/// Returns the schedule for a seed or scenario name in the table.
 fn schedule(by: &str) -> Schedule {
     if let Ok(seed) = by.parse() {
         return Schedule::generate(seed, None);

@@ -1,4 +1,4 @@
-//! A set of seeds that reaches too little is told so.
+//! Tests that a soak fails when its seeds miss an expected probe.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! What a node was told can be told again, and makes of it the same node.
+//! Tests that replaying a node's recorded inputs reproduces its state.
 
 use bytes::Bytes;
 use kingbus_sim::recorded::{End, Report, replay};
@@ -54,7 +54,7 @@ fn a_torn_recording_is_replayed_up_to_its_end() {
 
 #[test]
 fn a_replay_that_parts_is_a_failure() {
-    // Other inputs between the same states: the recording of one life with the head of another.
+    // Combine the header of one incarnation's recording with the inputs of another.
     let files = recordings(Schedule::generate(3, Some(3)));
     let head =
         |file: &[u8]| 32 + u32::from_le_bytes([file[16], file[17], file[18], file[19]]) as usize;

@@ -1,4 +1,4 @@
-//! Schedules that mean nothing are refused when they are read, with the line and what was meant.
+//! Tests that invalid schedules are rejected when parsed, with the line number and a suggestion.
 
 use kingbus_sim::schedule::Schedule;
 

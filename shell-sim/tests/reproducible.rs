@@ -1,4 +1,4 @@
-//! Promise 9: a run depends on its seed alone.
+//! Tests promise 9: a run depends only on its seed.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Ring 2: the shell that is shipped, in a model of the operating system.
+//! Tests the production shell on a simulated operating system.
 
 use std::cell::RefCell;
 use std::io::IoSlice;
@@ -37,7 +37,8 @@ fn everything_gets_everywhere_where_nothing_fails() {
     }
 }
 
-/// Plays the seeds; each of these must have happened, so many times.
+/// Runs the plans and checks that each text in `happened` occurs at least that many times in the
+/// traces.
 #[track_caller]
 fn soak(plans: impl Iterator<Item = Plan>, happened: &[(&str, usize)]) {
     let mut lines = Vec::new();
@@ -118,7 +119,7 @@ fn nodes_that_need_not_wait_for_a_dead_archive_are_caught() {
     assert_eq!(found, [None, Some("archive_and_nodes_have_everything")]);
 }
 
-/// The oracles see what they are for: disks that say too early that they are done.
+/// The oracles must catch disks that acknowledge writes before they are durable.
 #[test]
 fn disks_that_lie_are_caught() {
     let lies = |seed| {
@@ -127,7 +128,8 @@ fn disks_that_lie_are_caught() {
         play(plan).violation
     };
     let found: Vec<_> = (0..12).filter_map(lies).map(|found| found.oracle).collect();
-    // Where the source does not ask to be told, the node finds out: later records rely on it.
+    // Without semi-sync the node itself detects the loss, because later records depend on the lost
+    // ones.
     for oracle in [
         "no_acknowledged_transaction_is_lost",
         "no_damage_is_seen_where_there_is_none",
@@ -158,8 +160,8 @@ fn two_processes_with_one_seed_tell_the_same() {
     }
 }
 
-/// The segments that a machine has after its death, where a process died before with what it wrote not
-/// durable. `opened`: by another process, in between.
+/// Returns the segments that survive a machine crash after a process died with unsynced writes.
+/// With `opened`, another process opens the log in between.
 fn left(opened: bool) -> Vec<Vec<u8>> {
     let folder = tempfile::tempdir().expect("a folder for the index");
     let data = folder.path().to_owned();
@@ -203,6 +205,6 @@ fn left(opened: bool) -> Vec<Vec<u8>> {
 #[test]
 fn what_a_killed_process_wrote_is_durable_once_its_log_is_opened() {
     assert_eq!(left(true), [b"not a log", b"not a log"]);
-    // So the machine does lose what nobody made durable.
+    // Confirm that the machine does lose unsynced writes.
     assert_ne!(left(false), [b"not a log", b"not a log"]);
 }

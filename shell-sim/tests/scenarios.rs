@@ -1,4 +1,4 @@
-//! The hand-written schedules under `scenarios/` come out as they say.
+//! Tests that the schedules under `scenarios/` meet their expectations.
 
 use std::fs;
 use std::path::Path;

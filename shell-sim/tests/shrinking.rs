@@ -1,4 +1,4 @@
-//! A failing schedule becomes small, and its text fails in the same way.
+//! Tests that a failing schedule shrinks, and that its text form fails in the same way.
 
 use std::fs;
 use std::process::Command;
@@ -11,7 +11,7 @@ use kingbus_sim::trace::Print;
 
 const SEEDS_MAX: u64 = 60;
 
-/// A seed that shows the defect, with more than one fault to leave out.
+/// Returns a schedule that exposes the bug and has several faults to remove.
 fn failing(plant: Plant) -> Schedule {
     let fails = |schedule: &Schedule| run(schedule, Some(plant), Print::Nothing).failure.is_some();
     (0..SEEDS_MAX)

@@ -1,5 +1,6 @@
-//! Writes the man pages, and the completions for bash, zsh and fish, where programs look for them below a
-//! folder such as `/usr/share`. Not a part of `kingbus`, which has no use for them when it runs.
+//! Generates the man pages and the bash, zsh and fish completions in their standard locations under
+//! a directory such as `/usr/share`. Kept out of the `kingbus` binary, which does not need them at
+//! run time.
 
 use std::path::PathBuf;
 use std::{env, fs, io};

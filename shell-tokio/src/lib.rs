@@ -1,15 +1,16 @@
-//! kingbus in production: sockets, disks, HTTP and command line around the machines of `kingbus-core`.
+//! The production shell of kingbus: sockets, disks, HTTP and the command line around the state
+//! machines of `kingbus-core`.
 //!
 //! ```text
-//! source.rs ──chunks──▶ driver.rs (Node) ──Effect::Disk──▶ disk/ (segments, index)
-//!                        ▲    │    ▲ └────Effect::Peer──▶ peers/
-//! admin/ ───requests─────┘    │    └──frames───────────── peers/
-//!                             └──Effect::Replica──▶ replicas/ ──bytes──▶ clients
+//! source ────chunks───▶ driver (Node) ─────Effect::Disk──▶ disk (segments, index)
+//!                        ▲    │    ▲ └────Effect::Peer──▶ peers
+//! admin ────requests─────┘    │    └──frames───────────── peers
+//!                             └──Effect::Replica──▶ replicas ──bytes──▶ clients
 //! ```
 //!
-//! One thread drives the node and never waits for anything but its inputs, among them the sockets of the
-//! source and of other nodes; others own the segment files and the index; the sockets of clients live on a
-//! tokio runtime. What comes from the operating system comes through [`os`], which a simulation replaces.
+//! One thread drives the node and waits only for its inputs, including the source and peer sockets.
+//! Other threads own the segment files and the index. Client sockets run on a tokio runtime. All
+//! operating system access goes through [`os`], which the simulation replaces.
 
 mod archive;
 pub mod cli;

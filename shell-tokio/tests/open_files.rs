@@ -1,4 +1,5 @@
-//! The index while no file can be opened. The limit holds for a whole process, so this test has its own.
+//! Tests the index while the process is out of file descriptors. The limit is process-wide, so this
+//! test has its own binary.
 
 use std::thread;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const SHORTAGE: Duration = Duration::from_millis(100);
 
-/// Begins the work during a shortage of files.
+/// Starts `work` during a temporary shortage of file descriptors.
 fn without_files<T>(work: impl FnOnce() -> T) -> T {
     let before = getrlimit(Resource::Nofile);
     let none = Rlimit {

@@ -1,4 +1,4 @@
-//! A source with a backlog, made once and kept in the cache.
+//! Provides a source with a binlog backlog, which is generated once and cached.
 
 use std::fs::{self, File};
 use std::thread;
@@ -8,22 +8,22 @@ use mysql::prelude::Queryable;
 use crate::mysqld::{self, Server};
 use crate::scratch::cache;
 
-/// Bytes of binlog that a one-row transaction of [`Size::Small`] has, about.
+/// Approximate binlog size of a one-row transaction of [`Size::Small`].
 const SMALL_BYTES: u64 = 500;
-/// Column bytes of a transaction of [`Size::Large`].
+/// Size of the column data in a transaction of [`Size::Large`].
 const LARGE_BYTES: u64 = 1_000_000;
-/// The cache is not to grow by more than the backlog; many readers come. With 256 that are behind, MySQL can
-/// fill the memory that the kernel has for TCP: then some get nothing for longer than the minute after which
-/// it gives them up.
+/// Server flags that keep the cache from growing beyond the backlog, and allow many readers. With
+/// 256 lagging readers, MySQL can exhaust the kernel's TCP memory, and some readers then receive
+/// nothing for longer than its default write timeout of one minute.
 const FLAGS: &[&str] = &[
     "--innodb-redo-log-capacity=32M",
     "--max-connections=400",
     "--net-write-timeout=600",
 ];
-/// Connections that fill a backlog.
+/// Number of connections that fill a backlog.
 const WRITERS: u64 = 2;
 
-/// The size of its transactions.
+/// The size of a backlog's transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Size {
     /// One row, about 500 bytes of binlog.
@@ -33,7 +33,7 @@ pub enum Size {
 }
 
 impl Size {
-    /// A word for it.
+    /// Returns the display name.
     pub fn name(self) -> &'static str {
         match self {
             Size::Small => "small",
@@ -42,16 +42,16 @@ impl Size {
     }
 }
 
-/// The running source. No other process uses its folder meanwhile.
+/// A running source with a backlog. No other process uses its directory in the meantime.
 #[derive(Debug)]
 pub struct Backlog {
-    /// The server, to be read from only.
+    /// The server, which must not be written to.
     pub source: Server,
     _lock: File,
 }
 
 impl Backlog {
-    /// Transactions it has.
+    /// Returns the number of transactions.
     pub fn transactions(&self) -> u64 {
         let executed = self.source.executed();
         let last = executed
@@ -61,14 +61,14 @@ impl Backlog {
         last.unwrap_or_else(|| panic!("one interval expected: {executed}"))
     }
 
-    /// Bytes that so many of them have, or a little less: each start of the source adds some that are of no
-    /// transaction.
+    /// Returns the size of this many transactions, slightly underestimated because each start of
+    /// the source adds bytes that belong to no transaction.
     pub fn bytes_of(&self, transactions: u64) -> u64 {
         self.source.binlog_bytes() * transactions / (self.transactions() + 1)
     }
 }
 
-/// A source with about `bytes` of binlog; made when it is not in the cache.
+/// Starts a source with about `bytes` of binlog, generating it if it is not cached.
 pub fn source(size: Size, bytes: u64) -> Backlog {
     let name = format!("{}-{}-{}mib", mysqld::version(), size.name(), bytes >> 20);
     let folder = cache().join("backlogs").join(name);

@@ -1,4 +1,4 @@
-//! What a server or a node gives to `mysqlbinlog`, compared event by event.
+//! Fetches binlog from a server or a node with `mysqlbinlog`, and compares it event by event.
 
 use std::fs::{self, File};
 use std::io::{BufReader, Read};
@@ -8,24 +8,23 @@ use std::process::Command;
 use crate::mysqld::REPL;
 use crate::programs;
 
-/// First bytes of a binlog file.
+/// The magic number of a binlog file.
 const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
-/// Bytes of an event's header.
+/// Size of an event header.
 const HEADER_LEN: usize = 19;
 /// STOP, ROTATE, FORMAT_DESCRIPTION, heartbeats and PREVIOUS_GTIDS: not part of any transaction.
 const CONTROL: [u8; 6] = [3, 4, 15, 27, 35, 41];
 /// GTID and GTID_TAGGED.
 const GTIDS: [u8; 2] = [33, 42];
 
-/// Fetches all that a server on 127.0.0.1 has, into files in `folder`, which are named like the
-/// server's.
+/// Fetches all binlog from a server on 127.0.0.1 into `folder`, keeping the server's file names.
 pub fn fetch(port: u16, first_file: &str, folder: &Path) {
     if let Err(errors) = try_fetch(port, first_file, folder) {
         panic!("mysqlbinlog from port {port}: {errors}");
     }
 }
 
-/// Like [`fetch`]; the errors that `mysqlbinlog` prints.
+/// Like [`fetch`], but returns the errors that `mysqlbinlog` prints.
 pub fn try_fetch(port: u16, first_file: &str, folder: &Path) -> Result<(), String> {
     try_fetch_with(port, first_file, folder, &[])
 }
@@ -67,7 +66,7 @@ pub fn try_fetch_with(
     }
 }
 
-/// Reads the events of binlog files one after the other, those of transactions only.
+/// Iterates over the events of binlog files, skipping those that are not part of a transaction.
 #[derive(Debug)]
 pub struct Events {
     files: std::vec::IntoIter<PathBuf>,
@@ -77,24 +76,23 @@ pub struct Events {
 /// One event, header and checksum included.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Event {
-    /// All its bytes.
     pub bytes: Vec<u8>,
 }
 
 impl Event {
-    /// Its type code.
+    /// Returns the event's type code.
     pub fn kind(&self) -> u8 {
         self.bytes[4]
     }
 
-    /// Whether it begins a transaction.
+    /// Whether the event starts a transaction.
     pub fn is_gtid(&self) -> bool {
         GTIDS.contains(&self.kind())
     }
 }
 
 impl Events {
-    /// Those of all binlog files in a folder, in the order of their names.
+    /// Reads all binlog files in a directory, in order of name.
     pub fn of_folder(folder: &Path) -> Events {
         let mut files: Vec<PathBuf> = fs::read_dir(folder)
             .unwrap_or_else(|e| panic!("cannot read {}: {e}", folder.display()))
@@ -157,11 +155,11 @@ impl Iterator for Events {
     }
 }
 
-/// Shows that two folders of binlog files hold the same transactions, byte for byte and in the same
-/// order; their number.
+/// Asserts that two directories of binlog files contain the same transactions, byte for byte and in
+/// the same order. Returns the number of transactions.
 ///
 /// # Panics
-/// At the first event that differs, naming its place.
+/// At the first event that differs, reporting its position.
 pub fn assert_same(wanted: &Path, found: &Path) -> u64 {
     let mut transactions = 0;
     let mut events = 0_u64;

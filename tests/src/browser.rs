@@ -1,11 +1,11 @@
-//! A real browser, without a window.
+//! Renders pages in a real headless browser.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::programs;
 
-/// A page of this machine after some seconds, as the browser has it then; `profile` is an empty folder.
+/// Returns the DOM of a local page after a few seconds. `profile` must be an empty directory.
 pub fn page(profile: &Path, port: u16, behind: &str) -> String {
     let mut browser = Command::new(programs::browser());
     browser.args([

@@ -1,4 +1,4 @@
-//! Real replicas: setting them up, waiting for them, comparing them with their source.
+//! Sets up real replicas, waits for them, and compares them with their source.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,8 @@ use crate::mysqld::{REPL, Server};
 use crate::scratch::Scratch;
 use crate::{binlog, wait};
 
-/// Makes a replica follow the first of `ports` on 127.0.0.1 and, where there are more, fail over
-/// between all of them by MySQL's own means.
+/// Points a replica at the first of `ports` on 127.0.0.1. If there are several, it uses MySQL's
+/// asynchronous connection failover across all of them.
 pub fn follow(replica: &Server, ports: &[u16]) {
     let several = ports.len() > 1;
     let change = format!(
@@ -25,7 +25,7 @@ pub fn follow(replica: &Server, ports: &[u16]) {
     replica.run(&["SET GLOBAL replica_net_timeout = 2", &change]);
     if several {
         for port in ports {
-            // The same weight for all, or a node that comes back pulls every replica over.
+            // Use equal weights, or a node that comes back would attract every replica.
             let add = format!(
                 "SELECT asynchronous_connection_failover_add_source('', '127.0.0.1', {port}, '', 50)"
             );
@@ -35,13 +35,13 @@ pub fn follow(replica: &Server, ports: &[u16]) {
     replica.run(&["START REPLICA"]);
 }
 
-/// Sends a replica to another node, keeping its list.
+/// Points a replica at another node, keeping its failover list.
 pub fn move_to(replica: &Server, port: u16) {
     let change = format!("CHANGE REPLICATION SOURCE TO SOURCE_PORT={port}");
     replica.run(&["STOP REPLICA IO_THREAD", &change, "START REPLICA IO_THREAD"]);
 }
 
-/// One value of `SHOW REPLICA STATUS`.
+/// Returns one column of `SHOW REPLICA STATUS`.
 pub fn replica_status(replica: &Server, column: &str) -> String {
     let row: Option<Row> = replica.row("SHOW REPLICA STATUS");
     let row = row.expect("a replica");
@@ -55,7 +55,7 @@ pub fn replica_status(replica: &Server, column: &str) -> String {
         .unwrap_or_default()
 }
 
-/// The port that a replica reads from, once it is connected.
+/// Returns the port that a replica is reading from, once it is connected.
 pub fn connected_port(replica: &Server) -> Option<u16> {
     if replica_status(replica, "Replica_IO_Running") != "Yes" {
         return None;
@@ -63,10 +63,10 @@ pub fn connected_port(replica: &Server) -> Option<u16> {
     replica_status(replica, "Source_Port").parse().ok()
 }
 
-/// Waits until the replica has all that the source has now.
+/// Waits until the replica has executed everything that the source has now.
 ///
 /// # Panics
-/// When that does not come, or replication has stopped with an error.
+/// On a timeout, or if replication has stopped with an error.
 pub fn wait_same_executed(source: &Server, replica: &Server, bound: Duration) {
     let wanted = source.executed();
     let start = Instant::now();
@@ -77,7 +77,7 @@ pub fn wait_same_executed(source: &Server, replica: &Server, bound: Duration) {
         }
         for column in ["Last_SQL_Error", "Last_IO_Error"] {
             let error = replica_status(replica, column);
-            // The IO thread tells here of tries that it goes on with.
+            // The I/O thread also reports errors that it is still retrying.
             let goes_on = replica_status(replica, "Replica_IO_Running") != "No";
             assert!(
                 error.is_empty() || (column == "Last_IO_Error" && goes_on),
@@ -94,7 +94,8 @@ pub fn wait_same_executed(source: &Server, replica: &Server, bound: Duration) {
     }
 }
 
-/// Shows that source and replica have the same executed set, the same tables, and the same in them.
+/// Asserts that source and replica have the same executed set, the same tables and the same table
+/// contents.
 pub fn assert_same_data(source: &Server, replica: &Server) {
     assert_eq!(
         source.executed(),
@@ -123,8 +124,8 @@ fn checksums(server: &Server) -> Vec<(String, Option<u64>)> {
     server.rows(&format!("CHECKSUM TABLE {}", tables.join(", ")))
 }
 
-/// Shows that `mysqlbinlog` gets the same transactions from every node as from the source; their
-/// number.
+/// Asserts that `mysqlbinlog` gets the same transactions from every node as from the source.
+/// Returns the number of transactions.
 pub fn assert_same_events(scratch: &Scratch, source: &Server, cluster: &Cluster) -> u64 {
     let first: Option<(String, u64, String)> = source.row("SHOW BINARY LOGS");
     let first = first.expect("a source has a binlog").0;
@@ -141,12 +142,12 @@ pub fn assert_same_events(scratch: &Scratch, source: &Server, cluster: &Cluster)
     transactions
 }
 
-/// Waits until a row is there, by a query that counts; how long that took since `start`.
+/// Waits until a `COUNT` query finds a row, and returns the time since `start`.
 pub fn wait_row(server: &Server, count: &str, start: Instant, bound: Duration) -> Duration {
     use mysql::prelude::Queryable;
     let mut conn = server.connect();
     wait::until(count, bound, || {
-        // The table may not have arrived either.
+        // The table may not have been replicated yet either.
         let found: Option<u64> = conn.query_first(count).ok()?;
         (found? > 0).then(|| start.elapsed())
     })

@@ -1,4 +1,4 @@
-//! A reader's connection, which may be compressed, or encrypted.
+//! Wraps a reader's connection, with optional compression or TLS.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -9,10 +9,10 @@ use kingbus_core::protocol::packet::PACKET_BYTES_MAX;
 
 use crate::encrypted::Encrypted;
 
-/// Room for one read of the socket.
+/// Buffer size for one socket read.
 const READ_BYTES: usize = 256 * 1024;
 
-/// The connection.
+/// A connection that is plain, compressed or encrypted.
 #[derive(Debug)]
 pub(crate) struct Wire {
     stream: TcpStream,
@@ -23,9 +23,9 @@ pub(crate) struct Wire {
 #[derive(Debug)]
 struct Packed {
     method: Method,
-    /// Room, and what of it is filled.
+    /// The socket read buffer.
     read: Vec<u8>,
-    /// What came, and what was in it.
+    /// The compressed input and its decompressed content.
     input: BytesMut,
     plain: BytesMut,
 }
@@ -39,7 +39,7 @@ impl Wire {
         }
     }
 
-    /// From now on, in both directions.
+    /// Enables compression in both directions.
     pub(crate) fn compress(&mut self, method: Method) {
         self.packed = Some(Packed {
             method,
@@ -49,13 +49,13 @@ impl Wire {
         });
     }
 
-    /// From now on, in both directions. It cannot be compressed, too.
+    /// Enables TLS in both directions. It cannot be combined with compression.
     pub(crate) fn encrypt(&mut self) {
         let stream = self.stream.try_clone().expect("another handle");
         self.encrypted = Some(Box::new(Encrypted::new(stream)));
     }
 
-    /// What encrypts it, if it is encrypted.
+    /// Returns the TLS layer, if the connection is encrypted.
     pub(crate) fn encrypted(&mut self) -> Option<&mut Encrypted> {
         self.encrypted.as_deref_mut()
     }
@@ -86,7 +86,7 @@ impl Read for Wire {
 }
 
 impl Write for Wire {
-    /// Takes whole commands.
+    /// Each write must be a whole command.
     fn write(&mut self, packets: &[u8]) -> io::Result<usize> {
         if let Some(encrypted) = &mut self.encrypted {
             return encrypted.write(packets);

@@ -1,4 +1,5 @@
-//! Debezium's engine on a source, to compare with. `debezium` of `ci/prepare` gets it.
+//! Runs Debezium's engine against a source, for comparison. The `debezium` step of `ci/prepare`
+//! installs it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +9,7 @@ use serde_json::Value;
 use crate::mysqld::Server;
 use crate::scratch::{Scratch, cache, copy_folder};
 
-/// An engine that has taken its snapshot. Each run begins behind that.
+/// An engine that has taken its snapshot. Each run starts after that snapshot.
 #[derive(Debug)]
 pub struct Debezium {
     port: u16,
@@ -16,7 +17,7 @@ pub struct Debezium {
 }
 
 impl Debezium {
-    /// Of a source without rows.
+    /// Takes the snapshot of a source that has no rows yet.
     pub fn prepare(scratch: &Scratch, source: &Server) -> Debezium {
         source.run(&[
             "CREATE DATABASE snapshot_",
@@ -30,12 +31,13 @@ impl Debezium {
         engine
     }
 
-    /// The next so many changes, without schemas.
+    /// Returns the next `rows` changes, without schemas.
     pub fn lines(&self, rows: usize) -> Vec<Value> {
         self.run(&self.copy(), rows, "print")
     }
 
-    /// Seconds and processor seconds for so many changes, with its defaults.
+    /// Returns the elapsed seconds and CPU seconds for `rows` changes, with Debezium's default
+    /// settings.
     pub fn measure(&self, rows: usize) -> [f64; 2] {
         serde_json::from_value(self.run(&self.copy(), rows, "measure").remove(0))
             .expect("two numbers")

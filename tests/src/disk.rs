@@ -1,11 +1,11 @@
-//! A node's files, seen from outside: what a fault does to them.
+//! Inspects a node's files from outside, and injects faults into them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The node's segment files, oldest first.
+/// Returns the node's segment files, oldest first.
 pub fn segments(data: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     collect(data, &mut |path, _| {
@@ -18,7 +18,7 @@ pub fn segments(data: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The folder of the index: the one with volumes.
+/// Returns the index directory, which contains the volumes.
 pub fn index(data: &Path) -> PathBuf {
     let mut found = None;
     collect(data, &mut |path, is_index| {
@@ -41,7 +41,7 @@ fn collect(folder: &Path, each: &mut dyn FnMut(&Path, bool)) {
     }
 }
 
-/// One past the last byte of a file that is not zero: segments are preallocated.
+/// Returns the offset after a segment's last nonzero byte. Segments are preallocated.
 pub fn used_bytes(segment: &Path) -> u64 {
     let mut file = File::open(segment).expect("a segment");
     let mut at = file.seek(SeekFrom::End(0)).expect("a length");
@@ -60,7 +60,8 @@ pub fn used_bytes(segment: &Path) -> u64 {
     0
 }
 
-/// Puts behind the last record what a write leaves that a loss of power cut short: a part of a header.
+/// Appends a partial header after the last record, as a write torn by a power failure would leave
+/// it.
 pub fn leave_torn_record(segment: &Path) {
     let end = used_bytes(segment).next_multiple_of(8);
     let file = OpenOptions::new()
@@ -68,7 +69,7 @@ pub fn leave_torn_record(segment: &Path) {
         .write(true)
         .open(segment)
         .expect("a segment");
-    // Behind the segment's header there is always a record.
+    // There is always a record after the segment's header.
     let mut header = [0; 40];
     file.read_exact_at(&mut header, 64)
         .expect("a record's header");
@@ -76,7 +77,7 @@ pub fn leave_torn_record(segment: &Path) {
         .expect("a write into the segment");
 }
 
-/// Flips one bit; the place.
+/// Flips one bit at offset `at`.
 pub fn flip_bit(segment: &Path, at: u64) {
     let file = OpenOptions::new()
         .read(true)
@@ -90,7 +91,7 @@ pub fn flip_bit(segment: &Path, at: u64) {
         .expect("a write into the segment");
 }
 
-/// Fills the file system that `file` is on, until so many bytes are left.
+/// Fills the file system that contains `file` until only `left` bytes are free.
 pub fn fill(file: &Path, left: u64) {
     let mut ballast = File::create(file).expect("a file of ballast");
     for len in [1 << 20, 4096] {

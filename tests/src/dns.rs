@@ -1,11 +1,12 @@
-//! A real name server on this machine, which asks no other one.
+//! Runs a real local DNS server that does not forward queries.
 
 use std::process::Command;
 
 use crate::process::Process;
 use crate::scratch::Scratch;
 
-/// Starts dnsmasq at a port, with SRV records of one name: a port of `localhost` and its priority for each.
+/// Starts dnsmasq on a port, with SRV records for one name. Each record is a port on `localhost`
+/// and its priority.
 pub fn serve(scratch: &Scratch, port: u16, name: &str, records: &[(u16, u16)]) -> Process {
     let mut command = Command::new("/usr/sbin/dnsmasq");
     command.args([

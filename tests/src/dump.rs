@@ -1,4 +1,5 @@
-//! A reader that takes a dump as fast as it comes, and looks at no more than the events' headers.
+//! Implements a binlog reader that consumes a dump as fast as it arrives and parses only the event
+//! headers.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,13 +16,13 @@ use socket2::SockRef;
 use crate::compressed::Wire;
 use crate::mysqld::REPL;
 
-/// Room for one read of the socket.
+/// Buffer size for one socket read.
 const READ_BYTES: usize = 256 * 1024;
-/// The kernel's room for what comes to a narrow reader.
+/// Socket receive buffer size for a narrow reader.
 const NARROW_BYTES: usize = 64 * 1024;
-/// Packet header and status byte, in front of each event.
+/// Size of the packet header and status byte before each event.
 const FRAME_BYTES: usize = HEADER_LEN + 1;
-/// A source that says nothing for so long has failed.
+/// Read timeout.
 const SILENCE: Duration = Duration::from_secs(300);
 
 /// LONG_PASSWORD, LONG_FLAG, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION, PLUGIN_AUTH.
@@ -30,7 +31,7 @@ const COMPRESS: u32 = 1 << 5;
 const SSL: u32 = 1 << 11;
 const ZSTD_COMPRESSION_ALGORITHM: u32 = 1 << 26;
 const UTF8MB4: u8 = 45;
-/// A response ends there when encryption is to begin.
+/// Size of the SSL request, which is a truncated handshake response.
 const SSL_REQUEST_BYTES: usize = 32;
 const COM_QUERY: u8 = 3;
 const COM_BINLOG_DUMP: u8 = 0x12;
@@ -41,19 +42,19 @@ const COM_BINLOG_DUMP_GTID: u8 = 0x1e;
 pub struct Dump {
     stream: Wire,
     buffer: Vec<u8>,
-    /// What of the buffer is filled and was not looked at.
+    /// The part of the buffer that is filled but not yet parsed.
     ready: std::ops::Range<usize>,
-    /// Bytes of the present packet that are still to be passed over.
+    /// Bytes of the current packet that remain to be skipped.
     pass: usize,
     /// Whether the next packet continues the last one.
     continues: bool,
-    /// Bytes read so far, as they were before they were compressed.
+    /// Bytes read so far, after decompression.
     pub bytes: u64,
-    /// When the dump was asked for.
+    /// When the dump was requested.
     pub asked: Instant,
 }
 
-/// What is done with packets on their way.
+/// The transport mode of a connection.
 #[derive(Clone, Copy)]
 enum Way {
     Plain,
@@ -61,32 +62,33 @@ enum Way {
     Encrypted,
 }
 
-/// What a reader looks for.
+/// An event that the reader reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A transaction begins.
+    /// The start of a transaction.
     Gtid(Gtid),
-    /// A transaction's commit.
+    /// The commit of a transaction.
     Xid,
 }
 
 impl Dump {
-    /// Logs in at a port of 127.0.0.1 and asks for all transactions but these.
+    /// Logs in on a port of 127.0.0.1 and requests all transactions except `executed`.
     ///
     /// # Panics
-    /// When the server refuses.
+    /// If the server refuses.
     pub fn start(port: u16, server_id: u32, executed: &str) -> Dump {
         Dump::on(connect(port), server_id, executed, Way::Plain)
     }
 
-    /// Logs in, and asks for nothing.
+    /// Logs in without requesting a dump.
     pub fn idle(port: u16) -> Dump {
         let mut dump = Dump::of(connect(port));
         dump.log_in(Way::Plain);
         dump
     }
 
-    /// Logs in, and asks for everything from the beginning of a file; without a name, of the first one.
+    /// Logs in and requests everything from the start of a file, or from the first file if the name
+    /// is empty.
     pub fn start_by_position(port: u16, server_id: u32, file: &str) -> Dump {
         let mut dump = Dump::idle(port);
         dump.introduce(server_id);
@@ -98,7 +100,7 @@ impl Dump {
         dump
     }
 
-    /// Like [`start`](Self::start), compressed.
+    /// Like [`start`](Self::start), with compression.
     pub fn start_compressed(port: u16, server_id: u32, executed: &str, method: Method) -> Dump {
         Dump::on(connect(port), server_id, executed, Way::Compressed(method))
     }
@@ -108,7 +110,8 @@ impl Dump {
         Dump::on(connect(port), server_id, executed, Way::Encrypted)
     }
 
-    /// Like [`start`](Self::start); what this end does not read, the kernel takes little of.
+    /// Like [`start`](Self::start), with a small receive buffer, so that the kernel buffers little
+    /// unread data.
     pub fn start_narrow(port: u16, server_id: u32, executed: &str) -> Dump {
         let stream = connect(port);
         SockRef::from(&stream)
@@ -151,7 +154,7 @@ impl Dump {
             seq += 1;
         }
         self.send(seq, &response);
-        // Of an account that this server has met before: the password need not be sent.
+        // The server has cached this account's password, so fast authentication succeeds.
         while self.answer().first() != Some(&0) {}
         if let Way::Compressed(method) = way {
             self.stream.compress(method);
@@ -188,7 +191,7 @@ impl Dump {
         self.stream.write_all(&packet).expect("a write");
     }
 
-    /// One short packet.
+    /// Reads one short packet.
     fn answer(&mut self) -> Vec<u8> {
         let mut header = [0; 4];
         self.stream.read_exact(&mut header).expect("an answer");
@@ -200,10 +203,10 @@ impl Dump {
         payload
     }
 
-    /// Reads on to the next beginning or commit of a transaction.
+    /// Reads up to the next start or commit of a transaction.
     ///
     /// # Panics
-    /// When the stream ends, stops for long, or is refused.
+    /// If the stream ends, times out or is refused.
     pub fn read(&mut self) -> Event {
         loop {
             let Some(head) = self.head() else {
@@ -230,10 +233,10 @@ impl Dump {
         }
     }
 
-    /// Reads on to the next beginning of a transaction, and returns its GTID.
+    /// Reads up to the next start of a transaction, and returns its GTID.
     ///
     /// # Panics
-    /// As [`read`](Self::read).
+    /// See [`read`](Self::read).
     pub fn read_begin(&mut self) -> Gtid {
         loop {
             if let Event::Gtid(gtid) = self.read() {
@@ -242,10 +245,10 @@ impl Dump {
         }
     }
 
-    /// Reads on to the end of a transaction, and returns its GTID.
+    /// Reads up to the end of a transaction, and returns its GTID.
     ///
     /// # Panics
-    /// As [`read`](Self::read).
+    /// See [`read`](Self::read).
     pub fn read_gtid(&mut self) -> Gtid {
         let mut open = None;
         loop {
@@ -257,11 +260,11 @@ impl Dump {
         }
     }
 
-    /// Reads on until so many transactions have begun in all, and returns the bytes read. It looks at
-    /// nothing but lengths and types, to leave the processor to the server.
+    /// Reads until `count` transactions have started, and returns the total bytes read. It parses
+    /// only lengths and types, to leave the CPU to the server.
     ///
     /// # Panics
-    /// As [`read`](Self::read).
+    /// See [`read`](Self::read).
     pub fn read_transactions(&mut self, count: u64) -> u64 {
         let mut seen = 0;
         while seen < count {
@@ -276,12 +279,12 @@ impl Dump {
         self.bytes
     }
 
-    /// Takes so many transactions, which have so many bytes, from the beginning of a dump, and returns the
-    /// bytes read. Over TLS it counts bytes: it decrypts only the first transaction's beginning, to leave the
-    /// processor to the server, and nothing can be read afterwards.
+    /// Consumes `count` transactions, totaling `bytes`, from the start of a dump, and returns the
+    /// bytes read. Over TLS it decrypts only the start of the first transaction and then counts
+    /// bytes, to leave the CPU to the server; nothing can be read afterwards.
     ///
     /// # Panics
-    /// As [`read`](Self::read).
+    /// See [`read`](Self::read).
     pub fn take(&mut self, count: u64, bytes: u64) -> u64 {
         if self.stream.encrypted().is_none() {
             return self.read_transactions(count);
@@ -294,7 +297,7 @@ impl Dump {
         self.bytes
     }
 
-    /// Of the packet that begins here; None while too little of it is there.
+    /// Parses the header of the next packet, or returns `None` if too little of it has arrived.
     fn head(&self) -> Option<Head> {
         let ready = &self.buffer[self.ready.clone()];
         let &[len0, len1, len2, _, status, _, _, _, _, kind] = ready.first_chunk()?;
@@ -316,14 +319,14 @@ impl Dump {
         self.pass_over();
     }
 
-    /// Passes over what is there of what is to be passed over: while more is to come, nothing is ready.
+    /// Skips the buffered part of the bytes to be skipped. Nothing is ready until all of them are.
     fn pass_over(&mut self) {
         let passed = self.pass.min(self.ready.len());
         self.ready.start += passed;
         self.pass -= passed;
     }
 
-    /// Reads what has come, at least a byte.
+    /// Reads the available data, at least one byte.
     pub fn fill(&mut self) {
         self.buffer.copy_within(self.ready.clone(), 0);
         self.ready = 0..self.ready.len();
@@ -336,10 +339,10 @@ impl Dump {
     }
 }
 
-/// What the first bytes of a packet tell.
+/// The header of a packet.
 struct Head {
     len: usize,
-    /// The type of the event that begins with it; None when it continues one.
+    /// The type of the event that starts in this packet, or `None` for a continuation packet.
     kind: Option<u8>,
 }
 
@@ -348,14 +351,14 @@ fn connect(port: u16) -> TcpStream {
         .unwrap_or_else(|e| panic!("no connection to port {port}: {e}"))
 }
 
-/// The challenge in a server's greeting.
+/// Extracts the nonce from a server's handshake.
 fn nonce(greeting: &[u8]) -> Option<Nonce> {
     let mut reader = Reader::new(greeting);
     reader.u8()?;
     reader.nul_str()?;
     reader.u32()?;
     let first = reader.bytes(8)?;
-    // A zero byte, capabilities, collation, status, capabilities, a length, and room.
+    // A zero byte, capabilities, collation, status, capabilities, a length and reserved bytes.
     reader.bytes(1 + 2 + 1 + 2 + 2 + 1 + 10)?;
     let nonce = [first, reader.bytes(12)?].concat();
     nonce.try_into().ok()
@@ -389,7 +392,7 @@ mod tests {
 
     use super::*;
 
-    /// A dump of these bytes, which the server has after the log-in.
+    /// Returns a dump from a server that sends these bytes after the login.
     fn dump(stream: Vec<u8>) -> Dump {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
         let port = listener.local_addr().expect("its address").port();
@@ -400,7 +403,8 @@ mod tests {
         Dump::of(connect(port))
     }
 
-    /// An event of so many bytes behind its status byte, in as many packets as it takes.
+    /// Builds an event of `len` bytes after its status byte, split into as many packets as
+    /// necessary.
     fn event(kind: u8, len: usize) -> Vec<u8> {
         let mut payload = vec![0; 1 + len];
         payload[5] = kind;

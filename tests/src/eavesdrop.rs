@@ -1,11 +1,12 @@
-//! Somebody between two programs, who sees all that they say.
+//! Records all traffic between two programs through a local proxy.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// Passes connections on to a port, and keeps what it saw. Returns its own port.
+/// Forwards connections to a port and records the traffic. Returns the proxy's port and the
+/// recording.
 pub fn listen_in(to: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
     let seen = Arc::<Mutex<Vec<u8>>>::default();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -37,11 +38,11 @@ fn pass(mut from: TcpStream, mut to: TcpStream, seen: &Mutex<Vec<u8>>) {
             break;
         }
     }
-    // Whichever side is gone, the other one learns it.
+    // When either side closes, close the other one too.
     let _ = to.shutdown(std::net::Shutdown::Both);
 }
 
-/// Whether this text was among it.
+/// Whether the recorded traffic contains `text`.
 pub fn holds(seen: &Mutex<Vec<u8>>, text: &str) -> bool {
     let seen = seen.lock().expect("no panic");
     seen.windows(text.len())

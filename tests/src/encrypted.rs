@@ -1,5 +1,5 @@
-//! A reader's encrypted connection. It costs the reader as little as it can, and the same whoever the server
-//! is: one cipher, much read at once, and decrypted only what somebody looks at.
+//! Implements a reader's TLS connection. Its cost is minimal and the same for every server: it uses
+//! one cipher, reads in large batches, and decrypts only what is actually inspected.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -14,23 +14,23 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-/// Room for one read of the socket.
+/// Buffer size for one socket read.
 const READ_BYTES: usize = 256 * 1024;
-/// Room for one command, or a step of the handshake.
+/// Buffer size for one command or handshake step.
 const WRITE_BYTES: usize = 16 * 1024;
-/// A record begins with its type, a version, and the length of the rest (RFC 8446, 5.2).
+/// A record starts with its type, a version and the length of the rest (RFC 8446, 5.2).
 const HEADER_BYTES: usize = 5;
-/// The rest ends with the type of its content, and a tag.
+/// A record ends with its content type and an authentication tag.
 const TRAILER_BYTES: usize = 1 + 16;
 
-/// The connection; the handshake comes with the first write.
+/// A TLS connection. The handshake happens on the first write.
 pub(crate) struct Encrypted {
     stream: TcpStream,
     tls: UnbufferedClientConnection,
     input: Vec<u8>,
-    /// What of the input is filled and was not decrypted.
+    /// The part of the input that is filled but not yet decrypted.
     ready: Range<usize>,
-    /// Decrypted, and more than there was room for.
+    /// Decrypted bytes that did not fit into the caller's buffer.
     rest: Vec<u8>,
 }
 
@@ -46,8 +46,8 @@ impl Encrypted {
         }
     }
 
-    /// Passes over records until so many bytes were in them, and returns how many. It decrypts nothing, so
-    /// nothing can be read afterwards.
+    /// Skips records until they have contained `bytes` of plaintext, and returns the actual amount.
+    /// Nothing is decrypted, so nothing can be read afterwards.
     pub(crate) fn pass_over(&mut self, bytes: u64) -> io::Result<u64> {
         let mut passed = 0;
         while passed < bytes {
@@ -65,7 +65,7 @@ impl Encrypted {
         Ok(passed)
     }
 
-    /// Reads what has come, at least a byte.
+    /// Reads the available data, at least one byte.
     fn fill(&mut self) -> io::Result<()> {
         self.input.copy_within(self.ready.clone(), 0);
         self.ready = 0..self.ready.len();
@@ -118,7 +118,7 @@ impl Read for Encrypted {
 }
 
 impl Write for Encrypted {
-    /// Takes whole commands, when all answers to earlier ones were read.
+    /// Each write must be a whole command, and all earlier responses must have been read.
     fn write(&mut self, command: &[u8]) -> io::Result<usize> {
         let mut out = [0; WRITE_BYTES];
         let mut filled = 0;
@@ -158,7 +158,7 @@ impl Write for Encrypted {
     }
 }
 
-/// Version and cipher are those that MySQL's own replicas come to.
+/// Uses the TLS version and cipher that MySQL's own replicas negotiate.
 fn config() -> ClientConfig {
     let provider = CryptoProvider {
         cipher_suites: vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256],
@@ -172,7 +172,7 @@ fn config() -> ClientConfig {
         .with_no_client_auth()
 }
 
-/// Takes any certificate: the servers are those that were just started.
+/// Accepts any certificate, since the servers were just started by the test.
 #[derive(Debug)]
 struct Anyone;
 

@@ -1,4 +1,5 @@
-//! How long a replica is without news when the leader of three nodes is killed, or hands over.
+//! Measures how long replicas stall when the leader of three nodes is killed or transfers
+//! leadership.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,17 +12,18 @@ use crate::mysqld::Server;
 use crate::wait::seconds;
 use crate::{http, wait};
 
-/// Seconds from the beginning of a change of leaders to a row, committed after it, on each replica.
+/// Seconds from the start of a leader change until a row committed after it arrives on each
+/// replica.
 #[derive(Clone, Copy, Debug)]
 pub struct Gap {
-    /// Of the replica that read from the old leader.
+    /// For the replica that was reading from the old leader.
     pub at_leader: f64,
-    /// Of the replica that read from another node.
+    /// For the replica that was reading from another node.
     pub elsewhere: f64,
 }
 
-/// Kills the leader, while one replica reads from it and one from another node, and measures. The
-/// killed node is started again. Needs a table `load_.kills (number BIGINT PRIMARY KEY)`.
+/// Kills the leader while one replica reads from it and one from another node, measures the gap,
+/// and restarts the node. Requires a table `load_.kills (number BIGINT PRIMARY KEY)`.
 pub fn kill_leader(
     cluster: &mut Cluster,
     source: &Server,
@@ -37,7 +39,7 @@ pub fn kill_leader(
     gap
 }
 
-/// Has the leader hand over, in the same way.
+/// Like [`kill_leader`], but transfers leadership instead.
 pub fn hand_over(
     cluster: &mut Cluster,
     source: &Server,
@@ -54,7 +56,7 @@ pub fn hand_over(
     gap
 }
 
-/// Stops the leader in good order, in the same way, and starts it again.
+/// Like [`kill_leader`], but shuts the leader down gracefully instead.
 pub fn stop_leader(cluster: &mut Cluster, source: &Server, replicas: [&Server; 2], number: u64) {
     let leader = read_from_leader(cluster, replicas);
     let start = Instant::now();
@@ -64,7 +66,7 @@ pub fn stop_leader(cluster: &mut Cluster, source: &Server, replicas: [&Server; 2
     cluster.wait_serving();
 }
 
-/// The first replica reads from the leader, which is returned, the second one from another node.
+/// Points the first replica at the leader and the second at another node. Returns the leader.
 fn read_from_leader(cluster: &Cluster, replicas: [&Server; 2]) -> usize {
     let leader = cluster.leader();
     let other = (leader + 1) % cluster.nodes.len();
@@ -78,7 +80,8 @@ fn news(source: &Server, replicas: [&Server; 2], number: u64, start: Instant) ->
     let mut writer = source.connect();
     let insert = format!("INSERT INTO load_.kills VALUES ({number})");
     let count = format!("SELECT COUNT(*) FROM load_.kills WHERE number = {number}");
-    // With semi-sync on this waits until a new leader has it; if that never comes, the replicas tell.
+    // With semi-sync, this blocks until a new leader has the row. If that never happens, the waits
+    // on the replicas fail.
     thread::spawn(move || writer.query_drop(insert));
     thread::scope(|scope| {
         let waits = replicas.map(|replica| {
@@ -93,7 +96,7 @@ fn news(source: &Server, replicas: [&Server; 2], number: u64, start: Instant) ->
     })
 }
 
-/// Makes a replica read from this node, and waits until it does.
+/// Points a replica at this node, and waits until it is connected.
 pub fn place(replica: &Server, port: u16) {
     if connected_port(replica) != Some(port) {
         move_to(replica, port);
@@ -105,7 +108,7 @@ pub fn place(replica: &Server, port: u16) {
     );
 }
 
-/// The middle value.
+/// Returns the median.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);

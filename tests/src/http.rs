@@ -1,18 +1,16 @@
-//! Just enough of an HTTP client for the admin port.
+//! Implements a minimal HTTP client for the admin port.
 
 use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Bound of one request.
+/// Timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A response: status code and body.
 #[derive(Debug)]
 pub struct Response {
-    /// As in the first line.
     pub code: u16,
-    /// All after the headers.
     pub body: String,
 }
 
@@ -21,7 +19,7 @@ pub fn request(port: u16, method: &str, path: &str, body: &str) -> Result<Respon
     request_with(port, &format!("{method} {path}"), &[], body)
 }
 
-/// The same with further headers.
+/// Like [`request`], with additional headers.
 pub fn request_with(port: u16, request: &str, headers: &[&str], body: &str) -> Result<Response> {
     let headers: String = headers.iter().flat_map(|header| [header, "\r\n"]).collect();
     let address = SocketAddr::from(([127, 0, 0, 1], port));

@@ -1,4 +1,4 @@
-//! kingbus nodes as processes.
+//! Runs kingbus nodes and clusters as processes.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -16,29 +16,29 @@ use crate::scratch::Scratch;
 use crate::wait::seconds;
 use crate::{ports, programs, s3, wait};
 
-/// Bound for a cluster to agree on a leader and serve.
+/// Timeout for a cluster to elect a leader and start serving.
 const READY: Duration = Duration::from_secs(30);
 
 /// The server UUID of all clusters.
 pub const SERVER_UUID: &str = "4b1d0c0f-57a1-11ef-a8a1-0242ac120002";
 
-/// Of all clusters.
+/// The secret of all test clusters.
 pub const SECRET: &str = "a secret of these tests, long enough";
 
-/// One node: its folder, its ports, and its process while it runs.
+/// One node, with its directory, its ports, and its process while it is running.
 #[derive(Debug)]
 pub struct Node {
-    /// From 1.
+    /// Node ID, starting at 1.
     pub id: usize,
     folder: PathBuf,
     replicas: u16,
     admin: u16,
     process: Option<Process>,
-    /// What it runs.
+    /// The binary that it runs.
     pub program: PathBuf,
-    /// Starts the program in another way, for example with less disk; see [`Node::wrap`].
+    /// A wrapper command for the binary, for example to limit its disk space; see [`Node::wrap`].
     wrap: Vec<String>,
-    /// Where what it is told is recorded.
+    /// The file in which its inputs are recorded.
     record: Option<PathBuf>,
 }
 
@@ -66,7 +66,7 @@ impl Node {
         self.process = Some(Process::start(&name, command, &self.log_file()));
     }
 
-    /// Adds a `[cluster]` with itself alone to its configuration.
+    /// Adds a `[cluster]` section that lists only this node to its configuration.
     fn belongs_to(&self, secret: &str, address: &str, more: &str) {
         let id = self.id;
         let config = fs::read_to_string(self.config()).expect("it was written");
@@ -77,18 +77,18 @@ impl Node {
         fs::write(self.config(), config + &cluster).expect("a configuration file");
     }
 
-    /// Puts these lines at the head of its configuration.
+    /// Prepends these lines to its configuration.
     pub fn configure(&self, lines: &str) {
         let config = fs::read_to_string(self.config()).expect("it was written");
         fs::write(self.config(), format!("{lines}\n{config}")).expect("it can be written");
     }
 
-    /// Puts a program before kingbus, which must `exec` its last arguments.
+    /// Sets a wrapper command for kingbus. The wrapper must `exec` its trailing arguments.
     pub fn wrap(&mut self, program: &[&str]) {
         self.wrap = program.iter().map(|&word| word.to_owned()).collect();
     }
 
-    /// Gives it a section `[archive]` with these lines and no others, and the credentials of [`s3`].
+    /// Replaces its `[archive]` section with these lines, and supplies the credentials of [`s3`].
     pub fn archive(&mut self, section: &str) {
         let text = fs::read_to_string(self.config()).expect("it was written");
         let before = text.split("[archive]\n").next().unwrap_or_default();
@@ -102,58 +102,58 @@ impl Node {
         self.wrap(&[&["env"][..], &variables.each_ref().map(String::as_str)].concat());
     }
 
-    /// Records what it is told from its next start on; returns the file.
+    /// Records its inputs from the next start on, and returns the file.
     pub fn record(&mut self) -> PathBuf {
         let file = self.folder.join("recording");
         self.record = Some(file.clone());
         file
     }
 
-    /// As a crash ends it.
+    /// Kills it, as in a crash.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// Ends it in good order.
+    /// Shuts it down gracefully.
     pub fn stop(&mut self) {
         self.process.take().expect("running").terminate(seconds(20));
     }
 
-    /// Its process.
+    /// Returns its process.
     pub fn process(&mut self) -> &mut Process {
         self.process.as_mut().expect("running")
     }
 
-    /// Whether it has a process that has not ended.
+    /// Whether its process is running.
     pub fn is_running(&mut self) -> bool {
         self.process
             .as_mut()
             .is_some_and(|process| process.ended().is_none())
     }
 
-    /// The port for replicas.
+    /// Returns the MySQL port.
     pub fn port(&self) -> u16 {
         self.replicas
     }
 
-    /// The port of the admin interface.
+    /// Returns the admin port.
     pub fn admin(&self) -> u16 {
         self.admin
     }
 
-    /// Its folder of data.
+    /// Returns its data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.join("data")
     }
 
-    /// Its configuration file.
+    /// Returns the path of its configuration file.
     pub fn config(&self) -> PathBuf {
         self.folder.join("kingbus.toml")
     }
 
-    /// Its log.
+    /// Returns its server log.
     pub fn log(&self) -> String {
         let bytes = fs::read(self.log_file()).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
@@ -163,25 +163,25 @@ impl Node {
         self.folder.join("log")
     }
 
-    /// `GET /status`; None while it does not answer.
+    /// Returns the result of `GET /status`, or `None` if the node does not respond.
     pub fn status(&self) -> Option<Value> {
         let response = http::request(self.admin, "GET", "/status", "").ok()?;
         let answers = response.code == 200;
         answers.then(|| serde_json::from_str(&response.body).ok())?
     }
 
-    /// A text out of the status, by a path such as `/source/error`; None when there is none.
+    /// Returns a string from the status by JSON pointer, such as `/source/error`, if there is one.
     pub fn text(&self, pointer: &str) -> Option<String> {
         self.status()?.pointer(pointer)?.as_str().map(str::to_owned)
     }
 
-    /// Whether it says that it serves replicas.
+    /// Whether it reports that it is serving replicas.
     pub fn serves(&self) -> bool {
         self.status()
             .is_some_and(|status| status["serving"] == true)
     }
 
-    /// What it says is wrong: names, and nodes that they are about.
+    /// Returns its alerts, each as a name and the affected node.
     pub fn findings(&self) -> Option<Vec<(String, Option<u64>)>> {
         let status = self.status()?;
         let all = status["findings"].as_array()?.iter();
@@ -192,7 +192,7 @@ impl Node {
         Some(all.collect())
     }
 
-    /// Starts its program against this node's admin port, with its output in a file.
+    /// Starts a CLI command against this node's admin port, with the output in a file.
     pub fn spawn(&self, arguments: &[&str], output: &Path) -> Process {
         let mut command = Command::new(&self.program);
         command
@@ -201,8 +201,8 @@ impl Node {
         Process::start("kingbus", command, output)
     }
 
-    /// Runs its program against this node's admin port; its output, and whether it ended
-    /// well.
+    /// Runs a CLI command against this node's admin port. Returns the output and whether it
+    /// succeeded.
     pub fn command(&self, arguments: &[&str], password: Option<&str>) -> (String, bool) {
         let mut command = Command::new(&self.program);
         command
@@ -221,19 +221,20 @@ impl Node {
     }
 }
 
-/// One or three nodes.
+/// A cluster of one or three nodes.
 #[derive(Debug)]
 pub struct Cluster {
-    /// In the order of their ids.
+    /// In order of node ID.
     pub nodes: Vec<Node>,
-    /// `(from, to, link)`, where links are asked for: indexes into `nodes`.
+    /// `(from, to, link)` for each proxied link, if links were requested. `from` and `to` index
+    /// `nodes`.
     links: Vec<(usize, usize, Proxy)>,
-    /// What a further node needs to belong to it.
+    /// The cluster secret, which a joining node needs.
     secret: String,
 }
 
 impl Cluster {
-    /// Starts `count` nodes that reach each other directly, and waits until they have a leader.
+    /// Starts `count` directly connected nodes, and waits until they have a leader.
     pub fn start(scratch: &Scratch, count: usize) -> Cluster {
         let mut cluster = Cluster::prepare(scratch, count, false);
         cluster.start_all();
@@ -241,7 +242,7 @@ impl Cluster {
         cluster
     }
 
-    /// Like [`start`](Self::start), with a link that can be cut between each two nodes.
+    /// Like [`start`](Self::start), with a link that can be cut between each pair of nodes.
     pub fn start_with_links(scratch: &Scratch, count: usize) -> Cluster {
         let mut cluster = Cluster::prepare(scratch, count, true);
         cluster.start_all();
@@ -249,7 +250,7 @@ impl Cluster {
         cluster
     }
 
-    /// Writes the configurations, and starts nothing yet.
+    /// Writes the configuration files without starting anything.
     pub fn prepare(scratch: &Scratch, count: usize, with_links: bool) -> Cluster {
         let peers: Vec<u16> = (0..count).map(|_| ports::free()).collect();
         let mut links = Vec::new();
@@ -281,7 +282,8 @@ impl Cluster {
         }
     }
 
-    /// Starts a further node, which has to be added to the cluster; returns where others reach it.
+    /// Starts an additional node, which still has to be added to the cluster. Returns its peer
+    /// address.
     pub fn join(&mut self, scratch: &Scratch) -> String {
         let (id, port) = (self.nodes.len() + 1, ports::free());
         let folder = scratch.folder(&format!("node{id}"));
@@ -293,7 +295,8 @@ impl Cluster {
         address
     }
 
-    /// Lets a node that began without `[cluster]` have company: starts it again with itself in one.
+    /// Restarts a node that was bootstrapped without `[cluster]` with that section, so that other
+    /// nodes can join.
     pub fn open_to_others(&mut self) {
         let node = &mut self.nodes[0];
         node.stop();
@@ -304,7 +307,7 @@ impl Cluster {
         wait::until("it answers again", READY, || node.status());
     }
 
-    /// Starts all that do not run.
+    /// Starts all nodes that are not running.
     pub fn start_all(&mut self) {
         for node in &mut self.nodes {
             if !node.is_running() {
@@ -314,7 +317,7 @@ impl Cluster {
         }
     }
 
-    /// Which node (an index) is the leader, by the word of a majority.
+    /// Waits until a quorum agrees on the leader, and returns its index.
     pub fn leader(&self) -> usize {
         wait::until("a majority names one leader", READY, || self.leader_now())
     }
@@ -333,7 +336,8 @@ impl Cluster {
         self.nodes[at].process.is_some().then_some(at)
     }
 
-    /// Waits until another than `old` leads; for an old leader that is dead or cut off.
+    /// Waits until a node other than `old` is the leader. Use it when the old leader is dead or
+    /// partitioned.
     pub fn leader_other_than(&self, old: usize) -> usize {
         wait::until("another node leads", READY, || {
             self.leader_now().filter(|&at| at != old)
@@ -348,7 +352,8 @@ impl Cluster {
         });
     }
 
-    /// Makes it follow a source on 127.0.0.1 as [`REPL`]; `start` is `earliest`, `now` or a GTID set.
+    /// Configures a source on 127.0.0.1 with the account [`REPL`]. `start` is `earliest`, `now` or
+    /// a GTID set.
     pub fn follow(&self, port: u16, start: &str) {
         let body = json!({
             "host": "127.0.0.1", "port": port, "user": REPL, "password": REPL, "start": start,
@@ -356,7 +361,8 @@ impl Cluster {
         self.put_source(&body);
     }
 
-    /// The same without encryption, as version 0.1 does it: for figures that go on from those.
+    /// Like [`follow`](Self::follow), but without TLS, so that results are comparable with those of
+    /// version 0.1.
     pub fn follow_plainly(&self, port: u16, start: &str) {
         let body = json!({
             "host": "127.0.0.1", "port": port, "user": REPL, "password": REPL, "start": start,
@@ -365,7 +371,7 @@ impl Cluster {
         self.put_source(&body);
     }
 
-    /// `PUT /source` at the leader, until it is done.
+    /// Sends `PUT /source` to the leader, retrying until it succeeds.
     pub fn put_source(&self, body: &Value) {
         wait::until("the source is set", READY, || {
             let response = self.admin("PUT", "/source", &body.to_string())?;
@@ -378,13 +384,14 @@ impl Cluster {
         });
     }
 
-    /// Asks the leader; None when there is none or it does not answer.
+    /// Sends a request to the leader. Returns `None` if there is no leader or it does not respond.
     pub fn admin(&self, method: &str, path: &str, body: &str) -> Option<Response> {
         let leader = &self.nodes[self.leader_now()?];
         http::request(leader.admin, method, path, body).ok()
     }
 
-    /// Purges all before this file, as soon as nobody needs it, and waits until the running nodes know.
+    /// Purges everything before this file as soon as it is no longer pinned, and waits until all
+    /// running nodes have applied the purge.
     pub fn purge(&self, to: &str) {
         wait::until("it is purged", seconds(120), || {
             self.admin("POST", "/purge", &json!({ "to": to }).to_string())
@@ -397,7 +404,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until the leader says that the source is in this state.
+    /// Waits until the leader reports that the source is in this state.
     pub fn wait_source(&self, state: &str, bound: Duration) -> Value {
         wait::until(&format!("the source is {state}"), bound, || {
             let status = self.nodes[self.leader_now()?].status()?;
@@ -414,7 +421,7 @@ impl Cluster {
         }
     }
 
-    /// Changes the links between one node and all others, both ways.
+    /// Sets the mode of the links between one node and all others, in both directions.
     pub fn set_links(&self, at: usize, mode: Mode) {
         for (_, _, link) in self
             .links
@@ -425,14 +432,14 @@ impl Cluster {
         }
     }
 
-    /// How long everything between nodes takes from now on, one way.
+    /// Sets the one-way network delay between nodes.
     pub fn set_distance(&self, delay: Duration) {
         for (_, _, link) in &self.links {
             link.set_delay(delay);
         }
     }
 
-    /// The ports for replicas of all nodes.
+    /// Returns the MySQL ports of all nodes.
     pub fn ports(&self) -> Vec<u16> {
         self.nodes.iter().map(Node::port).collect()
     }

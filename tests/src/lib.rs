@@ -1,9 +1,9 @@
-//! Runs real MySQL servers and kingbus nodes as processes, for the end-to-end tests in `tests/`, for
-//! `ci/demo` and for `ci/bench`.
+//! Runs real MySQL servers and kingbus nodes as processes, for the end-to-end tests, `ci/demo` and
+//! `ci/bench`.
 //!
-//! A failure is a panic with a text that says what was waited for; every process is killed and every
-//! folder removed when its value is dropped (`KEEP=1` keeps the folders). Programs are found by
-//! [`programs`].
+//! A failure is a panic whose message says what was being waited for. Every process is killed and
+//! every directory removed when its value is dropped (`KEEP=1` keeps the directories). Binaries are
+//! located by [`programs`].
 
 pub mod backlog;
 pub mod binlog;

@@ -1,4 +1,4 @@
-//! Clients that write to a source and remember what was committed.
+//! Generates write load on a source and records which rows were committed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use mysql::prelude::Queryable;
 use crate::mysqld::Server;
 use crate::wait;
 
-/// One row: worker and number.
+/// Identifies a row by worker and number.
 pub type Id = (u64, u64);
 
-/// Threads that insert one row a transaction into `load.rows`.
+/// Threads that insert one row per transaction into `load_.rows_`.
 #[derive(Debug)]
 pub struct Load {
     end: Arc<AtomicBool>,
@@ -24,7 +24,7 @@ pub struct Load {
     workers: Vec<JoinHandle<Vec<Id>>>,
 }
 
-/// Makes the table; once per source.
+/// Creates the table. Call it once per source.
 pub fn prepare(source: &Server) {
     source.run(&[
         "CREATE DATABASE load_",
@@ -55,9 +55,10 @@ impl Load {
         }
     }
 
-    /// How long the longest commit took since this was asked last, with those that wait now.
+    /// Returns the longest commit latency since the last call, including commits that are still in
+    /// progress.
     pub fn longest(&self) -> Duration {
-        // Each worker has begun another one then.
+        // By then, each worker has started a new commit.
         let enough = self.committed() + 2 * self.workers.len() as u64;
         wait::until("commits go on", wait::seconds(60), || {
             (self.committed() >= enough).then_some(())
@@ -65,12 +66,12 @@ impl Load {
         Duration::from_micros(self.longest_us.swap(0, Ordering::SeqCst))
     }
 
-    /// Rows whose commit has been answered so far.
+    /// Returns the number of rows whose commit has been confirmed so far.
     pub fn committed(&self) -> u64 {
         self.committed.load(Ordering::SeqCst)
     }
 
-    /// Ends it; every row whose commit was answered.
+    /// Stops the load, and returns every row whose commit was confirmed.
     pub fn stop(self) -> BTreeSet<Id> {
         self.end.store(true, Ordering::SeqCst);
         let ended = self.workers.into_iter();
@@ -106,7 +107,7 @@ fn insert(
     rows
 }
 
-/// The rows that a server has.
+/// Returns the rows that a server has.
 pub fn rows(server: &Server) -> BTreeSet<Id> {
     server
         .rows("SELECT worker, number FROM load_.rows_")

@@ -1,4 +1,4 @@
-//! A real MySQL server, as source or as replica.
+//! Runs a real MySQL server as a source or a replica.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -18,8 +18,8 @@ pub const REPL: &str = "repl";
 /// The flag that loads the plugin for [`Server::semi_sync_on`].
 pub const SEMI_SYNC: &str = "--plugin-load-add=semisync_source.so";
 
-/// Flags of every start. Tests end servers by signals, never by cutting the power, so what the
-/// servers themselves sync does not matter.
+/// Flags used on every start. Tests stop servers with signals and never simulate a power failure,
+/// so the servers' own sync settings do not matter.
 const FLAGS: &[&str] = &[
     "--innodb-use-native-aio=0",
     "--innodb-buffer-pool-size=64M",
@@ -36,9 +36,9 @@ const FLAGS: &[&str] = &[
     "--enforce-gtid-consistency=ON",
 ];
 
-/// A running (or stopped) server with its data folder.
+/// A running or stopped server with its data directory.
 ///
-/// Its users: `root` without a password by socket and by TCP, and [`REPL`].
+/// Its accounts are `root`, without a password over both the socket and TCP, and [`REPL`].
 #[derive(Debug)]
 pub struct Server {
     name: String,
@@ -49,12 +49,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a new, empty server in a folder `name`; `flags` win over the usual ones.
+    /// Starts a new, empty server in the directory `name`. `flags` override the defaults.
     pub fn start(scratch: &Scratch, name: &str, flags: &[&str]) -> Server {
         Server::start_in(&scratch.folder(name), name, flags)
     }
 
-    /// Starts a new, empty server in this folder.
+    /// Starts a new, empty server in this directory.
     pub fn start_in(folder: &Path, name: &str, flags: &[&str]) -> Server {
         let data = folder.join("data");
         let _ = fs::remove_dir_all(&data);
@@ -62,7 +62,7 @@ impl Server {
         Server::start_on(folder, name, flags)
     }
 
-    /// Starts a server on `folder/data`, as an earlier server left it.
+    /// Starts a server on the existing data in `folder/data`.
     pub fn start_on(folder: &Path, name: &str, flags: &[&str]) -> Server {
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         let folder = folder.to_owned();
@@ -77,7 +77,7 @@ impl Server {
         server
     }
 
-    /// Starts it again after [`stop`](Self::stop) or [`kill`](Self::kill), on the same port.
+    /// Restarts the server on the same port after [`stop`](Self::stop) or [`kill`](Self::kill).
     pub fn resume(&mut self) {
         assert!(self.process.is_none(), "{} is running", self.name);
         let mut command = Command::new(programs::mysqld());
@@ -110,37 +110,38 @@ impl Server {
         });
     }
 
-    /// Ends it in good order.
+    /// Shuts the server down gracefully.
     pub fn stop(&mut self) {
         self.process.take().expect("running").terminate(seconds(60));
     }
 
-    /// Ends it as a crash would.
+    /// Kills the server, as in a crash.
     pub fn kill(&mut self) {
         self.process.take().expect("running").kill();
     }
 
-    /// Its process.
+    /// Returns its process.
     pub fn process(&self) -> &Process {
         self.process.as_ref().expect("running")
     }
 
-    /// Its TCP port on 127.0.0.1, which is its server id too.
+    /// Returns its TCP port on 127.0.0.1, which is also its server ID.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its folder: `data` and `error.log`.
+    /// Returns its directory, which contains `data` and `error.log`.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Changes the flags of the next start.
+    /// Sets the flags for the next start.
     pub fn set_flags(&mut self, flags: &[&str]) {
         self.flags = flags.iter().map(|&flag| flag.to_owned()).collect();
     }
 
-    /// Its socket. Not in its folder: a socket's path must be short.
+    /// Returns its socket path. It is outside the server's directory, because socket paths must be
+    /// short.
     pub fn socket(&self) -> PathBuf {
         std::env::temp_dir().join(format!("kingbus-{}.sock", self.port))
     }
@@ -153,22 +154,22 @@ impl Server {
             .prefer_socket(false)
     }
 
-    /// Has it know the password of [`REPL`], as after the first login: who comes without encryption is not
-    /// asked for the password itself then.
+    /// Logs in once as [`REPL`] so that the server caches the password. Unencrypted clients can
+    /// then use fast authentication.
     pub fn knows_password(&self) {
         let account = self.options().user(Some(REPL)).pass(Some(REPL));
         Conn::new(account).unwrap_or_else(|e| panic!("{}: cannot connect: {e}", self.name));
     }
 
-    /// A new connection as root.
+    /// Opens a new connection as root.
     pub fn connect(&self) -> Conn {
         Conn::new(self.options()).unwrap_or_else(|e| panic!("{}: cannot connect: {e}", self.name))
     }
 
-    /// Executes statements one after the other on one new connection.
+    /// Executes statements in order on one new connection.
     ///
     /// # Panics
-    /// At the first that fails.
+    /// At the first statement that fails.
     pub fn run(&self, statements: &[&str]) {
         let mut conn = self.connect();
         for statement in statements {
@@ -177,19 +178,19 @@ impl Server {
         }
     }
 
-    /// The first row of a query.
+    /// Returns the first row of a query.
     pub fn row<T: FromRow>(&self, query: &str) -> Option<T> {
         let answer = self.connect().query_first(query);
         answer.unwrap_or_else(|e| panic!("{}: `{query}` failed: {e}", self.name))
     }
 
-    /// All rows of a query.
+    /// Returns all rows of a query.
     pub fn rows<T: FromRow>(&self, query: &str) -> Vec<T> {
         let answer = self.connect().query(query);
         answer.unwrap_or_else(|e| panic!("{}: `{query}` failed: {e}", self.name))
     }
 
-    /// Feeds a file of statements to the `mysql` program; statements that fail are passed over.
+    /// Feeds a file of statements to the `mysql` client, ignoring statements that fail.
     pub fn run_file(&self, file: &Path) {
         let input = File::open(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         let output = Command::new(programs::mysql_tool("mysql"))
@@ -207,7 +208,7 @@ impl Server {
         assert!(!errors.contains("Can't connect"), "{}: {errors}", self.name);
     }
 
-    /// Writes a backup of the database `shop`, with what was executed.
+    /// Dumps the database `shop` together with the executed GTID set.
     pub fn back_up(&self, file: &Path) {
         let output = File::create(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         let ended = Command::new(programs::mysql_tool("mysqldump"))
@@ -220,20 +221,21 @@ impl Server {
         assert!(ended.success(), "{}: mysqldump failed", self.name);
     }
 
-    /// `@@gtid_executed`, on one line.
+    /// Returns `@@gtid_executed` on one line.
     pub fn executed(&self) -> String {
         let set: Option<String> = self.row("SELECT REPLACE(@@GLOBAL.gtid_executed, '\\n', '')");
         set.unwrap_or_default()
     }
 
-    /// `@@server_uuid`.
+    /// Returns `@@server_uuid`.
     pub fn uuid(&self) -> String {
         self.row("SELECT @@GLOBAL.server_uuid")
             .expect("a server has a UUID")
     }
 
-    /// Makes every commit wait for one acknowledgement, for up to an hour. Needs the flag
-    /// [`SEMI_SYNC`]: who connected before the plugin was loaded does not acknowledge.
+    /// Makes every commit wait up to an hour for one acknowledgement. Requires the flag
+    /// [`SEMI_SYNC`], because replicas that connected before the plugin was loaded do not
+    /// acknowledge.
     pub fn semi_sync_on(&self) {
         self.run(&[
             "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1",
@@ -242,14 +244,14 @@ impl Server {
         ]);
     }
 
-    /// The name of the binlog file that it writes to now.
+    /// Returns the name of the current binlog file.
     pub fn newest_binlog(&self) -> String {
         let row: Option<Row> = self.row("SHOW BINARY LOG STATUS");
         row.and_then(|row| row.get(0))
             .expect("a server has a binlog")
     }
 
-    /// Where its binlog ends: file and position.
+    /// Returns the file and position of the end of the binlog.
     pub fn binlog_end(&self) -> (String, u64) {
         let row: Option<Row> = self.row("SHOW BINARY LOG STATUS");
         let row = row.expect("a server has a binlog");
@@ -257,7 +259,7 @@ impl Server {
         end.expect("a file and a position")
     }
 
-    /// Bytes of all its binlog files.
+    /// Returns the total size of its binlog files.
     pub fn binlog_bytes(&self) -> u64 {
         let files: Vec<(String, u64, String)> = self.rows("SHOW BINARY LOGS");
         files.iter().map(|file| file.1).sum()
@@ -273,14 +275,15 @@ impl Drop for Server {
     }
 }
 
-/// mysqld refuses to run as root unless told so.
+/// Adds `--user=root` if necessary, since mysqld otherwise refuses to run as root.
 pub fn as_root(command: &mut Command) {
     if rustix::process::getuid().is_root() {
         command.arg("--user=root");
     }
 }
 
-/// A data folder with users, made once for each version of the server and copied for each new one.
+/// Returns a data directory with the test accounts, which is built once per server version and
+/// copied for each new server.
 fn template() -> PathBuf {
     let folder = cache().join("templates");
     fs::create_dir_all(&folder).unwrap_or_else(|e| panic!("cannot make {}: {e}", folder.display()));
@@ -299,7 +302,7 @@ fn template() -> PathBuf {
     ready
 }
 
-/// The version of the server in use.
+/// Returns the version of the server in use.
 pub fn version() -> String {
     let output = Command::new(programs::mysqld())
         .args(["--no-defaults", "--version"])
@@ -352,7 +355,7 @@ fn make_template(scratch: &Scratch) {
     {
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        // Each server makes its own UUID and its own binlog.
+        // Each server generates its own UUID and binlog.
         if name == "auto.cnf" || name.starts_with("binlog.") || name.starts_with("relay") {
             fs::remove_file(entry.path()).expect("a file of the prepared data");
         }

@@ -1,4 +1,4 @@
-//! TCP ports that no other test takes.
+//! Allocates TCP ports that no other test uses.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -6,14 +6,14 @@ use std::sync::{LazyLock, Mutex};
 
 use crate::scratch::cache;
 
-/// Ports below the range from which the kernel takes its own for outgoing connections.
+/// The first port. All ports are below the kernel's ephemeral range.
 const FIRST: u16 = 20_000;
-/// Ports that one process takes at a time.
+/// Number of ports that a process reserves at a time.
 const BLOCK: u16 = 40;
-/// Blocks there are.
+/// Number of blocks.
 const BLOCKS: u16 = 250;
 
-/// The blocks of this process, each kept by a lock on a file for as long as the process lives.
+/// This process's port blocks, each reserved by a file lock for the lifetime of the process.
 struct Taken {
     locks: Vec<File>,
     next: u16,
@@ -28,10 +28,10 @@ static TAKEN: LazyLock<Mutex<Taken>> = LazyLock::new(|| {
     })
 });
 
-/// A free TCP port on 127.0.0.1, given out once.
+/// Returns a free TCP port on 127.0.0.1 that has not been handed out before.
 ///
 /// # Panics
-/// When all are taken.
+/// If all ports are taken.
 pub fn free() -> u16 {
     let mut taken = TAKEN.lock().expect("no panic while it is locked");
     loop {
@@ -49,11 +49,11 @@ pub fn free() -> u16 {
     }
 }
 
-/// Bytes on their way from the server at this port of this machine, and to it: what one end wrote and the
-/// other has not read yet (`/proc/net/tcp`, proc(5)).
+/// Returns the bytes in flight to and from the local server on this port, that is, written by one
+/// end and not yet read by the other (`/proc/net/tcp`, proc(5)).
 ///
 /// # Panics
-/// When the system does not tell.
+/// If the kernel's connection table cannot be read.
 pub fn queued_bytes(port: u16) -> u64 {
     let of = |table| {
         let text = fs::read_to_string(table).expect("the kernel's table of connections");
@@ -63,7 +63,7 @@ pub fn queued_bytes(port: u16) -> u64 {
     of("/proc/net/tcp") + of("/proc/net/tcp6")
 }
 
-/// Of one end of a connection; None: it has nothing to do with the port.
+/// Returns the queued bytes for one end of a connection, or `None` if it does not involve the port.
 fn queued_of(line: &str, port: u16) -> Option<u64> {
     const ESTABLISHED: &str = "01";
     let mut fields = line.split_whitespace().skip(1);

@@ -1,4 +1,4 @@
-//! A child process and its log.
+//! Manages a child process and its log file.
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts it; its output is appended to `log`.
+    /// Starts the process, appending its output to `log`.
     pub fn start(name: &str, command: Command, log: &Path) -> Process {
         let file = OpenOptions::new()
             .create(true)
@@ -39,24 +39,24 @@ impl Process {
         }
     }
 
-    /// Its number.
+    /// Returns the process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Some if it has ended.
+    /// Returns the exit status if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be asked for")
     }
 
-    /// As a crash ends it: SIGKILL, and gone on return.
+    /// Sends SIGKILL and waits until the process is gone.
     pub fn kill(&mut self) {
-        // An error means that it has ended already.
+        // An error means that it has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Asks it to end (SIGTERM) and waits for that.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn terminate(&mut self, bound: Duration) -> ExitStatus {
         self.signal(Signal::TERM);
         let name = self.name.clone();
@@ -65,17 +65,17 @@ impl Process {
         })
     }
 
-    /// Stops it from running (SIGSTOP); its connections stay open.
+    /// Suspends the process (SIGSTOP). Its connections stay open.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Lets it run again (SIGCONT).
+    /// Resumes the process (SIGCONT).
     pub fn thaw(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Has it read its configuration again (SIGHUP).
+    /// Makes the process reload its configuration (SIGHUP).
     pub fn hang_up(&self) {
         self.signal(Signal::HUP);
     }
@@ -87,26 +87,27 @@ impl Process {
         kill_process(pid, signal).unwrap_or_else(|e| panic!("{name}: cannot send {signal:?}: {e}"));
     }
 
-    /// The highest resident size it ever had, in bytes.
+    /// Returns the peak resident set size in bytes.
     pub fn resident_bytes_peak(&self) -> u64 {
         self.proc_value("status", "VmHWM:") * 1024
     }
 
-    /// Bytes it caused to be written to disk.
+    /// Returns the bytes that the process has written to disk.
     pub fn written_bytes(&self) -> u64 {
         self.proc_value("io", "write_bytes:")
     }
 
-    /// Bytes that are resident now.
+    /// Returns the current resident set size in bytes.
     pub fn resident_bytes(&self) -> u64 {
         self.proc_value("status", "VmRSS:") * 1024
     }
 
-    /// Processor time it used so far, its threads included.
+    /// Returns the CPU time used so far by all threads.
     pub fn cpu(&self) -> Duration {
         let path = format!("/proc/{}/stat", self.child.id());
         let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("cannot read {path}: {e}"));
-        // Fields 14 and 15, counted behind the name in brackets, in hundredths of a second.
+        // Fields 14 and 15, in hundredths of a second. Count from the end of the parenthesized
+        // name.
         let rest = text.rsplit(')').next().unwrap_or_default();
         let fields = rest.split_whitespace().skip(11).take(2);
         let ticks: u64 = fields.filter_map(|field| field.parse::<u64>().ok()).sum();
@@ -134,7 +135,7 @@ impl Drop for Process {
     }
 }
 
-/// The same command, killed by the kernel when this process ends without dropping it.
+/// Wraps a command so that the kernel kills it if this process exits without dropping it.
 fn ends_with_us(command: &Command) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
     let mut wrapped = if setpriv.exists() {
@@ -154,7 +155,7 @@ fn ends_with_us(command: &Command) -> Command {
     wrapped
 }
 
-/// The last lines of a text file; nothing when it cannot be read.
+/// Returns the last lines of a text file, or an empty string if it cannot be read.
 pub fn tail(file: &Path, lines: usize) -> String {
     let bytes = fs::read(file).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);

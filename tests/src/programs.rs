@@ -1,11 +1,12 @@
-//! Where the programs are.
+//! Locates the binaries that the tests run.
 
 use std::env;
 use std::path::{Path, PathBuf};
 
 use crate::scratch::cache;
 
-/// The `mysqld` in use: `$KINGBUS_MYSQLD`, or the one that `ci/servers` put into the cache.
+/// Returns the `mysqld` to use: `$KINGBUS_MYSQLD`, or the one that `ci/servers` installed in the
+/// cache.
 pub fn mysqld() -> PathBuf {
     let path = match env::var_os("KINGBUS_MYSQLD") {
         Some(path) => PathBuf::from(path),
@@ -20,7 +21,8 @@ pub fn mysqld() -> PathBuf {
     path
 }
 
-/// A program that belongs to [`mysqld`]: beside it, in the `bin` next to its `sbin`, or on `PATH`.
+/// Returns a tool that belongs to [`mysqld`]. It is searched for next to it, in the `bin` next to
+/// its `sbin`, and on `PATH`.
 pub fn mysql_tool(name: &str) -> PathBuf {
     let mysqld = mysqld();
     let folder = mysqld.parent().unwrap_or(Path::new("/"));
@@ -33,7 +35,7 @@ pub fn mysql_tool(name: &str) -> PathBuf {
         .unwrap_or_else(|| panic!("no {name} beside {} and none on PATH", mysqld.display()))
 }
 
-/// A browser: `$KINGBUS_BROWSER`, or the `chromium` on `PATH`.
+/// Returns the browser: `$KINGBUS_BROWSER`, or the `chromium` on `PATH`.
 pub fn browser() -> PathBuf {
     if let Some(path) = env::var_os("KINGBUS_BROWSER") {
         return PathBuf::from(path);
@@ -45,12 +47,13 @@ pub fn browser() -> PathBuf {
         .expect("no chromium on PATH: install it, or name another one in KINGBUS_BROWSER")
 }
 
-/// The `kingbus` program: `$KINGBUS_BIN`, or the one that cargo built beside this program.
+/// Returns the `kingbus` binary: `$KINGBUS_BIN`, or the one that cargo built next to this
+/// executable.
 pub fn kingbus() -> PathBuf {
     env::var_os("KINGBUS_BIN").map_or_else(|| built("kingbus"), PathBuf::from)
 }
 
-/// The `kingbus` program of a released format, which `ci/released` put into the cache.
+/// Returns the `kingbus` binary of a released version, which `ci/released` installed in the cache.
 pub fn released(commit: &str) -> PathBuf {
     let folder = cache().join("released");
     let path = folder.join(format!("kingbus-{commit}"));
@@ -63,14 +66,14 @@ pub fn released(commit: &str) -> PathBuf {
     path
 }
 
-/// The `kingbus-sim` program that cargo built beside this program.
+/// Returns the `kingbus-sim` binary that cargo built next to this executable.
 pub fn simulator() -> PathBuf {
     built("kingbus-sim")
 }
 
 fn built(name: &str) -> PathBuf {
     let this = env::current_exe().expect("the path of this program");
-    // Tests lie in `deps`, programs beside kingbus.
+    // Test executables are in `deps`; other binaries are next to kingbus.
     this.ancestors()
         .skip(1)
         .take(2)

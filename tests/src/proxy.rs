@@ -1,4 +1,4 @@
-//! A TCP proxy that can be cut, as a network can, and that can stand for a long way.
+//! Implements a TCP proxy that simulates network partitions and latency.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -9,31 +9,31 @@ use std::{fs, thread};
 
 use crate::ports;
 
-/// How often a waiting thread looks at what it should do.
+/// Interval at which a waiting thread checks the mode.
 const LOOK: Duration = Duration::from_millis(10);
-/// Bytes passed on at a time.
+/// Bytes forwarded at a time.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// Pieces of at most so many bytes on the long way, in one direction of one connection.
+/// Maximum number of delayed buffers in flight, per connection and direction.
 const PIECES_MAX: usize = 1_024;
 
-/// What happens to bytes.
+/// How the proxy treats traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Mode {
-    /// They pass.
+    /// Traffic is forwarded.
     Pass,
-    /// They vanish, as when a cable is pulled: connections stay open and nothing comes.
+    /// Traffic is blackholed, as when a cable is pulled: connections stay open but nothing arrives.
     Hole,
-    /// Connections are closed, new ones too.
+    /// Existing and new connections are closed.
     Closed,
 }
 
 #[derive(Debug)]
 struct Shared {
     mode: AtomicU8,
-    /// Connections are closed when so many more bytes came from the target.
+    /// Connections are closed after this many more bytes from the target.
     bytes_left: AtomicU64,
-    /// How long bytes take to the other side, in microseconds.
+    /// One-way delay in microseconds.
     delay_us: AtomicU64,
     end: AtomicBool,
 }
@@ -61,7 +61,7 @@ impl Shared {
     }
 }
 
-/// A proxy on 127.0.0.1; it ends when this is dropped.
+/// A proxy on 127.0.0.1, which stops when it is dropped.
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
@@ -74,7 +74,7 @@ impl Proxy {
         Proxy::start_for(target, None)
     }
 
-    /// The same. With a process, only its connections are cut or delayed.
+    /// Like [`start`](Self::start). If a process is given, only its connections are cut or delayed.
     pub fn start_for(target: u16, process: Option<u32>) -> Proxy {
         let port = ports::free();
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
@@ -87,29 +87,29 @@ impl Proxy {
         Proxy { port, shared }
     }
 
-    /// Where to connect.
+    /// Returns the proxy's port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Changes what happens to bytes, also on open connections.
+    /// Sets the mode, including for open connections.
     pub fn set(&self, mode: Mode) {
         self.shared.mode.store(mode as u8, Ordering::SeqCst);
     }
 
-    /// How long bytes take to the other side from now on.
+    /// Sets the one-way delay.
     pub fn set_delay(&self, delay: Duration) {
         let delay_us = delay.as_micros() as u64;
         self.shared.delay_us.store(delay_us, Ordering::SeqCst);
     }
 
-    /// Closes the connections once, when so many more bytes came from the target; later connections
-    /// pass.
+    /// Closes the connections once, after `bytes` more bytes from the target. Later connections are
+    /// unaffected.
     pub fn close_once_after(&self, bytes: u64) {
         self.shared.bytes_left.store(bytes, Ordering::SeqCst);
     }
 
-    /// Whether the close that was asked for has happened.
+    /// Whether the requested close has happened.
     pub fn was_closed(&self) -> bool {
         self.shared.bytes_left.load(Ordering::SeqCst) == u64::MAX
     }
@@ -155,7 +155,7 @@ fn has_port(process: u32, port: u16) -> bool {
 }
 
 fn connect(client: TcpStream, target: u16, shared: &Arc<Shared>) {
-    // In a hole not even the connection to the target comes to be.
+    // While traffic is blackholed, do not even connect to the target.
     while shared.mode() == Mode::Hole && !shared.ended() {
         thread::sleep(LOOK);
     }
@@ -178,7 +178,7 @@ fn connect(client: TcpStream, target: u16, shared: &Arc<Shared>) {
     pump(server, client, shared, true);
 }
 
-/// Passes bytes on until either side ends or the connection is to be closed.
+/// Forwards bytes until either side closes or the connection must be cut.
 fn pump(mut from: TcpStream, to: TcpStream, shared: &Arc<Shared>, counted: bool) {
     let (pieces, arriving) = mpsc::sync_channel(PIECES_MAX);
     let (Ok(far_end), for_thread) = (to.try_clone(), Arc::clone(shared)) else {
@@ -209,25 +209,25 @@ fn pump(mut from: TcpStream, to: TcpStream, shared: &Arc<Shared>, counted: bool)
             break;
         }
     }
-    // What is on its way arrives.
+    // Deliver the bytes that are still in flight.
     drop(pieces);
     let _ = arrival.join();
     let _ = from.shutdown(Shutdown::Both);
     let _ = to.shutdown(Shutdown::Both);
 }
 
-/// Writes each piece when it is due.
+/// Writes each buffer when it is due.
 fn arrive(pieces: &mpsc::Receiver<(Instant, Vec<u8>)>, mut to: TcpStream, shared: &Shared) {
     for (due, bytes) in pieces {
         thread::sleep(due.saturating_duration_since(Instant::now()));
-        // What was read after the cut must not pass either.
+        // Bytes read after the cut must not be delivered either.
         if shared.mode() == Mode::Closed || to.write_all(&bytes).is_err() {
             return;
         }
     }
 }
 
-/// Counts bytes down; false when the connection is to be closed now.
+/// Counts down the remaining bytes. Returns false if the connection must be closed now.
 fn count(shared: &Shared, bytes: usize) -> bool {
     let left = shared.bytes_left.load(Ordering::SeqCst);
     if left == u64::MAX {

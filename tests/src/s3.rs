@@ -1,4 +1,4 @@
-//! A server that speaks S3, of a registry: moto. It keeps its objects in memory.
+//! Runs moto, an in-memory S3 server from PyPI, for tests.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use crate::scratch::{Scratch, cache};
 use crate::wait::{self, seconds};
 use crate::{http, ports};
 
-/// Moto takes any credentials. The checksum is for the object lock.
+/// Moto accepts any credentials. Object lock requires the checksum.
 pub const CREDENTIALS: [(&str, &str); 5] = [
     ("GOOGLE_SERVICE_ACCOUNT_KEY", NO_GOOGLE_KEY),
     ("AWS_CHECKSUM_ALGORITHM", "sha256"),
@@ -21,11 +21,12 @@ pub const CREDENTIALS: [(&str, &str); 5] = [
     ("AWS_REGION", "us-east-1"),
 ];
 
-/// With it no token is fetched. A client that misses its endpoint stays on this machine.
+/// A key that disables token fetching. Its base URL keeps a client that ignores its endpoint
+/// setting on localhost.
 const NO_GOOGLE_KEY: &str = r#"{"private_key": "", "private_key_id": "", "client_email": "",
     "disable_oauth": true, "gcs_base_url": "http://127.0.0.1:0"}"#;
 
-/// The server, which ends when this is dropped.
+/// A running S3 server, stopped on drop.
 #[derive(Debug)]
 pub struct S3 {
     port: u16,
@@ -33,7 +34,7 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// With an empty bucket.
+    /// Starts the server with one empty bucket.
     pub fn start(scratch: &Scratch, bucket: &str) -> S3 {
         let packages = cache().join("s3-server");
         assert!(
@@ -58,12 +59,12 @@ impl S3 {
         }
     }
 
-    /// `http://HOST:PORT`.
+    /// Returns `http://HOST:PORT`.
     pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// Makes another bucket, in which no object can be changed for a day.
+    /// Creates another bucket, whose objects are locked for one day.
     pub fn make_locked(&self, bucket: &str) {
         let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
                     <DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>\
@@ -78,12 +79,13 @@ impl S3 {
         }
     }
 
-    /// Its port on 127.0.0.1.
+    /// Returns the server's port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Another endpoint, at which some requests fail in each way, and all of them while the flag is set.
+    /// Starts a proxy endpoint that injects each kind of fault into some requests, and fails all of
+    /// them while the returned flag is set.
     pub fn unreliable(&self) -> (String, Arc<AtomicBool>) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
@@ -112,10 +114,11 @@ enum Fault {
     IsSlow,
 }
 
-/// Every longer answer ends here, in the middle of its body.
+/// Longer responses are truncated at this length, in the middle of the body.
 const ANSWER_BYTES_MAX: u64 = 1_500_000;
 
-/// Google's XML API is that of S3 but for the signature and the condition of a put.
+/// Translates a request header from Google's XML API to S3. They differ only in the signature and
+/// the conditional PUT.
 fn as_s3(head: &str) -> String {
     if head.contains("AWS4-HMAC") {
         return head.to_owned();
@@ -126,7 +129,7 @@ fn as_s3(head: &str) -> String {
         .replace("x-goog-if-generation-match: 0", "if-none-match: *")
 }
 
-/// Passes one request on. Moto ends the connection behind its answer.
+/// Forwards one request. Moto closes the connection after its response.
 fn relay(mut client: TcpStream, port: u16, fault: Option<Fault>) -> io::Result<()> {
     let (mut from, mut head, mut body) = (BufReader::new(&client), String::new(), Vec::new());
     while from.read_line(&mut head)? > 2 {}

@@ -1,36 +1,36 @@
-//! Temporary folders and the cache folder.
+//! Provides temporary directories and locates the cache directory.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// A folder that is removed in the end, unless the environment has `KEEP`.
+/// A temporary directory, removed on drop unless the `KEEP` environment variable is set.
 #[derive(Debug)]
 pub struct Scratch {
     path: PathBuf,
 }
 
 impl Scratch {
-    /// Makes a new folder; `name` is part of its path, which stays short because sockets lie in it.
+    /// Creates a directory with `name` in its path. The path must stay short because it holds Unix
+    /// sockets.
     pub fn new(name: &str) -> Scratch {
         Scratch::below(&env::temp_dir(), name)
     }
 
-    /// Makes a new folder in another one.
+    /// Creates a temporary directory inside the given one.
     pub fn below(folder: &Path, name: &str) -> Scratch {
         let path = folder.join(format!("kingbus-{name}-{}", std::process::id()));
-        // Left by a killed process that had the same number.
+        // A killed process with the same PID may have left it behind.
         let _ = fs::remove_dir_all(&path);
         fs::create_dir_all(&path).unwrap_or_else(|e| panic!("cannot make {}: {e}", path.display()));
         Scratch { path }
     }
 
-    /// The folder.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A folder in it, made if it is missing.
+    /// Returns a subdirectory, creating it if it is missing.
     pub fn folder(&self, name: &str) -> PathBuf {
         let path = self.path.join(name);
         fs::create_dir_all(&path).unwrap_or_else(|e| panic!("cannot make {}: {e}", path.display()));
@@ -48,8 +48,8 @@ impl Drop for Scratch {
     }
 }
 
-/// Where servers and prepared data are kept between runs: `$XDG_CACHE_HOME/kingbus` or
-/// `~/.cache/kingbus`.
+/// Returns the directory that caches servers and prepared data between runs:
+/// `$XDG_CACHE_HOME/kingbus` or `~/.cache/kingbus`.
 pub fn cache() -> PathBuf {
     let set = |name: &str| env::var_os(name).filter(|value: &OsString| !value.is_empty());
     match (set("XDG_CACHE_HOME"), set("HOME")) {
@@ -59,7 +59,7 @@ pub fn cache() -> PathBuf {
     }
 }
 
-/// Copies a folder with all that is in it. Sockets and the like are left out.
+/// Copies a directory recursively, skipping sockets and other special files.
 pub fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

@@ -1,4 +1,4 @@
-//! A source and a node that follows it: a client should get the same from both.
+//! Compares what a client gets from a source and from a node that replicates from it.
 
 use std::process::{Command, Stdio};
 
@@ -8,14 +8,14 @@ use crate::programs;
 use crate::scratch::Scratch;
 use crate::wait::seconds;
 
-/// Both of them, running.
+/// A running source and a node that replicates from it.
 #[derive(Debug)]
 pub struct SideBySide {
-    /// The real source.
+    /// The MySQL source.
     pub source: Server,
-    /// One node.
+    /// A single-node cluster.
     pub cluster: Cluster,
-    /// The folder of both; dropped last.
+    /// Holds the files of both; dropped last.
     pub scratch: Scratch,
 }
 
@@ -35,19 +35,19 @@ impl SideBySide {
         both
     }
 
-    /// Executes statements at the source, and waits until the node has what they wrote.
+    /// Executes statements on the source, and waits until the node has their transactions.
     pub fn run(&self, statements: &[&str]) {
         self.source.run(statements);
         self.cluster
             .wait_executed(&self.source.executed(), seconds(60));
     }
 
-    /// The node's port for replicas.
+    /// Returns the node's MySQL port.
     pub fn node(&self) -> u16 {
         self.cluster.nodes[0].port()
     }
 
-    /// Where the transactions of one of the source's binlog files begin.
+    /// Returns the start positions of the transactions in one of the source's binlog files.
     pub fn transactions(&self, file: &str) -> Vec<u64> {
         type Event = (String, u64, String, u64, u64, String);
         let events: Vec<Event> = self.source.rows(&format!("SHOW BINLOG EVENTS IN '{file}'"));
@@ -55,11 +55,11 @@ impl SideBySide {
         begins.map(|event| event.1).collect()
     }
 
-    /// Shows that one of MySQL's programs prints the same and ends alike, with each of these lists of
-    /// arguments.
+    /// Asserts that a MySQL client tool has the same output and exit status against the source and
+    /// the node, for each argument list.
     ///
     /// # Panics
-    /// With the first difference of each list.
+    /// With the first difference for each list.
     pub fn assert_same_output(&self, program: &str, cases: &[&[&str]]) {
         let mut differences = String::new();
         for case in cases {
@@ -78,7 +78,7 @@ impl SideBySide {
     }
 }
 
-/// One of MySQL's programs, about to ask the server at this port as [`REPL`].
+/// Builds a command that runs a MySQL client tool against `port` as [`REPL`].
 pub fn command(port: u16, program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(programs::mysql_tool(program));
     command
@@ -99,9 +99,10 @@ pub fn command(port: u16, program: &str, arguments: &[&str]) -> Command {
     command
 }
 
-/// What one of MySQL's programs prints, errors first and its exit status last.
+/// Runs a MySQL client tool and returns its stderr, stdout and exit status, in that order.
 ///
-/// Of a dump, the events that a server makes for it are left out: they carry its own server id.
+/// The artificial events of a binlog dump are omitted, because they carry the sender's own server
+/// ID.
 pub fn output(port: u16, program: &str, arguments: &[&str]) -> String {
     let output = command(port, program, arguments).output();
     let output = output.unwrap_or_else(|e| panic!("cannot run {program}: {e}"));

@@ -1,4 +1,5 @@
-//! The usual set-up: a source, kingbus nodes that follow it, a replica that follows the nodes.
+//! Starts the standard test topology: a source, a kingbus cluster that replicates from it, and a
+//! replica of the cluster.
 
 use crate::check::follow;
 use crate::kingbus::Cluster;
@@ -6,21 +7,20 @@ use crate::mysqld::Server;
 use crate::scratch::Scratch;
 use crate::wait::seconds;
 
-/// All of it, running.
+/// A running source, cluster and replica.
 #[derive(Debug)]
 pub struct Stage {
-    /// Reads from the nodes, and fails over between them.
+    /// Replicates from the nodes, and fails over between them.
     pub replica: Server,
-    /// The nodes.
     pub cluster: Cluster,
-    /// The real source.
+    /// The MySQL source.
     pub source: Server,
-    /// The folder of all; dropped last.
+    /// Holds the files of all servers; dropped last.
     pub scratch: Scratch,
 }
 
 impl Stage {
-    /// Starts everything, with empty servers; the nodes begin with the source's first transaction.
+    /// Starts all servers empty. The cluster replicates from the source's first transaction.
     pub fn new(name: &str, nodes: usize, source_flags: &[&str]) -> Stage {
         let scratch = Scratch::new(name);
         let cluster = Cluster::start(&scratch, nodes);
@@ -29,7 +29,8 @@ impl Stage {
         Stage::with(scratch, cluster, source, port)
     }
 
-    /// Goes on from a cluster and a source; the nodes reach the source at `port`.
+    /// Completes the topology from an existing cluster and source. The nodes connect to the source
+    /// at `port`.
     pub fn with(scratch: Scratch, cluster: Cluster, source: Server, port: u16) -> Stage {
         cluster.follow(port, "earliest");
         cluster.wait_source("streaming", seconds(30));

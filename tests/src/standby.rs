@@ -1,4 +1,5 @@
-//! A source with semi-sync, three nodes, a replica, and a standby that can take the source's place.
+//! Sets up source failover tests: a semi-sync source, three nodes, a replica, and a standby that
+//! can be promoted.
 
 use std::time::{Duration, Instant};
 
@@ -10,10 +11,10 @@ use crate::mysqld::{REPL, SEMI_SYNC, Server};
 use crate::stage::Stage;
 use crate::wait::{self, seconds};
 
-/// Pause between two rows of one client.
+/// Pause between two inserts by one client.
 pub const PAUSE: Duration = Duration::from_millis(5);
 
-/// Starts all of it; the standby follows the nodes.
+/// Starts the topology. The standby replicates from the nodes.
 pub fn stage(name: &str) -> (Stage, Server) {
     let stage = Stage::new(name, 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
@@ -30,7 +31,7 @@ pub fn stage(name: &str) -> (Stage, Server) {
     (stage, standby)
 }
 
-/// `kingbus source`, at a node that does not lead.
+/// Runs `kingbus source` against a follower.
 pub fn source(stage: &Stage, arguments: &[&str]) -> String {
     let node = &stage.cluster.nodes[(stage.cluster.leader() + 1) % 3];
     let arguments = [&["source"], arguments].concat();
@@ -39,7 +40,7 @@ pub fn source(stage: &Stage, arguments: &[&str]) -> String {
     text
 }
 
-/// Makes a server a candidate.
+/// Adds a server as a failover candidate.
 pub fn add(stage: &Stage, server: &Server) {
     let port = server.port().to_string();
     let add = [
@@ -54,14 +55,14 @@ pub fn add(stage: &Stage, server: &Server) {
     source(stage, &add);
 }
 
-/// Waits for a text in `kingbus source candidates`.
+/// Waits until the output of `kingbus source candidates` contains `part`.
 pub fn candidates_say(stage: &Stage, part: &str) {
     wait::until(&format!("the candidates say: {part}"), seconds(20), || {
         source(stage, &["candidates"]).contains(part).then_some(())
     });
 }
 
-/// A client writes to the server that is the source now; how long that took since `start`.
+/// Retries a write on the new source until it commits, and returns the time since `start`.
 pub fn wait_commit(server: &Server, number: u64, start: Instant) -> Duration {
     let insert = format!("INSERT INTO load_.rows_ VALUES (1000, {number}, 'to the next source')");
     wait::until("a commit on the next source", seconds(60), || {
@@ -73,12 +74,13 @@ pub fn wait_commit(server: &Server, number: u64, start: Instant) -> Duration {
     })
 }
 
-/// Kills the source under load, and checks that the standby, a candidate, takes over without a loss. Returns
-/// the time from the kill to the standby's first commit, with two seconds of patience in it.
+/// Kills the source under load, and checks that the standby, a failover candidate, takes over
+/// without data loss. Returns the time from the kill to the standby's first commit, including the
+/// two-second failover delay.
 pub fn fail_over(stage: &mut Stage, standby: &Server) -> Duration {
     source(stage, &["failover", "--after", "2s", "--promote"]);
     candidates_say(stage, "it has everything and is read-only");
-    // The leader must have seen that the store has all that the source has.
+    // The leader must have observed that the cluster has caught up with the source.
     wait::until("the store is current", seconds(30), || {
         let status = stage.cluster.nodes[stage.cluster.leader()].status()?;
         (status["source"]["behind_ms"].as_u64()? == 0).then_some(())

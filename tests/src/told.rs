@@ -1,5 +1,5 @@
-//! What is wrong is told in the same words wherever an operator looks: status, command, metrics, from which
-//! the alerts are made, and page.
+//! Checks that an alert has the same text everywhere an operator looks: the status API, the CLI,
+//! the metrics that alerting rules use, and the web UI.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::kingbus::Node;
 use crate::scratch::Scratch;
 use crate::{browser, http, wait};
 
-/// An operator knows of a fault in this time, and of its end.
+/// Maximum time for an alert to be raised or cleared.
 pub const TOLD_IN: Duration = Duration::from_secs(10);
 
-/// The urgency and the text of the finding of this name.
+/// Returns the severity and text of the named alert.
 fn finding(node: &Node, name: &str) -> Option<(String, String)> {
     let status = node.status()?;
     let all = status["findings"].as_array()?;
@@ -21,7 +21,7 @@ fn finding(node: &Node, name: &str) -> Option<(String, String)> {
     Some((text("urgency")?, text("text")?))
 }
 
-/// What it answers to `GET /metrics`.
+/// Returns the node's response to `GET /metrics`.
 pub fn metrics(node: &Node) -> String {
     let response = http::request(node.admin(), "GET", "/metrics", "");
     response.map_or_else(|_| String::new(), |response| response.body)
@@ -33,10 +33,10 @@ fn page(scratch: &Scratch, node: &Node) -> String {
     dom.replace("&amp;", "&")
 }
 
-/// Waits until a node tells of this finding everywhere; returns its text.
+/// Waits until the node shows the alert in the CLI, the metrics and the web UI. Returns its text.
 pub fn everywhere(scratch: &Scratch, node: &Node, name: &str) -> String {
     let said = |what: &str, has: &dyn Fn(&str, &str) -> bool| {
-        // The text may change while it is looked for.
+        // The text may change between polls.
         let what = format!("{what} of node {} tells of {name}", node.id);
         wait::until(&what, TOLD_IN, || {
             let (urgency, text) = finding(node, name)?;
@@ -57,7 +57,8 @@ pub fn everywhere(scratch: &Scratch, node: &Node, name: &str) -> String {
     said("the page", &|_, text| page(scratch, node).contains(text))
 }
 
-/// Waits until a node tells of it nowhere; `text` is what it said.
+/// Waits until the alert has cleared from the CLI, the metrics and the web UI. `text` is its former
+/// text.
 pub fn nowhere(scratch: &Scratch, node: &Node, name: &str, text: &str) {
     let said = |what: &str, is: &dyn Fn() -> String, part: &str| {
         let what = format!("{what} of node {} tells no more of {name}", node.id);

@@ -1,13 +1,13 @@
-//! The files of the tree, for tests that hold it in order.
+//! Lists repository files, for tests that enforce conventions.
 
 use std::path::{Path, PathBuf};
 
-/// The top of the tree.
+/// Returns the repository root.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Files of the tree below `folder` whose name ends so, with their texts.
+/// Returns the path and contents of each file under `folder` whose name ends with `ending`.
 pub fn files(folder: &str, ending: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut folders = vec![root().join(folder)];
@@ -33,7 +33,7 @@ pub fn files(folder: &str, ending: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// Fails with a list of places.
+/// Asserts that `places` is empty, and lists them if not.
 pub fn none(what: &str, places: Vec<String>) {
     assert!(places.is_empty(), "{what}:\n{}", places.join("\n"));
 }

@@ -1,23 +1,24 @@
-//! Waiting for something to become true, always with a bound.
+//! Polls for conditions, always with a timeout.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Shortest pause between two looks.
+/// Minimum interval between polls.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A longer one is this part of the time so far: a look takes time of what is looked at.
+/// The interval grows to the elapsed time divided by this, because polling takes CPU from the
+/// system under test.
 const PART: u32 = 64;
 
-/// Seconds, for readable bounds.
+/// Shorthand for `Duration::from_secs`.
 pub fn seconds(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// Looks until `look` has an answer.
+/// Polls `look` until it returns a value.
 ///
 /// # Panics
-/// When there is none within `bound`; the text names `what`.
+/// If it returns none within `bound`. The message includes `what`.
 pub fn until<T>(what: &str, bound: Duration, mut look: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -30,10 +31,10 @@ pub fn until<T>(what: &str, bound: Duration, mut look: impl FnMut() -> Option<T>
     }
 }
 
-/// Looks for the whole of `span`, to show that something stays true.
+/// Polls for the whole of `span`, to check that a condition stays true.
 ///
 /// # Panics
-/// As soon as `holds` is false; the text names `what`.
+/// As soon as `holds` returns false. The message includes `what`.
 pub fn throughout(what: &str, span: Duration, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while start.elapsed() < span {

@@ -1,4 +1,4 @@
-//! Who is let in at the port for replicas: by certificates, and by a configuration that is read again.
+//! Tests access control on the MySQL port: client certificates and configuration reload.
 
 use std::fs;
 use std::path::Path;
@@ -11,14 +11,14 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::side_by_side::output;
 use kingbus_tests::wait::{self, seconds};
 
-/// Changes the configuration file.
+/// Edits the node's configuration file.
 fn edit(node: &Node, from: &str, to: &str) {
     let text = fs::read_to_string(node.config()).expect("a configuration");
     assert!(text.contains(from), "{from} is not in {text}");
     fs::write(node.config(), text.replace(from, to)).expect("written");
 }
 
-/// A certificate and its key, as options of `mysql`.
+/// Returns the `mysql` options for a client certificate and its key.
 fn shown(certificate: &Path, key: &Path) -> [String; 2] {
     [
         format!("--ssl-cert={}", certificate.display()),
@@ -26,7 +26,7 @@ fn shown(certificate: &Path, key: &Path) -> [String; 2] {
     ]
 }
 
-/// What `mysql` says with these options when it asks for something.
+/// Runs a query through `mysql` with these options, and returns the output.
 fn ask(node: &Node, options: &[String]) -> String {
     let options = options.iter().map(String::as_str);
     let asks = ["-e", "SELECT 'let in'"];
@@ -43,7 +43,7 @@ fn clients_are_known_by_their_certificates() {
     let source = Server::start(&scratch, "source", &[]);
     let replica = Server::start(&scratch, "replica", &[]);
     let mut cluster = Cluster::prepare(&scratch, 1, false);
-    // A server has them from its first start on.
+    // MySQL generates these on its first start.
     let file = |name| source.folder().join("data").join(name);
     let [ca, certificate, key] = ["ca.pem", "client-cert.pem", "client-key.pem"].map(file);
     let with = format!(
@@ -85,8 +85,8 @@ fn clients_are_known_by_their_certificates() {
     wait_same_executed(&source, &replica, seconds(60));
 }
 
-/// Makes a certificate that is good for five days, and its key. The kind is `v3_ca` for an authority, or
-/// `v3_req`.
+/// Generates a certificate that is valid for five days, and its key. `kind` is `v3_ca` for a CA,
+/// otherwise `v3_req`.
 fn make_certificate(certificate: &Path, key: &Path, kind: &str) {
     let made = Command::new("openssl")
         .args([
@@ -144,7 +144,7 @@ fn configuration_is_read_again_without_a_stop() {
         log.contains("more days: renew it").then_some(())
     });
 
-    // A file that cannot be used changes nothing.
+    // An invalid configuration file has no effect.
     edit(
         &cluster.nodes[0],
         "password = \"new\"",
@@ -159,7 +159,7 @@ fn configuration_is_read_again_without_a_stop() {
     let told = ask(node, &options);
     assert!(told.contains("let in"), "{told}");
 
-    // The replica has the old password, and its connection.
+    // The replica still has the old password, but keeps its connection.
     source.run(&["INSERT INTO d.t VALUES (1)"]);
     wait_same_executed(&source, &replica, seconds(30));
     assert_same_data(&source, &replica);

@@ -1,4 +1,4 @@
-//! Accounts of the log, with real clients and a real replica.
+//! Tests accounts stored in the Raft log, with real clients and a real replica.
 
 use std::fs;
 use std::process::Output;
@@ -12,7 +12,7 @@ use kingbus_tests::wait::{self, seconds};
 
 const OPERATOR: &str = "\n[replicas.operator]\nuser = \"admin\"\npassword = \"an operator's\"\n";
 
-/// `mysql` as this user; the last `--user` and `--password` count.
+/// Runs `mysql` as this user. The last `--user` and `--password` take effect.
 fn ask(port: u16, user: &str, password: &str, more: &[&str], sql: &str) -> Output {
     let (user, password) = (format!("--user={user}"), format!("--password={password}"));
     let account = [user.as_str(), password.as_str()];
@@ -45,7 +45,7 @@ fn account_made_at_one_node_counts_at_all() {
     };
     admin("CREATE USER 'dc2'@'%' IDENTIFIED BY 'hunter2'");
     admin("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'dc2'@'%'");
-    // A copy of an account of the source, whose password nobody has to know.
+    // Copy an account from the source by its password hash, without knowing the password.
     source.run(&["CREATE USER copied IDENTIFIED BY 'of the source'"]);
     let created: (String,) = source
         .rows("SHOW CREATE USER copied /* as hexadecimal digits */")
@@ -74,7 +74,7 @@ fn account_made_at_one_node_counts_at_all() {
         assert!(wrong.contains("ERROR 1045"), "{wrong}");
         let first = ask(*port, "copied", "of the source", &plain, "SELECT 1");
         assert!(first.status.success(), "{}", says(&first));
-        // It was granted nothing.
+        // The account has no privileges.
         let refused = says(&ask(*port, "copied", "of the source", &[], binlogs));
         assert!(refused.contains("ERROR 1227"), "{refused}");
     }
@@ -107,7 +107,7 @@ fn account_made_at_one_node_counts_at_all() {
         assert!(late.contains(&format!("late\n{answer}")), "{late}");
     }
 
-    // All of them outlive a restart of the cluster.
+    // Accounts survive a cluster restart.
     for node in &mut cluster.nodes {
         node.stop();
     }

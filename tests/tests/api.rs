@@ -1,5 +1,5 @@
-//! Programs at the port for operators: `/v1` as OpenAPI describes it, at any node, and scripts of kingbus
-//! 0.8.
+//! Tests the admin API: `/v1` matches its OpenAPI description on any node, and scripts for kingbus
+//! 0.8 still work.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ fn get(port: u16, path: &str) -> Value {
     serde_json::from_str(&answer.body).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Begins something, and waits until it is over.
+/// Starts an operation and waits until it finishes.
 fn done(port: u16, path: &str, body: &Value) -> Value {
     let begun = http::request(port, "POST", path, &body.to_string()).expect("an answer");
     assert_eq!(begun.code, 202, "{path}: {begun:?}");
@@ -29,7 +29,8 @@ fn done(port: u16, path: &str, body: &Value) -> Value {
     })
 }
 
-/// What a value has that its schema does not describe, or lacks, at this path.
+/// Returns the mismatches between the value at `path` and its schema, including undescribed and
+/// missing fields.
 fn differences(all: &Value, schema: &Value, value: &Value, path: &str) -> Vec<String> {
     if let Some(to) = schema["$ref"].as_str() {
         let to = all.pointer(&to[1..]).unwrap_or_else(|| panic!("no {to}"));
@@ -123,7 +124,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
     }
     assert!(asked > 9, "{asked}");
 
-    // Every transaction is where the source has it.
+    // Every transaction is at the same position as on the source.
     let mut sought = 0;
     for (file, ..) in source.rows::<(String, u64, String)>("SHOW BINARY LOGS") {
         type Event = (String, u64, String, u32, u64, String);
@@ -171,7 +172,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
 fn source_is_tried_before_it_is_named() {
     let stage = Stage::new("api-source", 3, &[]);
     let port = stage.source.port().to_string();
-    // A follower knows only by the leader's word how the source is.
+    // A follower learns the state of the source only from the leader.
     let node = &stage.cluster.nodes[(stage.cluster.leader() + 1) % 3];
     let test = |password| {
         let arguments = [
@@ -190,7 +191,7 @@ fn source_is_tried_before_it_is_named() {
     assert!(done && text.contains("can be followed"), "{text}");
     let (text, done) = test("wrong");
     assert!(!done && text.contains("refused the login"), "{text}");
-    // The connection that runs was left alone.
+    // The active connection was not disturbed.
     stage.cluster.wait_source("streaming", seconds(1));
 
     let set = [

@@ -1,4 +1,4 @@
-//! What nodes say to each other is for them alone.
+//! Tests that traffic between nodes is encrypted, and that the cluster secret can be rotated.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ fn change_config(node: &Node, change: impl Fn(String) -> String) {
     fs::write(node.config(), change(config)).expect("written");
 }
 
-/// Where the nodes are called, in the order of their ids.
+/// Returns the nodes' peer ports, ordered by node ID.
 fn addresses(node: &Node) -> Vec<u16> {
     let config = fs::read_to_string(node.config()).expect("a configuration");
     let lines = config.lines().filter(|line| line.contains("{ id = "));
@@ -90,7 +90,7 @@ fn secret_is_changed_node_by_node_while_the_cluster_works() {
                 (load.committed() > committed).then_some(())
             });
         }
-        // What was sealed by the old secret alone is sealed by both now.
+        // Re-encrypt with both secrets what was encrypted with only the old one.
         cluster.follow(source.port(), "earliest");
     }
     let rows = load.stop();

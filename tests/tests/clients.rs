@@ -1,4 +1,4 @@
-//! What clients other than a well-behaved replica see of a node.
+//! Tests how a node responds to clients other than well-behaved replicas.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -15,8 +15,7 @@ use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
 use kingbus_tests::{http, programs};
 
-/// Runs statements on one connection with the `mysql` program, going on after errors; all that it
-/// prints.
+/// Runs statements on one `mysql` client connection, continuing after errors. Returns all output.
 fn sql(node: &Node, password: &str, statements: &str) -> String {
     let mut child = Command::new(programs::mysql_tool("mysql"))
         .args([
@@ -33,7 +32,7 @@ fn sql(node: &Node, password: &str, statements: &str) -> String {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap_or_else(|e| panic!("cannot run mysql: {e}"));
-    // It does not read them when it cannot log in.
+    // The client does not read its input if login fails.
     let _ = child
         .stdin
         .take()
@@ -54,7 +53,7 @@ fn a_replica_that_is_ahead_waits_and_is_named_and_other_clients_get_clear_answer
         .run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]);
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
 
-    // Unknown statements are errors, and the connection stays.
+    // Unknown statements return errors, and the connection stays open.
     let text = sql(
         node,
         "repl",
@@ -71,7 +70,7 @@ fn a_replica_that_is_ahead_waits_and_is_named_and_other_clients_get_clear_answer
         "{text}"
     );
 
-    // A replica with a transaction of its own.
+    // A replica with an errant GTID.
     let errant = Server::start(&stage.scratch, "errant", &[]);
     errant.run(&["CREATE DATABASE its_own"]);
     let own = format!("{}:1", errant.uuid());
@@ -89,7 +88,7 @@ fn a_replica_that_is_ahead_waits_and_is_named_and_other_clients_get_clear_answer
     let rows: Option<u64> = errant.row("SELECT COUNT(*) FROM d.t");
     assert_eq!(rows, Some(1));
 
-    // What an operator asks without the program.
+    // Admin API requests made without the CLI.
     let healthy = http::request(node.admin(), "GET", "/healthz", "").expect("an answer");
     assert_eq!(healthy.code, 200, "{healthy:?}");
     for (method, path, body, code) in [
@@ -104,7 +103,7 @@ fn a_replica_that_is_ahead_waits_and_is_named_and_other_clients_get_clear_answer
         ),
     ] {
         let answer = http::request(node.admin(), method, path, body).expect("an answer");
-        // Bodies that are JSON of the wrong shape may be told apart.
+        // Valid JSON with the wrong structure may get a different status code.
         assert!(
             answer.code == code || (code == 400 && answer.code == 422),
             "{path}: {answer:?}"
@@ -114,7 +113,7 @@ fn a_replica_that_is_ahead_waits_and_is_named_and_other_clients_get_clear_answer
     assert_same_data(&stage.source, &stage.replica);
 }
 
-/// A place is not kept by somebody who never logs in, however long he goes on sending.
+/// A client that never logs in cannot hold a connection slot, however long it keeps sending.
 #[test]
 fn who_does_not_log_in_is_given_up() {
     let stage = Stage::new("no-login", 1, &[]);
@@ -123,7 +122,7 @@ fn who_does_not_log_in_is_given_up() {
     let pause = Duration::from_millis(500);
     stranger.set_read_timeout(Some(pause)).expect("an option");
     wait::until("the stranger is sent away", seconds(30), || {
-        // The head of a long packet, then its bytes, one by one.
+        // Send the header of a long packet, then its payload one byte at a time.
         let sent = stranger.write_all(&[0xff]);
         let mut bytes = [0; 256];
         match (sent, stranger.read(&mut bytes)) {
@@ -147,7 +146,7 @@ fn one_client_too_many_is_told_so() {
     cluster.follow(source.port(), "earliest");
     cluster.wait_serving();
     let node = &cluster.nodes[0];
-    // Who has not logged in takes nobody's place.
+    // Unauthenticated connections do not count toward the limit.
     let _stranger = TcpStream::connect(("127.0.0.1", node.port())).expect("taken");
     let _first = Dump::start(node.port(), 99, "");
     let text = sql(node, "repl", "SELECT 1;\n");

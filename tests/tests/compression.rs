@@ -1,4 +1,4 @@
-//! Compressed connections, towards replicas and towards the source.
+//! Tests protocol compression on connections to replicas and to the source.
 
 use std::fs;
 
@@ -11,10 +11,10 @@ use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
-/// Short transactions: more than fit into a compressed packet.
+/// Number of short transactions: more than fit in one compressed packet.
 const SHORT: usize = 2_000;
 
-/// Transactions of some bytes, and one that is longer than any packet.
+/// Writes many small transactions, and one larger than the maximum packet size.
 fn write(source: &Server) {
     source.run(&[
         "CREATE DATABASE d",
@@ -24,7 +24,7 @@ fn write(source: &Server) {
     source.run(&["INSERT INTO d.t (v) VALUES (REPEAT(SHA2(UUID(), 512), 150000))"]);
 }
 
-/// One node, whose clients have to compress.
+/// Starts a single node that requires clients to use compression.
 fn node_for_compressed(scratch: &Scratch) -> Cluster {
     let mut cluster = Cluster::prepare(scratch, 1, false);
     let config = cluster.nodes[0].config();
@@ -65,7 +65,7 @@ fn replicas_follow_by_each_algorithm_and_uncompressed_ones_can_be_forbidden() {
     for replica in &replicas {
         wait_same_executed(&source, replica, seconds(60));
     }
-    // What comes while they wait.
+    // A transaction that arrives after they have caught up.
     source.run(&["INSERT INTO d.t (v) VALUES ('last')"]);
     for replica in &replicas {
         wait_same_executed(&source, replica, seconds(20));
@@ -106,7 +106,7 @@ fn mysqlbinlog_and_other_readers_get_the_same_compressed() {
         let before = dump.read_transactions(SHORT as u64 + 3);
         (dump, before)
     });
-    // What comes while they wait, behind the long one.
+    // A transaction that arrives while they wait, after the large one.
     source.run(&["INSERT INTO d.t (v) VALUES ('next')"]);
     for (mut dump, before) in dumps {
         let long = dump.read_transactions(1) - before;
@@ -153,7 +153,7 @@ fn source_is_followed_by_each_algorithm() {
             row.expect("a counter").1
         };
         let before = sent();
-        // Each waits until kingbus has acknowledged it.
+        // Each commit waits for kingbus to acknowledge it.
         source.run(&[
             &format!("CREATE DATABASE d{number}"),
             &format!("CREATE TABLE d{number}.t (v LONGTEXT)"),
@@ -173,7 +173,7 @@ fn source_is_followed_by_each_algorithm() {
     binlog::fetch(node.port(), "binlog.000001", &found);
     assert_eq!(binlog::assert_same(&wanted, &found), 9);
 
-    // Who forbids what is wanted says so, and the status says what to do.
+    // If the source disallows the requested algorithm, the status says how to fix it.
     source.run(&["SET GLOBAL protocol_compression_algorithms = 'zlib'"]);
     let (text, done) = set(&["--compression-algorithms", "zstd"]);
     assert!(done, "{text}");

@@ -1,4 +1,4 @@
-//! Whatever a source writes arrives at the replica, in the source's own bytes.
+//! Tests that everything a source writes reaches the replica byte for byte.
 
 use std::path::{Path, PathBuf};
 
@@ -12,13 +12,14 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
 
-/// The largest payload of one MySQL packet; an event is split where it, with its status byte, is
-/// larger.
+/// Maximum payload of one MySQL packet. An event is split if it exceeds this together with its
+/// status byte.
 const PACKET_BYTES_MAX: usize = (1 << 24) - 1;
-/// What a node may have in memory.
+/// Memory limit for a node.
 const RESIDENT_BYTES_MAX: u64 = 256 << 20;
 
-/// Statements kept with the binlogs that a real server made of them.
+/// Returns the path of a corpus SQL file, stored next to the binlog that a real server produced
+/// from it.
 fn corpus(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../corpus/mysql-9.7")
@@ -46,7 +47,7 @@ fn every_kind_of_statement_arrives() {
     ] {
         stage.source.run_file(&corpus(name));
     }
-    // Two in a row leave a file without transactions.
+    // Two consecutive rotations leave a file without transactions.
     stage
         .source
         .run(&["FLUSH BINARY LOGS", "FLUSH BINARY LOGS"]);
@@ -101,7 +102,8 @@ fn events_around_and_far_above_the_packet_size_arrive_whole() {
         "INSERT INTO big.b VALUES (0, REPEAT('0', 1000000))",
     ]);
     let more_than_blob = longest_event(&stage.source) - 1_000_000;
-    // With its status byte, and with the two bytes of semi-sync, an event fills a packet exactly.
+    // Cover events that exactly fill a packet together with the status byte, with and without the
+    // two-byte semi-sync header.
     for len in [
         PACKET_BYTES_MAX - 3,
         PACKET_BYTES_MAX - 1,
@@ -127,7 +129,7 @@ fn events_around_and_far_above_the_packet_size_arrive_whole() {
     assert_arrived(&stage);
 }
 
-/// The longest event in the source's newest binlog file, as it lies on its disk.
+/// Returns the on-disk size of the largest event in the source's newest binlog file.
 fn longest_event(source: &Server) -> usize {
     let data = source.folder().join("data");
     let alone = Scratch::new("longest");
@@ -165,7 +167,7 @@ fn a_300_mb_transaction_survives_a_cut_in_its_middle_in_bounded_memory() {
     let transactions = assert_arrived(&stage);
     assert_eq!(transactions, 5);
     assert_memory(&mut stage);
-    // Read back from disk, with nothing of it in memory.
+    // Restart, so that the transaction is read back from disk.
     for node in &mut stage.cluster.nodes {
         node.stop();
         node.start();

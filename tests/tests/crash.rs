@@ -1,4 +1,4 @@
-//! Nodes are killed while the source is written to: nothing that a client saw committed is lost.
+//! Tests that no acknowledged commit is lost when nodes are killed while the source is under load.
 
 use std::thread;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use mysql::prelude::Queryable;
 
 /// Rounds of kills.
 const ROUNDS: u64 = 10;
-/// Pause between two rows of one client: steady load, with CPU left for elections.
+/// Pause between two inserts by one client: steady load that leaves CPU for elections.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Waits until clients have seen some more commits.
@@ -78,7 +78,7 @@ fn kills_of_leader_follower_and_all_ten_times_lose_and_repeat_nothing() {
     stage
         .cluster
         .wait_executed(&stage.source.executed(), seconds(20));
-    // Each transaction once, in the source's order and bytes, from each node.
+    // Every node serves each transaction exactly once, in source order and byte for byte.
     assert_same_events(&stage.scratch, &stage.source, &stage.cluster);
 
     let at_leader = median(gaps.iter().map(|gap| gap.at_leader));
@@ -106,7 +106,7 @@ fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
     wait_progress(&load);
 
     stage.cluster.nodes[two].kill();
-    // What was committed on two nodes at that moment may still be answered.
+    // A commit that had already reached two nodes may still be acknowledged.
     thread::sleep(Duration::from_millis(500));
     let stuck = load.committed();
     wait::throughout("no commit is answered", seconds(5), || {
@@ -132,7 +132,7 @@ fn a_leader_killed_inside_a_large_transaction_leaves_no_trace_of_its_part() {
         "CREATE TABLE large.l (id INT PRIMARY KEY, v LONGBLOB)",
     ]);
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
-    // A replica that does not read meanwhile must not cost the nodes memory either.
+    // A stalled replica must not increase the nodes' memory use either.
     stage.replica.process().freeze();
     let leader = stage.cluster.leader();
     let last = |stage: &Stage| stage.cluster.nodes[leader].status()?["last"].as_u64();

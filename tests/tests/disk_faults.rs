@@ -1,4 +1,4 @@
-//! A node's disk does what disks do: torn writes, lost files, flipped bits, no space.
+//! Tests disk faults on a node: torn writes, lost files, flipped bits and a full disk.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use kingbus_tests::wait::{self, seconds};
 use kingbus_tests::{disk, told};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-/// Shows that all nodes have all, and give out the source's own bytes.
+/// Asserts that every node has all transactions and serves them byte for byte.
 fn assert_whole(stage: &Stage) {
     stage.cluster.wait_serving();
     stage
@@ -38,7 +38,7 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
         load
     };
 
-    // Killed while it writes, with a torn record at the end, as by a loss of power.
+    // Kill the node while it writes and leave a torn record at the end, as after a power loss.
     let load = write(&stage, 10);
     let victim = stage.cluster.leader();
     stage.cluster.nodes[victim].kill();
@@ -48,7 +48,7 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
     stage.cluster.nodes[victim].start();
     assert_whole(&stage);
 
-    // Its index is gone.
+    // The index is lost.
     let load = write(&stage, 20);
     stage.cluster.nodes[victim].kill();
     std::fs::remove_dir_all(disk::index(&data)).expect("an index to remove");
@@ -56,7 +56,7 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
     load.stop();
     assert_whole(&stage);
 
-    // A bit flips, and no index says which entry lies there.
+    // A bit flips, and there is no index to identify the affected entry.
     stage.cluster.nodes[victim].kill();
     std::fs::remove_dir_all(disk::index(&data)).expect("an index to remove");
     let segment = disk::segments(&data).remove(0);
@@ -86,7 +86,7 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
     wait::throughout("a damaged node does not serve", seconds(3), || {
         !node.serves()
     });
-    // The others go on, and the replica with them.
+    // The other nodes continue, and so does the replica.
     stage
         .source
         .run(&["INSERT INTO load_.rows_ VALUES (99, 1, 'with two nodes')"]);
@@ -99,8 +99,9 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
     );
 }
 
-/// Starts the only node on a file system of 700 MiB that nobody else sees and that goes with it, with
-/// segments of 16 MiB; returns its data folder as others can see it. None: nobody can mount one here.
+/// Starts the first node on a private 700 MiB tmpfs that disappears with it, with 16 MiB segments.
+/// Returns its data directory as seen from other processes, or `None` if this machine does not
+/// allow the mount.
 fn start_on_small_disk(cluster: &mut Cluster) -> Option<PathBuf> {
     let node = &mut cluster.nodes[0];
     let data = node.data();
@@ -126,7 +127,7 @@ fn start_on_small_disk(cluster: &mut Cluster) -> Option<PathBuf> {
     Some(format!("/proc/{process}/root{}", data.display()).into())
 }
 
-/// Commits a transaction of so many MiB.
+/// Commits a transaction of `count` MiB.
 fn write_mib(source: &Server, from: u32, count: u32) {
     source.run(&[
         "CREATE TABLE IF NOT EXISTS load_.big (id INT PRIMARY KEY, v LONGBLOB)",
@@ -166,7 +167,7 @@ fn a_full_disk_is_told_does_no_damage_and_goes_on_when_there_is_space() {
         let log = cluster.nodes[0].log();
         (log.contains("no space") || log.contains("of space are left")).then_some(())
     });
-    // Binlog waits at the source before the disk is full to the last byte, if there is time.
+    // Given enough time, ingest pauses before the disk is completely full.
     let name = match cluster.nodes[0].text("/disk/state").as_deref() {
         Some("full") => "disk-full",
         _ => "disk-nearly-full",
@@ -180,7 +181,7 @@ fn a_full_disk_is_told_does_no_damage_and_goes_on_when_there_is_space() {
     wait_disk(&cluster, "there is space again", |state| state == "ok");
     told::nowhere(&scratch, &cluster.nodes[0], name, &text);
 
-    // Its files, as a crash leaves them now, are whole.
+    // The files are consistent if the node crashes now.
     let copy = scratch.folder("copy");
     copy_folder(&seen, &copy).expect("a copy of the node's files");
     cluster.nodes[0].kill();
@@ -225,7 +226,8 @@ fn one_full_node_of_three_frees_itself() {
         }
         (leader == 0).then_some(())
     });
-    // Something else fills its disk. It hands over, and does without the last space.
+    // Another process fills the leader's disk. It transfers leadership and leaves the remaining
+    // space unused.
     disk::fill(&seen.join("other"), 24 << 20);
     cluster.leader_other_than(0);
     (3..6).for_each(|n| write(n * 1_000));
@@ -238,7 +240,8 @@ fn one_full_node_of_three_frees_itself() {
     wait::throughout("the full one lacks some", seconds(2), || {
         cluster.nodes[0].text("/executed") != Some(source.executed())
     });
-    // It gives up three files and gets one. With two, its disk would be at the very edge of nearly full.
+    // The node purges three files and receives one. With two, its disk would be right at the
+    // nearly-full threshold.
     let (text, done) = cluster.nodes[1].command(&["retention", "set", "--size", "30MB"], None);
     assert!(done, "{text}");
     cluster.wait_executed(&source.executed(), seconds(90));

@@ -1,4 +1,4 @@
-//! Encrypted connections, to real sources and from real clients.
+//! Tests TLS connections to real sources and from real clients.
 
 use kingbus_tests::check::{assert_same_data, replica_status, wait_same_executed};
 use kingbus_tests::eavesdrop::{holds, listen_in};
@@ -9,7 +9,7 @@ use kingbus_tests::side_by_side::{command, output};
 use kingbus_tests::wait::{self, seconds};
 use serde_json::json;
 
-/// In the binlog, and nowhere else.
+/// A marker that appears only in the binlog.
 const SAID: &str = "nobody else is to read this";
 
 #[test]
@@ -35,7 +35,7 @@ fn source_that_wants_encryption_is_followed_and_nothing_of_it_is_seen_on_the_way
     assert_eq!(status["source"]["encrypted"], true, "{status}");
     assert!(!holds(&seen, SAID) && !holds(&seen, "a long password"));
 
-    // Whom the source has to convince.
+    // Verification of the source's certificate.
     let own = source.folder().join("data/ca.pem");
     let foreign = cluster.nodes[0].data().join("ca.pem");
     for (ca, mode, error) in [
@@ -92,7 +92,7 @@ fn replicas_and_clients_know_a_node_by_the_authority_of_its_cluster() {
     wait_same_executed(&source, &replica, seconds(60));
     assert!(!holds(&seen, SAID) && !holds(&seen, "xxxxxxxx"));
 
-    // The same authority vouches for each node.
+    // The same CA signs every node's certificate.
     cluster.nodes[0].kill();
     follow(cluster.ports()[1]);
     source.run(&["INSERT INTO d.t VALUES ('from another node')"]);
@@ -111,7 +111,7 @@ fn replicas_and_clients_know_a_node_by_the_authority_of_its_cluster() {
     );
     assert!(told.contains("TLS_"), "{told}");
 
-    // The authority of another server does not.
+    // Verification against another server's CA fails.
     let other = source.folder().join("data/ca.pem");
     let identity = [
         "--ssl-mode=VERIFY_CA",

@@ -1,4 +1,4 @@
-//! Every node says what is wrong with the cluster, and no more when it is over.
+//! Tests that every node raises the cluster's alerts, and clears them when the problem is resolved.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use kingbus_tests::told::{self, TOLD_IN};
 use kingbus_tests::wait;
 use serde_json::json;
 
-/// What a node says is wrong: names, and nodes they are about.
+/// Returns a node's alerts: each name, and the node that it concerns.
 fn findings(cluster: &Cluster, at: usize) -> Option<Vec<(String, Option<u64>)>> {
     cluster.nodes[at].findings()
 }
 
-/// Waits until these nodes say just this.
+/// Waits until these nodes report exactly these alerts.
 fn wait_found(cluster: &Cluster, at: &[usize], wanted: &[(&str, Option<u64>)]) {
     let wanted: Vec<_> = wanted
         .iter()
@@ -112,7 +112,7 @@ fn source_that_does_not_wait_is_told_of() {
         .run(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]);
     let mut number = 0;
     wait::until("it is told of", Duration::from_secs(40), || {
-        // Only a commit shows it, once the store has had everything for a while.
+        // Only a commit reveals this, after the cluster has been caught up for a while.
         number += 1;
         commit(&format!("d{number}"));
         let found = findings(&stage.cluster, 0)?;

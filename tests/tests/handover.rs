@@ -1,5 +1,5 @@
-//! The lead moves because an operator wants it, because the leader is stopped, or because another node has a
-//! better way to the source: nobody waits for an election.
+//! Tests leadership transfer without an election timeout: on request, on leader shutdown, and when
+//! another node has a better connection to the source.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
 
-/// Pause between two rows of one client.
+/// Pause between two inserts by one client.
 const PAUSE: Duration = Duration::from_millis(5);
 
 #[test]
@@ -23,7 +23,7 @@ fn who_stops_a_leader_stops_a_follower() {
 
     let first = stage.cluster.leader();
     let follower = (first + 1) % 3;
-    // A follower has the leader do it.
+    // A follower forwards the request to the leader.
     let (text, done) = stage.cluster.nodes[follower].command(&["hand-over"], None);
     assert!(done, "{text}");
     let second = stage.cluster.leader_other_than(first);

@@ -1,4 +1,4 @@
-//! The harness itself, tried with real servers only: what the other tests conclude from it holds.
+//! Tests the harness itself against real MySQL servers only, so that other tests can rely on it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A source whose history is no longer the one that the store has from it, or only looks so.
+//! Tests sources whose history has diverged from what the cluster stored, or only appears to have.
 
 use std::time::Duration;
 use std::{fs, thread};
@@ -23,7 +23,7 @@ fn prepare(source: &Server) {
     source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (v INT PRIMARY KEY)"]);
 }
 
-/// Waits until the leader says that the source is not followed any more.
+/// Waits until the leader reports that it refuses to replicate from the source.
 fn wait_refused(cluster: &Cluster) {
     wait::until("the source is refused for good", seconds(30), || {
         let status = cluster.nodes[cluster.leader()].status()?;
@@ -53,11 +53,12 @@ fn a_source_that_lost_its_end_stays_refused_until_an_operator_names_one() {
     fs::remove_dir_all(&data).expect("removed");
     fs::rename(&copy, &data).expect("moved");
     stage.source.resume();
-    // At once, so that it soon has all the numbers again: GTIDs no longer tell the two apart.
+    // Write immediately, so that the source reuses all the lost GTIDs and they no longer
+    // distinguish the two histories.
     insert(&stage.source, &[10, 11, 12, 13, 14]);
     wait_refused(&stage.cluster);
 
-    // Another leader says the same, and so do nodes that start again.
+    // The refusal survives a leader change and a restart of all nodes.
     let leader = stage.cluster.leader();
     stage.cluster.nodes[leader].kill();
     stage.cluster.leader_other_than(leader);
@@ -84,7 +85,7 @@ fn a_source_that_lost_its_end_stays_refused_until_an_operator_names_one() {
 #[test]
 fn a_source_that_is_reset_before_its_first_transaction_is_followed_on() {
     let stage = Stage::new("reset", 1, &[]);
-    // Its new first file has the old one's name, and another time.
+    // The new first binlog file has the same name as the old one, but a different timestamp.
     thread::sleep(Duration::from_millis(1_100));
     stage.source.run(&["RESET BINARY LOGS AND GTIDS"]);
     prepare(&stage.source);
@@ -112,7 +113,7 @@ fn a_replica_is_told_of_gtids_that_were_never_in_the_sources_binlog() {
         let status = "SHOW GLOBAL STATUS LIKE 'Aborted_clients'";
         stage.source.row(status)
     };
-    // The source notices with its next heartbeat that the connection before this one is gone.
+    // The source notices at its next heartbeat that the previous connection is closed.
     thread::sleep(seconds(3));
     let before = aborted();
     wait::throughout("looking leaves no trace", seconds(11), || {
@@ -129,7 +130,7 @@ fn a_replica_is_told_of_gtids_that_were_never_in_the_sources_binlog() {
         "{error}"
     );
 
-    // Set up as the source was, it has no gap.
+    // With the same `gtid_purged` as the source, the replica has no gap.
     let set = format!("SET GLOBAL gtid_purged = '{LOADED}'");
     fresh.run(&["STOP REPLICA", &set, "START REPLICA"]);
     insert(&stage.source, &[2]);
@@ -161,8 +162,8 @@ fn a_source_without_checksums_is_followed_again_after_each_restart() {
     late.wait_source("streaming", seconds(30));
 }
 
-/// The connection goes on as if nothing had happened, and what the source writes then would be missed until
-/// its new binlog is longer than the old one was.
+/// A reset does not interrupt the dump connection. Without detection, new transactions would be
+/// missed until the new binlog grew longer than the old one.
 #[test]
 fn reset_under_a_connection_is_noticed_soon() {
     let stage = Stage::new("histories-reset", 1, &[]);

@@ -1,5 +1,5 @@
-//! `kingbus init` and `kingbus convert` as a person uses them: what they write runs, what they print connects
-//! a replica, and what is wrong with a source is said before a file is there.
+//! Tests `kingbus init` and `kingbus convert`: the generated configuration runs, the printed
+//! statements connect a replica, and source problems are reported before any file is written.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -16,17 +16,17 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use kingbus_tests::{ports, programs};
 
-/// What a file and a statement could take for something else.
+/// Contains characters that need escaping in the configuration file or in SQL.
 const PASSWORD: &str = r#"a'b"c\ #é $(x)"#;
 
-/// What it printed to standard output and to standard error, and whether it ended well.
+/// The stdout, stderr and success of a finished command.
 struct Ended {
     out: String,
     err: String,
     ok: bool,
 }
 
-/// Runs the program with these arguments, and with a source's password in its environment.
+/// Runs `kingbus` with these arguments and with the source password in its environment.
 fn run(arguments: &[&str], password: &str) -> Ended {
     let mut command = Command::new(programs::kingbus());
     command
@@ -41,7 +41,7 @@ fn run(arguments: &[&str], password: &str) -> Ended {
     }
 }
 
-/// Files and ports of a new node.
+/// Paths and listen addresses of a new node.
 struct Place {
     config: String,
     data: String,
@@ -76,7 +76,7 @@ impl Place {
     }
 }
 
-/// The first of three free ports in a row.
+/// Returns the first of three consecutive free ports.
 fn three_ports() -> u16 {
     loop {
         let first = ports::free();
@@ -96,7 +96,8 @@ fn serve(config: &str) -> Process {
     )
 }
 
-/// Has an empty replica execute the very statements, and waits until it has what the source has.
+/// Runs the statements verbatim on an empty replica, and waits until it has caught up with the
+/// source.
 fn assert_connects(scratch: &Scratch, statements: &str, source: &Server) {
     let replica = Server::start(scratch, "replica", &[]);
     let file = scratch.path().join("replica.sql");
@@ -240,13 +241,13 @@ fn three_configurations_are_one_cluster() {
     assert_connects(&scratch, &ended.out, &source);
 }
 
-/// A program at a terminal of its own.
+/// A command running on its own pseudo-terminal.
 struct Typing {
     child: Child,
     keys: ChildStdin,
     reader: JoinHandle<()>,
     seen: Arc<Mutex<Vec<u8>>>,
-    /// What of it was there before the last answer.
+    /// Length of the output at the time of the last answer.
     before: usize,
 }
 
@@ -281,7 +282,7 @@ impl Typing {
         String::from_utf8_lossy(&self.seen.lock().expect("no panic")).into_owned()
     }
 
-    /// Waits for a question, and types the answer.
+    /// Waits for a prompt and types the answer.
     fn answer(&mut self, question: &str, answer: &str) {
         let is_asked = || {
             let seen = self.seen();
@@ -292,7 +293,7 @@ impl Typing {
         self.keys.write_all(answer.as_bytes()).expect("typed");
     }
 
-    /// Its exit code, and all that was on the terminal.
+    /// Waits for the command to exit, and returns its exit code and all terminal output.
     fn end(mut self) -> (Option<i32>, String) {
         let code = self.child.wait().expect("it ends").code();
         self.reader.join().expect("no panic");

@@ -1,11 +1,11 @@
-//! Links between pages lead to what is there, and each page can be found from the first one.
+//! Tests that documentation links resolve, and that every page is listed in a table of contents.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use kingbus_tests::tree::{files, none, root};
 
-/// The lines outside of code blocks, with their numbers.
+/// Returns the lines outside code blocks, with their line numbers.
 fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut in_code = false;
     text.lines().enumerate().filter_map(move |(number, line)| {
@@ -15,7 +15,7 @@ fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// Where the links of a page lead, with the numbers of their lines.
+/// Returns the link targets of a page, with their line numbers.
 fn links(text: &str) -> impl Iterator<Item = (usize, &str)> {
     prose(text).flat_map(|(number, line)| {
         let targets = line.split("](").skip(1);
@@ -24,7 +24,7 @@ fn links(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// What `#...` can name on a page, as GitHub makes it from the headings.
+/// Returns the anchors that GitHub generates from a page's headings.
 fn anchors(text: &str) -> Vec<String> {
     let headings = prose(text).filter(|(_, line)| line.starts_with('#'));
     let mut seen = BTreeMap::new();
@@ -45,7 +45,7 @@ fn anchors(text: &str) -> Vec<String> {
     headings.map(anchor).collect()
 }
 
-/// Why a link on this page leads nowhere.
+/// Returns the reason if a link on this page is broken.
 fn trouble(page: &Path, link: &str) -> Option<&'static str> {
     if link.contains("://") || link.starts_with("mailto:") {
         return None;

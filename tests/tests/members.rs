@@ -1,4 +1,4 @@
-//! Nodes come and go while the source is written to and a replica reads.
+//! Tests membership changes while the source is under load and a replica is connected.
 
 use std::fs;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use kingbus_tests::told;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
 
-/// Pause between two rows of one client.
+/// Pause between two inserts by one client.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Waits until clients have seen some more commits.
@@ -23,7 +23,7 @@ fn wait_progress(load: &Load) {
     });
 }
 
-/// `kingbus members` at the leader, until it is done.
+/// Runs `kingbus members` on the leader, retrying until it succeeds.
 fn members(cluster: &Cluster, arguments: &[&str]) {
     members_at(|| &cluster.nodes[cluster.leader()], arguments);
 }
@@ -41,7 +41,7 @@ fn members_at<'a>(node: impl Fn() -> &'a Node, arguments: &[&str]) {
     });
 }
 
-/// Waits until a node says that this is in its status.
+/// Waits until a node's status satisfies `is`.
 fn wait_says(cluster: &Cluster, at: usize, what: &str, is: impl Fn(&Value) -> bool) {
     wait::until(&format!("node {} {what}", at + 1), seconds(30), || {
         cluster.nodes[at].status().filter(&is).map(|_| ())
@@ -63,7 +63,7 @@ fn a_node_joins_and_takes_the_place_of_the_leader() {
 
     let old = stage.cluster.leader();
     let old_id = (old + 1).to_string();
-    // It was added already: this does the rest.
+    // The node has already been added, so `replace` performs only the remaining steps.
     let (text, done) =
         stage.cluster.nodes[3].command(&["members", "replace", &old_id, "4", &address], None);
     assert!(done && text.contains("in the place of node"), "{text}");
@@ -80,7 +80,7 @@ fn a_node_joins_and_takes_the_place_of_the_leader() {
     stage.cluster.nodes[old].stop();
     wait_progress(&load);
 
-    // One of three may die, whoever is among them now.
+    // The new configuration still tolerates the failure of one of its three voters.
     let next = stage.cluster.leader_other_than(old);
     stage.cluster.nodes[next].kill();
     wait_progress(&load);
@@ -163,7 +163,8 @@ fn a_node_alone_grows_into_a_cluster_where_it_is() {
         members_at(first, &["add", id, &address, "--voter"]);
     }
 
-    // The others have all, and reach the source with the password that the first node was given.
+    // The new nodes have all data, and connect to the source with the password given to the first
+    // node.
     stage.cluster.nodes[0].kill();
     stage.cluster.leader_other_than(0);
     stage.cluster.wait_source("streaming", seconds(30));
@@ -199,7 +200,7 @@ fn the_cluster_remembers_who_is_to_vote() {
     cluster.nodes[3].start();
     wait_listed(&cluster, "4 voter");
 
-    // A replacement gets the vote that node 5 never had.
+    // The replacement becomes a voter, although node 5 never did.
     add_voter(&mut cluster, 5).kill();
     let address = cluster.join(&scratch);
     members(&cluster, &["replace", "5", "6", &address]);

@@ -1,4 +1,4 @@
-//! The port for operators: its token, its encryption, and how the command line finds both.
+//! Tests the admin port's token and TLS, and how the CLI discovers both.
 
 use std::fs;
 use std::process::Command;
@@ -8,14 +8,14 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use kingbus_tests::{http, programs};
 
-/// Adds a line to the node's `[admin]`.
+/// Adds a line to the node's `[admin]` section.
 fn set(node: &Node, line: &str) {
     let text = fs::read_to_string(node.config()).expect("a configuration");
     let text = text.replace("[admin]\n", &format!("[admin]\n{line}\n"));
     fs::write(node.config(), text).expect("a configuration");
 }
 
-/// What `kingbus status` says, and whether it ended well.
+/// Runs `kingbus status`, and returns its output and whether it succeeded.
 fn status(node: &Node, arguments: &[&str]) -> (String, bool) {
     run(node, &[&["status"], arguments].concat())
 }
@@ -35,7 +35,7 @@ fn run(node: &Node, arguments: &[&str]) -> (String, bool) {
     )
 }
 
-/// Waits until the port answers.
+/// Waits until the admin port responds.
 fn wait_open(node: &Node) {
     wait::until("an answer", seconds(20), || {
         http::request(node.admin(), "GET", "/healthz", "").ok()
@@ -75,11 +75,11 @@ fn node_makes_a_token_that_the_command_line_finds_on_the_same_machine() {
         !done && text.contains("not served: the store has no binlog"),
         "{text}"
     );
-    // Where the command runs.
+    // The CLI finds the configuration in its working directory.
     fs::copy(node.config(), node.data().join("kingbus.toml")).expect("copied");
     let (text, done) = status(node, &[]);
     assert!(done, "{text}");
-    // Nothing of it goes to another port.
+    // The configuration's credentials are not sent to a different port.
     let other = Scratch::new("operators-other");
     let other = Cluster::start(&other, 1);
     let at = format!("127.0.0.1:{}", other.nodes[0].admin());
@@ -131,7 +131,7 @@ fn node_of_the_first_version_is_asked_without_encryption_and_that_is_said() {
     cluster.start_all();
     let node = &cluster.nodes[0];
     wait_open(node);
-    // Loopback, written so that it is taken for another machine.
+    // A loopback address written so that the CLI treats it as remote.
     let at = format!("127.1:{}", node.admin());
     let (text, done) = status(node, &["--admin", &at]);
     assert!(done && text.contains("has no encryption"), "{text}");

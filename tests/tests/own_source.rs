@@ -1,4 +1,5 @@
-//! The source in a node's configuration, and the one that was named to the store.
+//! Tests precedence between the source in a node's configuration file and the one set through the
+//! admin API, and chaining of clusters.
 
 use std::fs;
 
@@ -8,7 +9,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 use serde_json::json;
 
-/// Has the node's configuration name this source with a password.
+/// Writes this source and password to the node's configuration file.
 fn name_in_file(node: &Node, source: &Server, password: &str) {
     let text = fs::read_to_string(node.config()).expect("a configuration");
     let before = text.split("[source]").next().expect("what is before it");
@@ -37,7 +38,7 @@ fn password_changed_in_the_file_counts_and_an_unchanged_file_does_not() {
     cluster.start_all();
     cluster.wait_source("streaming", seconds(30));
 
-    // In the file of one node, whichever leads.
+    // Changing the file on one node is enough, whichever node is the leader.
     change_password(&source, "second");
     cluster.nodes[1].stop();
     name_in_file(&cluster.nodes[1], &source, "second");
@@ -46,7 +47,7 @@ fn password_changed_in_the_file_counts_and_an_unchanged_file_does_not() {
     cluster.wait_source("streaming", seconds(30));
     cluster.wait_executed(&source.executed(), seconds(30));
 
-    // Named to the store; the files are left as they are.
+    // Set through the admin API, leaving the files unchanged.
     change_password(&source, "third");
     cluster.put_source(&json!({
         "host": "127.0.0.1", "port": source.port(), "user": REPL, "password": "third"

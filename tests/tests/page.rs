@@ -1,4 +1,4 @@
-//! The page for operators, in a real browser.
+//! Tests the web UI in a real browser.
 
 use std::fs;
 use std::process::Stdio;
@@ -7,7 +7,7 @@ use kingbus_tests::browser;
 use kingbus_tests::side_by_side::{SideBySide, command};
 use kingbus_tests::wait::{self, seconds};
 
-/// An account that would be bold if it were markup.
+/// An account name that would render in bold if it were not escaped.
 const NAME: &str = "<b>x</b>";
 const PASSWORD: &str = "of this test";
 

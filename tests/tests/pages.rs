@@ -1,4 +1,5 @@
-//! What the pages have people type can be typed: every key, command and option in them exists.
+//! Tests the examples in the documentation: every configuration key, command and option in them
+//! exists.
 
 use std::path::Path;
 
@@ -8,10 +9,10 @@ use kingbus::config::Config;
 use kingbus_tests::tree::{files, none, root};
 use toml::{Table, Value};
 
-/// Stands for every file with a secret.
+/// Stand-in for every secret file.
 const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
 
-/// What every configuration has, and a page that shows a part need not repeat.
+/// Required settings that a partial example may omit.
 const BASE: &str = r#"
     data = "data"
     [replicas]
@@ -20,14 +21,14 @@ const BASE: &str = r#"
     password = "p"
 "#;
 
-/// A block of code on a page.
+/// A code block in the documentation.
 struct Block {
     place: String,
     language: String,
     lines: Vec<String>,
 }
 
-/// The blocks of all pages for users.
+/// Returns the code blocks of all user documentation.
 fn blocks() -> Vec<Block> {
     let mut blocks = Vec::new();
     let mut pages = files("docs", ".md");
@@ -57,7 +58,7 @@ fn blocks() -> Vec<Block> {
     blocks
 }
 
-/// The configurations in a block: itself, or what a shell is told to write to a file.
+/// Returns the configurations in a block: the block itself if it is TOML, otherwise its heredocs.
 fn configurations(block: &Block) -> Vec<String> {
     if block.language == "toml" {
         return vec![block.lines.join("\n")];
@@ -71,7 +72,8 @@ fn configurations(block: &Block) -> Vec<String> {
     ended.collect()
 }
 
-/// Puts the values of one table into another. Files with secrets are there, and take the secrets' place.
+/// Merges one table into another. A `_file` key is pointed at an existing file and replaces the
+/// inline secret.
 fn merge(into: &mut Table, from: Table) {
     for (key, value) in from {
         if let Value::Table(from) = value {
@@ -86,7 +88,7 @@ fn merge(into: &mut Table, from: Table) {
     }
 }
 
-/// Reads a part of a configuration as a node does.
+/// Parses a partial configuration as a node would.
 fn read(part: &str) -> Result<Config, String> {
     let mut all: Table = BASE.parse().expect("TOML");
     let part: Table = part
@@ -98,7 +100,7 @@ fn read(part: &str) -> Result<Config, String> {
     read.map_err(|error| error.to_string())
 }
 
-/// The commands `kingbus ...` in a line of a shell, as its words.
+/// Returns the words of the `kingbus ...` command in a shell line, if there is one.
 fn command(line: &str) -> Option<Vec<String>> {
     let is_end =
         |word: &&str| !word.starts_with(['#', '>', '<', '|', '&']) && !word.starts_with("2>");
@@ -118,7 +120,7 @@ fn command(line: &str) -> Option<Vec<String>> {
                 || matches!(before, [.., "--" | "sudo"] | [.., "exec", _]))
     };
     let at = (0..words.len()).find(|at| is_command(*at))?;
-    // `HOST`, `ID` and the like stand for a value.
+    // `HOST`, `ID` and similar words are placeholders.
     let is_placeholder = |word: &str| {
         word.starts_with(|c: char| c.is_ascii_uppercase())
             && !word.contains(|c: char| c.is_ascii_lowercase())

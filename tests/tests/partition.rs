@@ -1,4 +1,4 @@
-//! A node that is cut off gives its replicas away to those that are current.
+//! Tests that replicas fail over from a partitioned or frozen node to an up-to-date one.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::seconds;
 
-/// From the fault to a row, committed after it, on the replica.
+/// Maximum time from the fault until a row committed after it reaches the replica.
 const BOUND: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ fn end(stage: &mut Stage, at: usize, fault: Fault) {
     }
 }
 
-/// The term that the nodes beside this one are in, and the source's newest thread that sends binlog.
+/// Returns the term of the other nodes, and the ID of the source's newest binlog dump thread.
 fn term_and_dump(stage: &Stage, at: usize) -> (Option<u64>, Option<u64>) {
     let status = stage.cluster.nodes[(at + 1) % 3].status();
     let dump = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist \
@@ -89,7 +89,7 @@ fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
         let before = term_and_dump(&stage, at);
         end(&mut stage, at, fault);
         stage.cluster.wait_serving();
-        // A leader of before must not take the stream from the present one.
+        // A former leader must not take over the source connection from the current one.
         let after = term_and_dump(&stage, at);
         assert!(
             after == before || after.0 != before.0,

@@ -1,4 +1,5 @@
-//! Replicas without auto-position: files and positions are those of the source, on every node.
+//! Tests replicas without auto-positioning: every node uses the source's binlog file names and
+//! positions.
 
 use kingbus_tests::check::{assert_same_data, replica_status, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
@@ -6,7 +7,7 @@ use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
-/// Has a replica begin at a place.
+/// Starts a replica at a binlog file and position.
 fn follow_at(replica: &Server, port: u16, file: &str, position: &str) {
     replica.run(&[
         "STOP REPLICA",
@@ -32,7 +33,7 @@ fn replica_by_file_and_position_goes_on_at_another_node_and_at_the_source() {
         "CREATE TABLE d.t (id INT PRIMARY KEY AUTO_INCREMENT, v LONGTEXT)",
         "INSERT INTO d.t (v) VALUES ('first')",
         "FLUSH BINARY LOGS",
-        // Longer than a chunk, so that it is stored in parts.
+        // Larger than a chunk, so that it is stored in parts.
         "INSERT INTO d.t (v) VALUES (REPEAT('x', 3000000))",
     ]);
 
@@ -40,7 +41,7 @@ fn replica_by_file_and_position_goes_on_at_another_node_and_at_the_source() {
     follow_at(&replica, cluster.ports()[0], "", "4");
     wait_same_executed(&source, &replica, seconds(60));
 
-    // Where its applier is, it goes on at any other node.
+    // The replica can resume from its applier's position on any other node.
     let mut ports = cluster.ports()[1..].to_vec();
     ports.push(source.port());
     cluster.nodes[0].kill();
@@ -56,7 +57,8 @@ fn replica_by_file_and_position_goes_on_at_another_node_and_at_the_source() {
     }
     assert_same_data(&source, &replica);
 
-    // A place that never comes is named, after a while in which it could.
+    // A position that does not exist is reported after a grace period in which it could still
+    // arrive.
     follow_at(&replica, cluster.ports()[1], "binlog.000099", "4");
     wait::until("the replica is told so", seconds(30), || {
         let error = replica_status(&replica, "Last_IO_Error");

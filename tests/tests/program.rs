@@ -1,4 +1,5 @@
-//! What the program asks of the machine, which no user sees but in figures.
+//! Tests process-level behavior of the binary: thread scheduling, the allocator, file permissions
+//! and slow startup.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -14,12 +15,12 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 use kingbus_tests::{disk, http, programs, wait};
 
-/// The number of a policy, from `linux/sched.h`.
+/// The scheduling policy constant from `linux/sched.h`.
 const SCHED_BATCH: u64 = 3;
 
 #[test]
 fn who_a_commit_waits_for_has_short_turns() {
-    // Before Linux 6.12 all threads have the same turns, and the kernel does not say how long they are.
+    // Before Linux 6.12 all threads have the same time slice, and the kernel does not report it.
     if turn("/proc/thread-self".as_ref()).is_none() {
         return;
     }
@@ -27,7 +28,7 @@ fn who_a_commit_waits_for_has_short_turns() {
     let mut cluster = Cluster::start(&scratch, 1);
     let tasks = format!("/proc/{}/task", cluster.nodes[0].process().id());
     let wait_until_short = |names: &[&str]| {
-        // A thread gives itself its name and its turns, a moment after it began.
+        // A thread sets its own name and time slice shortly after it starts.
         wait::until("short turns, and no others", wait::seconds(10), || {
             (short(&tasks)? == names).then_some(())
         });
@@ -38,7 +39,8 @@ fn who_a_commit_waits_for_has_short_turns() {
     cluster.wait_serving();
     let _waits = Dump::start(cluster.nodes[0].port(), 77, &source.executed());
     wait_until_short(&["clients", "log", "node"]);
-    // A leader's thread has more to do when it has woken its log's: that one does not interrupt it.
+    // The leader's node thread has more work after waking the log thread, so the log thread must
+    // not preempt it.
     let tasks = fs::read_dir(&tasks).expect("threads");
     let tasks = tasks.map(|task| task.expect("a thread").path());
     let patient = tasks.filter(|task| number(task, "policy ") == Some(SCHED_BATCH));
@@ -46,11 +48,11 @@ fn who_a_commit_waits_for_has_short_turns() {
     assert_eq!(names.collect::<Vec<_>>(), ["log\n"]);
 }
 
-/// The names of a process's threads that may go on for less than its longest when others wait.
+/// Returns the names of the threads whose time slice is shorter than the longest in the process.
 fn short(tasks: &str) -> Option<Vec<String>> {
     let tasks = fs::read_dir(tasks).expect("threads");
     let tasks = tasks.map(|task| task.expect("a thread").path());
-    // One that just ended has none.
+    // A thread that has just exited has no time slice.
     let turns =
         tasks.filter_map(|task| Some((fs::read_to_string(task.join("comm")).ok()?, turn(&task)?)));
     let turns: Vec<(String, u64)> = turns.collect();
@@ -61,12 +63,12 @@ fn short(tasks: &str) -> Option<Vec<String>> {
     Some(names)
 }
 
-/// That of one thread.
+/// Returns a thread's time slice.
 fn turn(task: &Path) -> Option<u64> {
     number(task, "se.slice ")
 }
 
-/// What the kernel says of how a thread gets a processor.
+/// Reads a field from a thread's `sched` file in procfs.
 fn number(task: &Path, name: &str) -> Option<u64> {
     let text = fs::read_to_string(task.join("sched")).ok()?;
     let line = text.lines().find(|line| line.starts_with(name))?;
@@ -92,7 +94,7 @@ fn what_it_writes_is_not_for_everybody() {
     fs::create_dir_all(&data).expect("a folder that was there before");
     cluster.start_all();
     cluster.leader();
-    // Then all that it had to write is there.
+    // After a clean stop, all files have been written.
     cluster.nodes[0].stop();
     for segment in disk::segments(&data) {
         let mode = fs::metadata(&segment)
@@ -109,7 +111,7 @@ fn a_node_whose_log_takes_long_to_open_says_so() {
     let mut cluster = Cluster::start(&scratch, 1);
     let node = &mut cluster.nodes[0];
     node.stop();
-    // Whoever opens a pipe waits until somebody writes to it: the node comes no further meanwhile.
+    // Opening a FIFO blocks until a writer opens it, which stalls the node's startup.
     let volume = disk::index(&node.data()).join("00000001.volume");
     fs::remove_file(&volume).expect("a file");
     let made = Command::new("mkfifo").arg(&volume).status();
@@ -123,7 +125,7 @@ fn a_node_whose_log_takes_long_to_open_says_so() {
     assert!(healthy.body.contains("opening its log"), "{healthy:?}");
     let (text, done) = node.command(&["status"], None);
     assert!(!done && text.contains("opening its log"), "{text}");
-    // An error in the place of a greeting: the replica goes on to its next source.
+    // An error instead of the handshake makes a replica move on to its next source.
     let mut client = TcpStream::connect(("127.0.0.1", node.port())).expect("a connection");
     client.set_read_timeout(Some(seconds(20))).expect("set");
     let mut told = Vec::new();
@@ -131,7 +133,7 @@ fn a_node_whose_log_takes_long_to_open_says_so() {
     assert_eq!(told.get(4), Some(&0xff));
     assert!(String::from_utf8_lossy(&told).contains("opening its log"));
 
-    // It reads nothing from it, finds no such file later, and makes the index anew.
+    // The node reads nothing from the FIFO, later finds the file missing, and rebuilds the index.
     let pipe = File::options().write(true).open(&volume);
     fs::remove_file(&volume).expect("removed");
     drop(pipe.expect("a pipe"));

@@ -1,4 +1,4 @@
-//! MySQL's own programs get from a node what they get from the source.
+//! Tests that MySQL's client tools get the same results from a node as from the source.
 
 use std::fs;
 use std::path::Path;
@@ -8,11 +8,11 @@ use kingbus_tests::binlog;
 use kingbus_tests::side_by_side::{SideBySide, command, output};
 use kingbus_tests::wait::{self, seconds};
 
-/// The protocols of a dump, as mysqlbinlog names them.
+/// The binlog dump protocols, as mysqlbinlog options.
 const BY_GTID: &str = "--read-from-remote-source=BINLOG-DUMP-GTIDS";
 const BY_POSITION: &str = "--read-from-remote-source=BINLOG-DUMP-NON-GTIDS";
 
-/// With three binlog files, the last one open.
+/// Starts a source and a node with three binlog files, the last one still open.
 fn start(name: &str) -> SideBySide {
     let statements = [
         "CREATE DATABASE d",
@@ -62,7 +62,7 @@ fn mysqlbinlog_writes_the_same_files() {
     }
 }
 
-/// As binlog files are archived.
+/// This is the usual way to back up binlog files.
 #[test]
 fn mysqlbinlog_that_never_stops_gets_what_is_written_later() {
     let both = start("never-stops");
@@ -95,7 +95,7 @@ fn mysqlbinlog_that_never_stops_gets_what_is_written_later() {
     assert!(!folder.join("binlog.000001").exists());
 }
 
-/// Of one file, what the dump's first packets say depends on what is left out of it.
+/// Within one file, the first packets of the dump depend on which transactions are excluded.
 #[test]
 fn mysqlbinlog_prints_the_same_of_a_part_of_a_file_by_gtid() {
     let both = start("part-by-gtid");
@@ -215,7 +215,7 @@ fn an_operator_sees_how_a_node_is() {
     assert!(failures.is_empty(), "{failures}");
 }
 
-/// Who names a file does not need what is before it.
+/// A client that requests a specific file does not need the earlier ones.
 #[test]
 fn what_is_left_after_a_purge_is_the_same_too() {
     let both = start("purged");

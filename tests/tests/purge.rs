@@ -1,4 +1,5 @@
-//! Old binlog is purged: who needs it is told, who does not goes on, and a node that missed it comes back.
+//! Tests purging: replicas that need purged binlog get an error, others continue, and a node that
+//! missed it catches up.
 
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -59,7 +60,8 @@ fn a_replica_is_told_what_is_purged_and_a_node_that_missed_it_comes_back() {
     assert_eq!(node.text("/purged").as_deref(), Some(&*purged));
     assert_eq!(node.text("/first_file").as_deref(), Some(&*newest));
 
-    // One that has nothing is told what it misses; set up with that, it goes on.
+    // An empty replica gets an error listing the missing GTIDs, and continues once they are in its
+    // `gtid_purged`.
     let fresh = Server::start(&stage.scratch, "fresh", &[]);
     follow(&fresh, &[node.port()]);
     let error = wait::until("it is refused", seconds(30), || {
@@ -74,7 +76,7 @@ fn a_replica_is_told_what_is_purged_and_a_node_that_missed_it_comes_back() {
     ]);
     wait_row(&fresh, &count(1), Instant::now(), seconds(30));
 
-    // The node that was away gets a snapshot and the rest, and serves it.
+    // The node that was down receives a snapshot and the remaining log, and serves it.
     stage.cluster.nodes[away].start();
     stage.cluster.wait_serving();
     insert(&stage.source, 2);
@@ -89,7 +91,7 @@ fn a_replica_is_told_what_is_purged_and_a_node_that_missed_it_comes_back() {
     wait_row(&fresh, &count(3), Instant::now(), seconds(30));
     wait_same_executed(&stage.source, &fresh, seconds(30));
 
-    // With a time to keep it for, what is older goes by itself, on all nodes.
+    // With a retention period, older files are purged automatically on all nodes.
     for node in &mut stage.cluster.nodes {
         let config = fs::read_to_string(node.config()).expect("a configuration");
         let config = format!("retain_for = \"1s\"\n{config}");
@@ -107,7 +109,7 @@ fn a_replica_is_told_what_is_purged_and_a_node_that_missed_it_comes_back() {
     wait_same_executed(&stage.source, &fresh, seconds(30));
 }
 
-/// A reader that does not read holds what it has not got, for a while.
+/// A stalled reader pins the binlog that it has not received, for a grace period.
 #[test]
 fn operators_are_told_who_holds_old_binlog() {
     let stage = Stage::new("held", 1, &[]);
@@ -169,7 +171,7 @@ fn operators_are_told_who_holds_old_binlog() {
 fn old_binlog_goes_only_while_too_little_of_the_disk_is_free() {
     let scratch = Scratch::new("free");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
-    // Less than a segment is not worth a purge.
+    // Nothing is purged unless it frees at least one segment.
     cluster.nodes[0].configure("segment_mib = 8");
     cluster.start_all();
     let source = Server::start(&scratch, "source", &[]);
@@ -189,7 +191,7 @@ fn old_binlog_goes_only_while_too_little_of_the_disk_is_free() {
         source.run(&["FLUSH BINARY LOGS", &insert]);
         cluster.wait_executed(&source.executed(), seconds(30));
     }
-    // The leader looks once a second, from ten seconds after its start on.
+    // The leader checks once a second, beginning ten seconds after it starts.
     thread::sleep(seconds(11));
     assert_eq!(node.text("/first_file").as_ref(), Some(&first));
     keep_free("100000TB");

@@ -1,4 +1,4 @@
-//! Many readers of one node: some take nothing, some read near each other.
+//! Tests many readers on one node, including stalled readers and readers at nearby positions.
 
 use std::sync::mpsc;
 use std::thread;
@@ -12,11 +12,11 @@ use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
-/// Short transactions: some chunks full.
+/// Number of short transactions: enough to fill several chunks.
 const SHORT: u64 = 4_000;
-/// Transactions of 1 MB; a node keeps a small part of them in memory.
+/// Number of 1 MB transactions. A node caches only a small part of them.
 const TRANSACTIONS: u64 = 150;
-/// Readers that take nothing, each at another place: more than there is memory for what was read.
+/// Number of stalled readers, each at a different position: more than the read cache can hold.
 const STALLED: u32 = 64;
 
 #[test]
@@ -41,7 +41,7 @@ fn clients_that_take_nothing_keep_nobody_from_reading() {
     let (done, all_read) = mpsc::channel();
     thread::spawn(move || {
         let bytes = Dump::start(port, 2_000, "").read_transactions(TRANSACTIONS + 2);
-        // The test may have given up.
+        // The test may have timed out.
         let _ = done.send(bytes);
     });
     let bytes = all_read.recv_timeout(seconds(45));
@@ -49,7 +49,7 @@ fn clients_that_take_nothing_keep_nobody_from_reading() {
     assert_eq!(stalled.len(), STALLED as usize);
 }
 
-/// Packets that some are sent are not for others, who have a part of these events.
+/// Packets built for one reader must not be sent to another that already has some of their events.
 #[test]
 fn clients_that_read_near_each_other_are_sent_what_each_lacks() {
     let scratch = Scratch::new("near");
@@ -65,7 +65,7 @@ fn clients_that_read_near_each_other_are_sent_what_each_lacks() {
     let (port, uuid) = (cluster.nodes[0].port(), source.uuid());
     let all: GtidSet = executed.parse().expect("a GTID set");
     let has = ["1", "1", "1:700-1200", "1", "1-300:2000-2100", "1"];
-    // Each thread of the node gets one of each.
+    // Each of the node's threads gets one reader of each kind.
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let has = has.into_iter().flat_map(|has| vec![has; threads]);
     let dumps = has.enumerate().map(|(n, has)| {
@@ -111,7 +111,7 @@ fn mysqlbinlog_gets_the_files_from_the_one_that_it_names() {
 fn a_replica_that_starts_at_a_node_that_does_not_serve_goes_to_another() {
     let scratch = Scratch::new("early");
     let mut nodes = Cluster::prepare(&scratch, 2, false);
-    // The other voter is away, so this one has no leader.
+    // The other voter is down, so this node has no leader.
     nodes.nodes[0].start();
     wait::until("it answers", seconds(20), || nodes.nodes[0].status());
     let of_other = Scratch::new("serves");

@@ -1,4 +1,4 @@
-//! What a node was told in earnest, told again to the simulator's.
+//! Tests that the recorded inputs of real nodes replay in the simulator.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,7 @@ use kingbus_tests::programs;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 
-/// What `kingbus-sim replay --recorded` prints, and its exit code.
+/// Runs `kingbus-sim replay --recorded`, and returns its output and exit code.
 fn replay(file: &Path) -> (String, Option<i32>) {
     let output = Command::new(programs::simulator())
         .args(["replay", "--recorded"])
@@ -40,7 +40,7 @@ fn recorded_nodes_come_to_the_same_state_again() {
             "INSERT INTO d.t VALUES ({id}, REPEAT('{id}', 1000))"
         )]);
     }
-    // One that is cut into parts.
+    // A transaction that is split into parts.
     source.run(&["INSERT INTO d.t VALUES (100, REPEAT('x', 3000000))"]);
     let replica = Server::start(&folder, "replica", &[]);
     cluster.wait_serving();
@@ -48,7 +48,8 @@ fn recorded_nodes_come_to_the_same_state_again() {
     wait_same_executed(&source, &replica, seconds(30));
     assert_same_data(&source, &replica);
 
-    // One is killed, starts again and records beside its first recording; then all end in good order.
+    // One node is killed, restarts and writes a second recording next to its first. Then all nodes
+    // shut down cleanly.
     let leader = cluster.leader();
     cluster.nodes[leader].kill();
     cluster.leader_other_than(leader);

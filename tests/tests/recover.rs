@@ -1,5 +1,5 @@
-//! Most voters are lost for good: the node that has most goes on alone, and nothing is mixed when another
-//! one comes back.
+//! Tests recovery from permanent loss of quorum: the most up-to-date node forces a new cluster, and
+//! former members that return are kept out.
 
 use std::fs;
 use std::process::Command;
@@ -17,14 +17,14 @@ fn data(stage: &Stage, at: usize) -> String {
     stage.cluster.nodes[at].data().display().to_string()
 }
 
-/// `kingbus recover` for a node.
+/// Runs `kingbus recover` for a node.
 fn recover(stage: &Stage, at: usize, more: &[&str]) -> (String, bool) {
     let node = &stage.cluster.nodes[at];
     let config = node.config().display().to_string();
     node.command(&[&["recover", "--config", &config], more].concat(), None)
 }
 
-/// What a node without the others has, it serves if it is told to.
+/// Checks that a node without quorum serves the binlog it has when `serve_without_leader` is set.
 fn serves_alone(node: &mut Node) {
     let config = fs::read_to_string(node.config()).expect("a configuration");
     let more = config.replace("[replicas]\n", "[replicas]\nserve_without_leader = true\n");
@@ -51,7 +51,8 @@ fn copy_of_a_node_beside_the_original_is_noticed() {
     wait::until("nodes say how they are", seconds(30), || {
         (cluster.nodes[2].status()?["speaks"] == 2).then_some(())
     });
-    // The copy hears of no leader. It knows by later entries that the cluster agreed on how nodes speak.
+    // The copy never hears from a leader. It needs later entries to know that the cluster version
+    // was committed.
     for bytes in [100_000_000_000_u64, 200_000_000_000] {
         let size = bytes.to_string();
         let (text, done) = cluster.nodes[0].command(&["retention", "set", "--size", &size], None);
@@ -99,7 +100,7 @@ fn one_node_of_three_goes_on_alone_and_gets_company() {
         let has = stage.cluster.nodes[2].status()?["scn"].as_u64()?;
         (load.committed() > 500 && has > 500).then_some(())
     });
-    // Node 3 has less than the others, node 1 is gone with its data.
+    // Node 3 lags behind the others, and node 1 is lost with its data.
     stage.cluster.nodes[2].kill();
     wait::until("more commits", seconds(30), || {
         (load.committed() > 1_500).then_some(())
@@ -144,7 +145,7 @@ fn one_node_of_three_goes_on_alone_and_gets_company() {
     wait_same_executed(&stage.source, &stage.replica, seconds(60));
     assert_same_data(&stage.source, &stage.replica);
 
-    // One of before comes back: it stays outside, and changes nothing.
+    // A former member returns. It is kept out of the cluster and has no effect.
     stage.cluster.nodes[2].start();
     wait::until("it is taken for a stranger", seconds(30), || {
         let status = stage.cluster.nodes[2].status()?;

@@ -1,4 +1,4 @@
-//! Replicas that acknowledge what they have, as a semi-synchronous source asks for it.
+//! Tests semi-sync replicas, which acknowledge the events that they receive from a node.
 
 use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};
@@ -7,10 +7,11 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
 
-/// Packets are numbered modulo 256.
+/// More than 256, so that packet sequence numbers wrap around.
 const TRANSACTIONS: usize = 300;
 
-/// Waits until the status says that this replica has everything that the source has; the place.
+/// Waits until the status shows that this replica has acknowledged all of the source's binlog.
+/// Returns the position.
 fn wait_acknowledged(source: &Server, node: &Node, replica: &Server) -> String {
     let (file, position) = source.binlog_end();
     wait::until("the status says so", seconds(20), || {
@@ -20,7 +21,7 @@ fn wait_acknowledged(source: &Server, node: &Node, replica: &Server) -> String {
     format!("{file}:{position}")
 }
 
-/// What the status says of a replica.
+/// Returns a replica's entry in the node's status.
 fn of(node: &Node, replica: &Server) -> Option<Value> {
     let status = node.status()?;
     let replicas = status["replicas"].as_array()?.iter();
@@ -28,7 +29,7 @@ fn of(node: &Node, replica: &Server) -> Option<Value> {
     these.next().cloned()
 }
 
-/// A semi-synchronous replica of this node, whose connection is compressed or not.
+/// Starts a semi-sync replica of this node, with the given compression.
 fn follow_semi_sync(scratch: &Scratch, node: &Node, name: &str, compression: &str) -> Server {
     let flags = [
         "--plugin-load-add=semisync_replica.so",
@@ -38,7 +39,7 @@ fn follow_semi_sync(scratch: &Scratch, node: &Node, name: &str, compression: &st
     follow(&replica, &[node.port()]);
     replica.run(&[
         "STOP REPLICA IO_THREAD",
-        // However busy the machine is, it goes only for a reason.
+        // Avoid spurious reconnects on a busy machine.
         "SET GLOBAL replica_net_timeout = 60",
         &format!("CHANGE REPLICATION SOURCE TO SOURCE_COMPRESSION_ALGORITHMS='{compression}'"),
         "START REPLICA IO_THREAD",
@@ -85,7 +86,7 @@ fn semi_synchronous_replicas_acknowledge_and_stay_connected() {
     };
     let first = dumps();
 
-    // One by one, many at once, an event that needs two packets, and another file.
+    // Cover single transactions, bursts, an event that spans two packets, and a rotation.
     source.run(&vec!["INSERT INTO d.t (v) VALUES ('short')"; TRANSACTIONS]);
     acknowledged();
     source.run(&["INSERT INTO d.t (v) VALUES (REPEAT('x', 17000000))"]);

@@ -1,5 +1,5 @@
-//! A source that is away, refuses, or cannot give what is needed: said clearly, nothing invented, and
-//! mended by itself where that is possible.
+//! Tests a source that is down, rejects the connection or has purged required binlog: the error is
+//! reported clearly, nothing is skipped, and replication resumes automatically where possible.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::json;
 
-/// How long a source is away.
+/// Duration of a source outage.
 const OUTAGE: Duration = Duration::from_secs(60);
 
-/// The leader's text about the source.
+/// Returns the source error that the leader reports.
 fn source_error(cluster: &Cluster) -> String {
     cluster.nodes[cluster.leader()]
         .text("/source/error")
         .unwrap_or_default()
 }
 
-/// Waits until the leader says this about the source, in the status and in its log.
+/// Waits until `word` appears in the leader's source error and in its server log.
 fn wait_error(cluster: &Cluster, word: &str) -> String {
     let error = wait::until(&format!("the status names {word}"), seconds(30), || {
         let error = source_error(cluster);
@@ -69,7 +69,7 @@ fn a_source_that_restarts_or_is_away_for_a_minute_is_followed_again() {
     let before = stage.replica.executed();
     wait_error(&stage.cluster, &proxy.port().to_string());
     while start.elapsed() < OUTAGE {
-        // Replicas go on being served with what there is.
+        // The nodes keep serving the binlog that they have.
         assert!(stage.cluster.nodes.iter().all(|node| node.serves()));
         assert_eq!(stage.replica.executed(), before);
         std::thread::sleep(seconds(2));

@@ -1,4 +1,5 @@
-//! Where a store begins, and what it says to replicas that need what was before.
+//! Tests the start position of a new cluster, and the error for replicas that need earlier
+//! transactions.
 
 use std::fs;
 
@@ -8,12 +9,12 @@ use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
-/// Transactions of other servers, long purged at the source.
+/// Transactions from other servers that the source purged long ago.
 const PURGED: &str = "11111111-1111-1111-1111-111111111111:1-100:200-300,\
                       22222222-2222-2222-2222-222222222222:1-7,\
                       33333333-3333-3333-3333-333333333333:1-5:blue:1-3";
 
-/// A source whose purged set has several UUIDs, and a table with two rows.
+/// Starts a source with several UUIDs in `gtid_purged`, and a table with two rows.
 fn source_with_a_past(scratch: &Scratch) -> Server {
     let source = Server::start(scratch, "source", &[]);
     source.run(&[
@@ -28,7 +29,7 @@ fn source_with_a_past(scratch: &Scratch) -> Server {
     source
 }
 
-/// One node that follows the source from `start`.
+/// Starts a single node that replicates from the source, beginning at `start`.
 fn node_from(name: &str, source: &Server, start: &str) -> (Scratch, Cluster) {
     let folder = Scratch::new(name);
     let cluster = Cluster::start(&folder, 1);
@@ -39,7 +40,8 @@ fn node_from(name: &str, source: &Server, start: &str) -> (Scratch, Cluster) {
     (folder, cluster)
 }
 
-/// A replica that has these transactions, as if restored from a backup: `statements` made its data.
+/// Starts a replica as if restored from a backup with the GTID set `purged`. `statements` create
+/// its data.
 fn replica_with(scratch: &Scratch, name: &str, purged: &str, statements: &[&str]) -> Server {
     let replica = Server::start(scratch, name, &[]);
     let mut all = vec![
@@ -92,7 +94,7 @@ fn a_store_starts_from_earliest_from_a_set_and_from_now() {
     let replica = replica_with(&scratch, "replica-n", &before, &rows);
     assert_followed(&source, &replica, &now);
 
-    // A replica with nothing is told what it misses, not given a part.
+    // An empty replica gets an error listing the missing GTIDs, not a partial binlog.
     let empty = Server::start(&scratch, "replica-0", &[]);
     follow(&empty, &now.ports());
     wait::until("the replica is refused", seconds(20), || {
@@ -100,14 +102,15 @@ fn a_store_starts_from_earliest_from_a_set_and_from_now() {
     });
     let error = replica_status(&empty, "Last_IO_Error");
     assert!(error.contains("purged required binary logs"), "{error}");
-    // The end of a text this long is cut off, as MySQL does. Which UUID comes first is drawn.
+    // A message this long is truncated, as in MySQL. The source's UUID is random, so the order of
+    // the UUIDs varies.
     let missing = before.replace('\n', "");
     let missing = format!("the missing transactions are '{}", &missing[..50]);
     assert!(error.contains(&missing), "{error}");
     assert_eq!(empty.executed(), "");
 }
 
-/// As in docs/cluster.md: the same file on all nodes, but for their own numbers.
+/// As in docs/cluster.md, all nodes have the same file except for their node IDs.
 #[test]
 fn the_source_of_the_configuration_is_followed_unless_the_store_has_one() {
     let scratch = Scratch::new("own-source");
@@ -135,7 +138,7 @@ fn the_source_of_the_configuration_is_followed_unless_the_store_has_one() {
     cluster.wait_executed(&source.executed(), seconds(20));
 }
 
-/// Ends a node's configuration with a source at this port.
+/// Appends a source at this port to a node's configuration, replacing any existing one.
 fn name_source(node: &Node, port: u16) {
     let text = fs::read_to_string(node.config()).expect("a configuration");
     let others = text.split("[source]").next().expect("a beginning");
@@ -146,7 +149,7 @@ fn name_source(node: &Node, port: u16) {
     fs::write(node.config(), others.to_owned() + &source).expect("a configuration");
 }
 
-/// A query that prints a set as MySQL does, on one line.
+/// Returns a query that formats a GTID set as MySQL does, on one line.
 fn canonical(set: &str) -> String {
     format!("SELECT REPLACE(GTID_SUBTRACT('{set}', ''), '\\n', '')")
 }
@@ -199,7 +202,7 @@ fn the_programs_own_commands_set_show_and_stop_a_source_without_telling_the_pass
     );
 }
 
-/// Whether a file below `folder` has these bytes.
+/// Whether any file under `folder` contains these bytes.
 fn holds(folder: &std::path::Path, needle: &[u8]) -> bool {
     std::fs::read_dir(folder)
         .expect("a folder")

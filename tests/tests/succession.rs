@@ -1,5 +1,5 @@
-//! Another server takes the source's place: by itself, by an operator, or because somebody else made it the
-//! source. Replicas of kingbus are never touched.
+//! Tests replacing the source: automatic failover, switchover by an operator, and promotion by an
+//! external tool. Replicas of kingbus never need reconfiguring.
 
 use std::fs;
 use std::time::Instant;
@@ -17,7 +17,7 @@ fn standby_takes_over_from_a_dead_source_and_nothing_is_lost() {
     add(&stage, &standby);
     fail_over(&mut stage, &standby);
 
-    // The old source comes back, and somebody writes there.
+    // The old source returns and receives a write.
     stage.source.resume();
     stage.source.run(&["CREATE DATABASE alone_"]);
     candidates_say(
@@ -61,7 +61,7 @@ fn operators_and_others_choose_the_next_source_without_a_loss() {
     );
     wait_same_executed(&standby, &stage.replica, seconds(30));
 
-    // The one before follows the store now, and somebody else makes it the source again.
+    // The old source now replicates from the cluster, and is then promoted again externally.
     source(&stage, &["failover", "--after", "1s"]);
     let waits = "SELECT @@GLOBAL.rpl_semi_sync_source_enabled";
     assert_eq!(standby.row(waits), Some(true), "commits wait as before");
@@ -106,7 +106,7 @@ fn candidate_of_srv_records_catches_up_and_takes_over_behind_a_slow_hook() {
             node.log().contains("was read again").then_some(())
         });
     }
-    // Too many for a datagram, and for the list.
+    // Too many records for one UDP datagram, and for the candidate list.
     let many: Vec<(u16, u16)> = (0..30).map(|at| (ports::free(), at)).collect();
     let names = dns::serve(&stage.scratch, port, SERVICE, &many);
     source(&stage, &["add", "--host", SERVICE, "--user", REPL]);
@@ -116,7 +116,7 @@ fn candidate_of_srv_records_catches_up_and_takes_over_behind_a_slow_hook() {
     let names = dns::serve(&stage.scratch, port, SERVICE, &[(standby.port(), 7)]);
     candidates_say(&stage, "which name 1 of these servers");
 
-    // The list stays when the records are gone.
+    // The candidates remain when the SRV records disappear.
     drop(names);
     let _names = dns::serve(&stage.scratch, port, SERVICE, &[]);
     standby.run(&["STOP REPLICA"]);
@@ -131,7 +131,7 @@ fn candidate_of_srv_records_catches_up_and_takes_over_behind_a_slow_hook() {
     wait_commit(&standby, 2, Instant::now());
     wait_same_executed(&standby, &stage.replica, seconds(30));
     assert_same_data(&standby, &stage.replica);
-    // A new leader runs the hook again, and gives its own order.
+    // A new leader runs the hook again and issues its own action.
     let leader = &stage.cluster.nodes[stage.cluster.leader()];
     assert!(
         leader

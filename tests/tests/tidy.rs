@@ -1,5 +1,5 @@
-//! The tree keeps its own rules: files stay short, lines narrow, nothing is left unfinished, and the
-//! pure crate stays pure also where the linter does not look.
+//! Enforces repository conventions: file length, line width, no unfinished code, and no I/O in the
+//! core crate even where the linter does not check.
 
 use std::path::{Path, PathBuf};
 
@@ -73,7 +73,7 @@ fn every_module_is_part_of_its_crate() {
     for crate_folder in ["core/src", "shell-tokio/src", "shell-sim/src", "ring3/src"] {
         let sources = files(crate_folder, ".rs");
         let all: String = sources.iter().map(|(_, text)| text.as_str()).collect();
-        // Each file in `bin` is a program of its own.
+        // Each file in `bin` is a separate binary.
         let modules = sources.iter();
         let modules =
             modules.filter(|(path, _)| !path.components().any(|c| c.as_os_str() == "bin"));

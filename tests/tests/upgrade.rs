@@ -1,4 +1,5 @@
-//! What released versions stored opens whole, and a cluster is upgraded node by node while it works.
+//! Tests that data written by released versions opens intact, and that a rolling upgrade works
+//! under load.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,10 +15,10 @@ use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
 use kingbus_tests::{binlog, programs};
 
-/// The `server_uuid` of the released nodes, whose last three digits are their `server_id`.
+/// Prefix of the released nodes' `server_uuid`, whose last three digits are their `server_id`.
 const RELEASED_UUID: &str = "6b1f1d0e-0000-4000-8000-000000000";
 
-/// The folders of `corpus/released`, each named for the commit whose program wrote it.
+/// Returns the directories in `corpus/released`, each named after the commit whose binary wrote it.
 fn releases() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../corpus/released");
     let entries = fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
@@ -36,7 +37,7 @@ fn commit(release: &Path) -> &str {
         .expect("a commit")
 }
 
-/// Runs a program of the system, which must end well.
+/// Runs a system command that must succeed.
 fn run(program: &str, arguments: &[&str], folder: &Path) {
     let output = Command::new(program)
         .args(arguments)
@@ -47,7 +48,7 @@ fn run(program: &str, arguments: &[&str], folder: &Path) {
     assert!(output.status.success(), "{program} {arguments:?}: {errors}");
 }
 
-/// Gives a node the data of a released one, and the identity that this has.
+/// Gives a node the data directory and identity of a released node.
 fn take_over(node: &Node, data: &Path, server_id: u32) {
     fs::rename(data, node.data()).expect("moved");
     let config = fs::read_to_string(node.config()).expect("a configuration");
@@ -57,7 +58,7 @@ fn take_over(node: &Node, data: &Path, server_id: u32) {
     fs::write(node.config(), config).expect("written");
 }
 
-/// The version of the log's entries that this node says.
+/// Returns the cluster version that this node reports.
 fn speaks(node: &Node) -> Option<u64> {
     node.status()?["speaks"].as_u64()
 }
@@ -87,7 +88,7 @@ fn what_a_released_version_stored_opens_whole_and_is_served_unchanged() {
             for (node, folder) in cluster.nodes.iter().zip(folders) {
                 take_over(node, &scratch.path().join(folder), server_id);
             }
-            // The second start reads what the first one has made of it.
+            // The second start reads the data as converted by the first.
             for start in ["first", "second"] {
                 cluster.start_all();
                 cluster.wait_serving();
@@ -120,7 +121,7 @@ fn a_cluster_is_upgraded_node_by_node_while_it_works() {
         load::prepare(&stage.source);
         let load = Load::start(&stage.source, 1, 2, Duration::from_millis(2));
 
-        // The leader comes last, and the second one goes back once.
+        // The leader is upgraded last, and the second node is rolled back once.
         let leader = stage.cluster.leader();
         let others: Vec<usize> = (0..3).filter(|&at| at != leader).collect();
         let new = programs::kingbus();
@@ -163,7 +164,7 @@ fn a_cluster_is_upgraded_node_by_node_while_it_works() {
         assert_same_data(&stage.source, &stage.replica);
         assert_same_events(&stage.scratch, &stage.source, &stage.cluster);
 
-        // Another replica reads what was stored before, between and after.
+        // A new replica reads what was stored before, during and after the upgrade.
         let late = Server::start(&stage.scratch, "late", &[]);
         follow(&late, &stage.cluster.ports()[..1]);
         wait_same_executed(&stage.source, &late, seconds(60));

@@ -1,4 +1,4 @@
-//! A web server of the operator's forbids a switch of the source, or carries out the promotion.
+//! Tests that a webhook can veto a switchover or perform the promotion.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use kingbus_tests::standby::{add, candidates_say, stage, wait_commit};
 use kingbus_tests::wait::{self, seconds};
 use serde_json::{Deserializer, Value};
 
-/// Answers one request with the code that `hook` has for its body.
+/// Answers one request with the status code that `hook` returns for its body.
 fn answer(stream: &TcpStream, hook: &impl Fn(&Value) -> u16) {
     let mut request = BufReader::new(stream);
     let head = request.by_ref().lines().map_while(Result::ok);
@@ -23,7 +23,7 @@ fn answer(stream: &TcpStream, hook: &impl Fn(&Value) -> u16) {
     write!(stream, "HTTP/1.1 {code} -\r\nContent-Length: 0\r\n\r\n").expect("answered");
 }
 
-/// `kingbus source switch`, while the web server answers like this.
+/// Runs `kingbus source switch` while `hook` answers the webhook requests.
 fn switch(stage: &Stage, web: &TcpListener, hook: impl Fn(&Value) -> u16) -> (String, bool) {
     let node = &stage.cluster.nodes[0];
     thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! What a person types wrong is answered with the place and the remedy.
+//! Tests that errors for invalid user input say where the mistake is and how to fix it.
 
 use std::fs;
 use std::process::Command;
@@ -7,10 +7,10 @@ use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::{ports, programs, wait};
 
-/// Starts a node with this configuration and gives back what it says when it ends.
+/// Starts a node with this configuration and returns its error output.
 ///
 /// # Panics
-/// When it does not end, or ends well.
+/// If the node does not exit, or exits successfully.
 fn refused(name: &str, config: &str) -> String {
     let scratch = Scratch::new(&format!("wrong-{name}"));
     let file = scratch.path().join("its-name.toml");
@@ -38,7 +38,7 @@ fn refused(name: &str, config: &str) -> String {
     text
 }
 
-/// A configuration that is right, with ports of its own.
+/// Returns a valid configuration with unused ports.
 fn right() -> String {
     format!(
         "data = \"DATA\"\n[replicas]\nlisten = \"127.0.0.1:{}\"\nuser = \"repl\"\npassword = \"repl\"\n\
@@ -153,7 +153,7 @@ fn a_node_without_a_cluster_says_that_it_stands_alone() {
 fn a_port_that_only_this_machine_reaches_is_named() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let in_use = listener.local_addr().expect("its address");
-    // 127.1 is looked up as a name is, and found on every machine.
+    // 127.1 is resolved like a host name, and resolves on every machine.
     let config = format!(
         "data = \"DATA\"\n[replicas]\nlisten = \"127.1:{}\"\nuser = \"repl\"\npassword = \"repl\"\n\
          [admin]\nlisten = \"{in_use}\"\n",

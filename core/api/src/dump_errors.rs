@@ -1,17 +1,18 @@
-//! Why a dump is refused, in MySQL's words where it has some: clients look for them.
+//! Builds the error messages for rejected dumps, with MySQL's wording where it exists, because
+//! clients match on it.
 
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_protocol::packet::ERROR_TEXT_BYTES_MAX;
 
-/// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG. A replica stops at it.
+/// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG. It stops a replica.
 pub const FATAL_ERROR_READING_BINLOG: u16 = 1236;
 
-/// The store has no file of the name that the client gave.
+/// The requested file does not exist.
 pub const NO_SUCH_FILE: &str = "Could not find first log file name in binary log index file";
 pub const BEYOND_THE_FILE: &str =
     "Client requested source to start replication from position > file size";
 
-/// No event begins at the position; the next one `begins` there.
+/// Formats the error for a position inside an event. The next event starts at `begins`.
 pub fn inside_of_event_text(file: &str, position: u64, begins: u64) -> String {
     format!(
         "log event entry exceeded max_allowed_packet; Increase max_allowed_packet on source; the first event \
@@ -19,15 +20,15 @@ pub fn inside_of_event_text(file: &str, position: u64, begins: u64) -> String {
     )
 }
 
-/// The store lacks a part of the file that the client named.
+/// Formats the error for a requested file that is only partly stored.
 pub fn hole_text(file: &str, begins: u64) -> String {
     format!(
         "the store has no events of '{file}' before position {begins}: begin there, or with a later file"
     )
 }
 
-/// What a source says of transactions that it has purged. It must name them, and an error has not much
-/// room: what the replica has is left out first.
+/// Formats the error for purged transactions. It must name the missing GTIDs and its length is
+/// limited, so the replica's own set is dropped first.
 pub fn purged_text(executed: &GtidSet, missing: &GtidSet) -> String {
     let why = "Cannot replicate because the source purged required binary logs. Replicate the missing \
                transactions from elsewhere, or provision a new replica from backup. Consider increasing the \

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
-/// What a source says of itself when a connection is made.
+/// The state that a source reports when it is queried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceFacts {
     /// `VERSION()`.
@@ -17,8 +17,8 @@ pub struct SourceFacts {
     pub server_uuid: Uuid,
     /// `@@binlog_checksum`: `CRC32` or `NONE`.
     pub binlog_checksum: String,
-    /// `@@gtid_owned`: transactions being committed. One that waits for a semi-sync acknowledgement is
-    /// here and in the binlog, and not among the executed ones.
+    /// `@@gtid_owned`: transactions being committed. A transaction that is waiting for a semi-sync
+    /// acknowledgement is in this set and in the binlog, but not yet in `executed`.
     pub owned: GtidSet,
     /// `@@gtid_executed`.
     pub executed: GtidSet,
@@ -28,14 +28,14 @@ pub struct SourceFacts {
     pub semi_sync: bool,
     /// Whether the connection is encrypted.
     pub encrypted: bool,
-    /// How it writes its binlog.
+    /// The source's binlog settings.
     pub variables: SourceVariables,
-    /// Whether it lets nobody write.
+    /// Whether the source is read-only.
     pub read_only: bool,
 }
 
-/// System variables of a source that tell readers how it writes its binlog, by their names. Shared: they are
-/// compared after each step of a node, and told to each client.
+/// The source's system variables that describe its binlog format, by name. The map is shared
+/// because it is compared after every step of a node and passed to every client.
 pub type SourceVariables = Arc<BTreeMap<String, String>>;
 
 /// The system variables that are read from the source and reported to clients as the store's own.

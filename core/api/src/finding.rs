@@ -1,74 +1,75 @@
-//! What can be wrong with a cluster, in the words that an operator gets everywhere.
+//! Defines the alerts, with the severity and the text that operators see in every interface.
 
 use serde::{Deserialize, Serialize};
 
-/// How soon somebody must look.
+/// The severity of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Urgency {
-    /// Now: binlog is not taken from the source, or not served.
+    /// Needs immediate attention: binlog is not being ingested or not being served.
     Critical,
-    /// Today: the next fault may stop the cluster.
+    /// Needs attention today: one more failure may stop the cluster.
     Warning,
-    /// When there is time.
+    /// Not urgent.
     Notice,
 }
 
-/// What is wrong. Nodes send the number of a variant to each other: new ones come last.
+/// The type of an alert. Nodes exchange the variant index, so new variants must be added at the
+/// end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
-    /// No node leads, as far as this one knows.
+    /// This node knows of no leader.
     NoLeader,
-    /// A member says nothing.
+    /// A member is unreachable.
     NodeUnreachable,
-    /// A node cannot trust its disk.
+    /// A node's disk is corrupt or has failed.
     DiskDamaged,
     /// A disk is full.
     DiskFull,
-    /// A disk has room for few more segments.
+    /// A disk has free space for only a few more segments.
     DiskNearlyFull,
-    /// The source is not followed, and is tried again.
+    /// Replication from the source has stopped and is being retried.
     SourceLost,
-    /// The source is not followed, and is not tried again.
+    /// Replication from the source has stopped and will not be retried.
     SourceRefused,
-    /// An operator paused.
+    /// An operator paused replication.
     SourcePaused,
-    /// No source is named.
+    /// No source is configured.
     NoSource,
-    /// A node serves no replicas, for another reason than those above.
+    /// A node is not serving replicas, for a reason not covered above.
     NotServing,
-    /// A replica has transactions that the store lacks.
+    /// A replica has errant GTIDs, which the cluster does not have.
     ReplicaAhead,
-    /// More is kept than configured.
+    /// Purge is blocked, so more binlog is retained than configured.
     PurgeHindered,
-    /// A node of another cluster was heard of.
+    /// Cluster ID mismatch: a message came from a node of another cluster.
     Stranger,
-    /// A node said to be another one.
+    /// Identity mismatch: a node claimed to be a different node.
     Impostor,
-    /// Some members run an older program.
+    /// Some members run an older version.
     OlderProgram,
-    /// The store lacks what the source had a while ago.
+    /// The cluster is lagging behind the source.
     SourceBehind,
-    /// The source does not wait for the store, and should.
+    /// The source commits without waiting for semi-sync acknowledgements, although it should wait.
     SourceDoesNotWait,
-    /// A node belongs to no cluster.
+    /// A node is not a member of any cluster.
     Outside,
-    /// The source is gone, and nobody took its place.
+    /// The source has failed and no candidate has replaced it.
     NoSuccessor,
-    /// A candidate has another history than the store.
+    /// A failover candidate's history has diverged from the cluster's.
     CandidateDiverged,
-    /// A node runs twice.
+    /// Two processes are running with the same node ID.
     NodeDoubled,
-    /// Closed binlog files do not get into the archive.
+    /// Closed binlog files are not being archived.
     NotArchived,
-    /// A part of a node's log waits for its repair.
+    /// Part of a node's log is corrupt and awaiting repair.
     DataDamaged,
-    /// Nobody has a copy of such a part.
+    /// Part of the log is corrupt and no intact copy exists.
     DataLost,
 }
 
 impl Kind {
-    /// Whether it is about the cluster, whichever node tells of it.
+    /// Whether the alert concerns the whole cluster, regardless of which node raises it.
     pub fn is_of_cluster(self) -> bool {
         match self {
             Kind::NoLeader
@@ -98,7 +99,7 @@ impl Kind {
         }
     }
 
-    /// All of them.
+    /// All variants, in order.
     pub const ALL: [Kind; 24] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
@@ -126,22 +127,22 @@ impl Kind {
         Kind::DataLost,
     ];
 
-    /// Its name, which is also the heading of its section in `docs/findings.md`.
+    /// Returns the alert's name, which is also its heading in the alert reference.
     pub fn name(self) -> &'static str {
         self.texts().0
     }
 
-    /// How soon somebody must look.
+    /// Returns the alert's severity.
     pub fn urgency(self) -> Urgency {
         self.texts().1
     }
 
-    /// What follows from it.
+    /// Returns a description of the impact.
     pub fn means(self) -> &'static str {
         self.texts().2
     }
 
-    /// What to do.
+    /// Returns the recommended action.
     pub fn todo(self) -> &'static str {
         self.texts().3
     }
@@ -321,35 +322,35 @@ impl Kind {
     }
 }
 
-/// Something that is wrong.
+/// An active alert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// What kind of thing.
+    /// The type of alert.
     pub kind: Kind,
-    /// The node that it is about; 0: the cluster.
+    /// ID of the affected node, or 0 for the whole cluster.
     pub node: u64,
-    /// For how long, in milliseconds.
+    /// How long the alert has been active, in milliseconds.
     pub for_ms: u64,
-    /// What exactly.
+    /// Details of the problem.
     pub text: String,
 }
 
-/// A [`Finding`] as an operator gets it.
+/// An active alert, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindingStatus {
-    /// What it is called, as in `docs/findings.md`.
+    /// Name of the alert, as listed in the alert reference.
     pub name: String,
-    /// `critical`, `warning` or `notice`.
+    /// Severity: `critical`, `warning` or `notice`.
     pub urgency: Urgency,
-    /// The node that it is about; None: the cluster.
+    /// ID of the affected node, or null for the whole cluster.
     pub node: Option<u64>,
-    /// For how many seconds.
+    /// How long the alert has been active, in seconds.
     pub for_s: u64,
-    /// What is wrong.
+    /// Description of the problem.
     pub text: String,
-    /// What follows from it.
+    /// Impact of the problem.
     pub means: String,
-    /// What to do.
+    /// Recommended action.
     pub todo: String,
 }
 
@@ -389,7 +390,7 @@ mod tests {
         assert_eq!(Kind::DataLost as usize + 1, Kind::ALL.len());
     }
 
-    /// `docs/findings.md` has the texts of the program, in sections that are named like the findings.
+    /// The alert reference must have a section for each alert, with the same text as the binary.
     #[test]
     fn page_has_every_finding_in_the_words_of_the_program() {
         let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");

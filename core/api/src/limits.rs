@@ -1,25 +1,25 @@
-//! How much binlog is kept, and for how long others can hold what should go.
+//! Defines the retention limits, including how long lagging readers can delay a purge.
 
 use serde::{Deserialize, Serialize};
 
-/// Bytes kept beyond what is wanted for a replica or a node that is behind, unless something else is set.
+/// Default for the extra bytes retained for a lagging replica or node.
 pub const HELD_BYTES_DEFAULT: u64 = 16 << 30;
 
-/// Seconds for which they are kept beyond what is wanted, unless something else is set.
+/// Default for the extra seconds that binlog is retained for a lagging replica or node.
 pub const HELD_SECONDS_DEFAULT: u64 = 24 * 60 * 60;
 
-/// What is purged by itself: whole binlog files that are beyond one of these.
+/// Retention limits. Whole binlog files that exceed any of them are purged automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Bytes of log that are kept at least; what is older goes. None: all of it stays.
+    /// Minimum bytes of log to retain; older data is purged. Null means no size limit.
     pub bytes: Option<u64>,
-    /// For how many seconds a file is kept after its end. None: for ever.
+    /// Seconds to retain a file after it is closed. Null means no age limit.
     pub seconds: Option<u64>,
-    /// Bytes that are to stay free on the disk of each node, at the cost of the oldest files.
+    /// Bytes to keep free on each node's disk by purging the oldest files.
     pub free_bytes: Option<u64>,
-    /// Bytes kept beyond `bytes` for a replica or a node that is behind.
+    /// Bytes retained beyond `bytes` for a lagging replica or node.
     pub held_bytes: u64,
-    /// Seconds for which a file is kept beyond `seconds` for a replica or a node that is behind.
+    /// Seconds that a file is retained beyond `seconds` for a lagging replica or node.
     pub held_seconds: u64,
 }
 

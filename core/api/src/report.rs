@@ -1,4 +1,4 @@
-//! What a member says of itself to the others, once a second.
+//! Defines the health report that each member sends to the others once per second.
 
 use kingbus_base::types::{Coordinate, NodeId};
 use kingbus_binlog::gtid::GtidSet;
@@ -7,48 +7,48 @@ use serde::{Deserialize, Serialize};
 use super::finding::{Finding, Kind};
 use crate::status::SourceStatus;
 
-/// How a node is.
+/// A node's health report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Its role, as `role` of the status.
+    /// The node's role, with the same values as `role` in the status.
     pub role: String,
-    /// Whether replicas are served.
+    /// Whether the node is serving replicas.
     pub serving: bool,
     /// Raft term.
     pub term: u64,
-    /// Last entry that counts.
+    /// Index of the last applied entry.
     pub applied: u64,
-    /// Bytes of the log up to there, purged ones too.
+    /// Size of the log up to the applied index in bytes, including purged entries.
     pub log_bytes: u64,
-    /// Transactions that the store has or had.
+    /// Number of transactions in the cluster, including purged ones.
     pub transactions: u64,
-    /// For how many milliseconds it lacks something that the leader has.
+    /// How long the node has been lagging behind the leader, in milliseconds.
     pub behind_ms: u64,
     /// `ok`, `nearly full`, `full` or `damaged`.
     pub disk: String,
-    /// Of a learner: whether it has read back what it was given, and knows of no damage.
+    /// For a learner: whether it has verified the data it received and found no corruption.
     #[serde(default)]
     pub checked: bool,
-    /// Bytes of binlog on the disk.
+    /// Bytes of binlog on disk.
     pub kept_bytes: u64,
-    /// Bytes that the disk has left.
+    /// Free disk space in bytes.
     pub free_bytes: Option<u64>,
-    /// Seconds until the disk is full, if binlog comes as it came within the last day.
+    /// Estimated seconds until the disk is full, at the growth rate of the last day.
     pub full_in_s: Option<u64>,
-    /// Version of the program.
+    /// Version of the kingbus binary.
     pub program: String,
-    /// What its clock says, in seconds since 1970.
+    /// The node's clock, in Unix seconds.
     pub unix_s: Option<u64>,
-    /// The source, if it leads.
+    /// Status of the source. Present only on the leader.
     pub source: Option<SourceStatus>,
-    /// Clients that read binlog.
+    /// Clients that are reading binlog from the node.
     pub replicas: Vec<ReplicaReport>,
-    /// What is wrong with it.
+    /// The node's alerts.
     pub findings: Vec<Finding>,
 }
 
 impl Report {
-    /// Of a node that cannot open its log, for this reason.
+    /// Builds the report of a node that cannot open its log. `text` is the reason.
     pub fn of_damaged(node: NodeId, text: &str) -> Report {
         Report {
             role: "damaged".to_owned(),
@@ -82,34 +82,35 @@ impl Report {
 pub struct ReplicaReport {
     /// User and address.
     pub client: String,
-    /// Its server id.
+    /// The client's server ID.
     pub server_id: u32,
-    /// Its UUID.
+    /// The client's server UUID.
     pub uuid: Option<String>,
-    /// `locating`, `streaming` or `waiting` (for the source to go on).
+    /// `locating`, `streaming` or `waiting` (for new binlog from the source).
     pub state: String,
-    /// For how many milliseconds it was not sent all there is.
+    /// How long the client has been lagging behind its node, in milliseconds.
     pub behind_ms: u64,
-    /// Up to where it was sent everything.
+    /// Position up to which everything has been sent.
     pub sent: Option<Coordinate>,
-    /// Up to where it has everything, if it is semi-synchronous.
+    /// Position up to which the client has acknowledged, if it uses semi-sync.
     pub acknowledged: Option<Coordinate>,
-    /// GTIDs that its node has and it was not sent; null: it began at a place that it named, and is behind.
+    /// GTIDs that the node has but has not sent to the client. Null if the client started from a
+    /// binlog position and is lagging.
     pub lacks: Option<GtidSet>,
 }
 
-/// A member, as this node knows it.
+/// A member, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// Its number.
+    /// Node ID.
     pub node: u64,
-    /// Where other nodes reach it.
+    /// Address at which other nodes reach it.
     pub address: String,
-    /// For how many milliseconds nothing was heard of it.
+    /// Time since its last report, in milliseconds.
     pub silent_ms: u64,
-    /// How many milliseconds a message to it and back takes; None: not known, or this node.
+    /// Round-trip time in milliseconds. Null if unknown, and for this node itself.
     #[serde(default)]
     pub round_trip_ms: Option<u64>,
-    /// What it said last.
+    /// Its latest health report.
     pub report: Option<Report>,
 }

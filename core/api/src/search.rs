@@ -5,41 +5,40 @@ use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
-/// What an operator looks for.
+/// The key of a transaction search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sought {
-    /// This transaction.
+    /// The transaction with this GTID.
     Gtid(Gtid),
-    /// The first one that was committed then or later: microseconds since 1970.
+    /// The first transaction committed at or after this time, in Unix microseconds.
     Time(u64),
-    /// The one with this number.
+    /// The transaction with this SCN.
     Scn(Scn),
 }
 
 impl Sought {
-    /// Why a search by time ends that went through all of the log.
+    /// The error for a search by time that reaches the end of the log.
     pub const NOTHING_SINCE: &str = "nothing that was committed then or later is in the store";
 }
 
-/// A transaction that was looked for.
+/// The result of a transaction search.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundTransaction {
-    /// Its number.
+    /// The transaction's SCN.
     pub scn: Scn,
-    /// The entry of the log in which it begins.
+    /// Index of the log entry in which it starts.
     pub entry: Index,
-    /// Those that came before it.
+    /// GTIDs of all preceding transactions.
     pub before: GtidSet,
-    /// Its GTID.
     pub gtid: Gtid,
-    /// The binlog file that has it.
+    /// The binlog file that contains it.
     pub file: String,
-    /// Where it begins there.
+    /// Its start position in that file.
     pub position: u64,
     /// Its length.
     pub bytes: u64,
-    /// When the source committed it, in microseconds since 1970.
+    /// Its commit time on the source, in Unix microseconds.
     pub committed_us: u64,
-    /// Whether it was looked for by time, and the store has nothing from before that time.
+    /// Whether the search was by time and nothing from before that time is stored.
     pub is_first: bool,
 }

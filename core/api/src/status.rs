@@ -1,4 +1,4 @@
-//! What an operator may know of a node.
+//! Defines the status that a node reports to operators.
 
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::GtidSet;
@@ -9,262 +9,267 @@ use super::finding::FindingStatus;
 use super::limits::Limits;
 use super::report::NodeReport;
 
-/// The answer of `GET /status`.
+/// The response of `GET /status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// This node.
+    /// This node's ID.
     pub node: u64,
-    /// `leader`, `follower`, `candidate`, `learner`, `outside`: not a member, not yet or no more, or
-    /// `damaged`: out of the cluster until its disk is mended.
+    /// `leader`, `follower`, `candidate`, `learner`, `outside` (not yet or no longer a member) or
+    /// `damaged` (out of the cluster until its disk is repaired).
     pub role: String,
-    /// The leader, as far as this node knows one.
+    /// Node ID of the leader, if known.
     pub leader: Option<u64>,
     /// Raft term.
     pub term: u64,
-    /// Last entry known to be on a majority.
+    /// Index of the last entry known to be committed.
     pub commit: u64,
-    /// Last entry that counts in `executed`.
+    /// Index of the last entry reflected in `executed`.
     pub applied: u64,
-    /// Last entry in this node's log.
+    /// Index of the last entry in this node's log.
     pub last: u64,
-    /// Whether replicas are served.
+    /// Whether the node is serving replicas.
     pub serving: bool,
-    /// Why replicas are not served.
+    /// Why the node is not serving replicas.
     pub not_serving_because: Option<String>,
-    /// All GTIDs the store has or had.
+    /// All GTIDs that the cluster has received, including purged ones.
     pub executed: GtidSet,
-    /// Of `executed`, those that it has no more, or never had.
+    /// The subset of `executed` that has been purged or was never stored.
     pub purged: GtidSet,
-    /// The sequence change number of the last transaction.
+    /// Sequence change number (SCN) of the last transaction.
     #[serde(default)]
     pub scn: Scn,
-    /// That of the first one that is not purged.
+    /// SCN of the first retained transaction.
     #[serde(default)]
     pub first_scn: Scn,
-    /// The first entry that is not purged.
+    /// Index of the first retained entry.
     pub first: u64,
-    /// The binlog file that the store begins with.
+    /// Name of the first retained binlog file.
     pub first_file: Option<String>,
-    /// The end of the stream in the source's binlog.
+    /// Binlog file and position of the end of the stream.
     pub binlog: Coordinate,
-    /// When the source committed what came last, in microseconds since 1970; None: nothing came since this
-    /// node was started.
+    /// The source's commit time of the latest transaction, in Unix microseconds. Null if none has
+    /// arrived since this node started.
     #[serde(default)]
     pub last_commit_us: Option<u64>,
-    /// For how many milliseconds nothing came.
+    /// Milliseconds since the latest transaction arrived.
     #[serde(default)]
     pub quiet_ms: u64,
-    /// The source.
+    /// Status of the source.
     pub source: SourceStatus,
-    /// A node of another cluster that was just heard of, since one of the two was told to add a node of the
-    /// other; and what to do.
+    /// Describes a recent cluster ID mismatch and how to fix it. This happens when one cluster is
+    /// told to add a node that belongs to another.
     pub stranger: Option<String>,
-    /// Who said within the last minutes to be a node that it is not, and what shows it.
+    /// Describes an identity mismatch in the last few minutes: which peer claimed to be a different
+    /// node, and the evidence.
     #[serde(default)]
     pub impostor: Option<String>,
-    /// Who belongs to the cluster, as far as this node knows.
+    /// The cluster membership, as known to this node.
     pub members: Vec<MemberStatus>,
-    /// The clients with a dump on this node.
+    /// Clients that are reading binlog from this node.
     pub replicas: Vec<ReplicaStatus>,
-    /// The programs that read changes of rows and have told how far they are.
+    /// Row change consumers that have reported their position.
     #[serde(default)]
     pub consumers: Vec<ConsumerStatus>,
-    /// This node's disk.
+    /// Status of this node's disk.
     pub disk: DiskStatus,
-    /// How much binlog is kept.
+    /// The retention limits in effect.
     #[serde(default)]
     pub retention: Limits,
-    /// Whether the cluster has agreed on that. Otherwise the leader does as its configuration says.
+    /// Whether the retention limits are set cluster-wide. Otherwise, the leader uses its own
+    /// configuration.
     #[serde(default)]
     pub retention_agreed: bool,
-    /// What is wrong with the cluster, the most urgent first.
+    /// Active alerts in the cluster, most severe first.
     #[serde(default)]
     pub findings: Vec<FindingStatus>,
-    /// All members, as they said last that they are.
+    /// The latest health report of each member.
     #[serde(default)]
     pub nodes: Vec<NodeReport>,
-    /// The version of what the cluster writes.
+    /// The cluster version.
     #[serde(default)]
     pub speaks: u8,
-    /// The newest version that this node's program knows.
+    /// The highest cluster version that this node's binary supports.
     #[serde(default)]
     pub knows: u8,
 }
 
-/// The source, seen from this node.
+/// Status of the source, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceStatus {
-    /// `none`, `connecting`, `streaming`, `failed` (tried again by itself), `paused` by an operator, or
-    /// `followed by the leader`.
+    /// `none`, `connecting`, `streaming`, `failed` (retried automatically), `paused` (by an
+    /// operator) or `followed by the leader`.
     pub state: String,
-    /// Name or address.
+    /// Host name or IP address.
     pub host: Option<String>,
     /// TCP port.
     pub port: Option<u16>,
-    /// The account.
+    /// The replication user.
     pub user: Option<String>,
     /// The source's version.
     pub version: Option<String>,
-    /// Why it is not streaming, and what to do.
+    /// Why the source is not streaming, and how to fix it.
     pub error: Option<String>,
-    /// Whether it is not tried again before an operator names a source.
+    /// Whether the source is refused, so that it is not retried until an operator configures a
+    /// source again.
     #[serde(default)]
     pub refused: bool,
-    /// Whether the source takes this store for a semi-synchronous replica. Whether it waits at the moment,
-    /// its `Rpl_semi_sync_source_status` says.
+    /// Whether the source treats this cluster as a semi-sync replica. `Rpl_semi_sync_source_status`
+    /// on the source shows whether it currently waits.
     pub semi_sync: bool,
     /// Whether the connection to the source is encrypted.
     #[serde(default)]
     pub encrypted: bool,
-    /// Whether the source waited for this store with the last transaction that it sent; None: it is not
-    /// semi-synchronous, or has sent none.
+    /// Whether the source waited for an acknowledgement of its most recent transaction. Null if
+    /// semi-sync is off or no transaction has been sent.
     #[serde(default)]
     pub waits: Option<bool>,
-    /// For how many milliseconds the store lacks something that the source has; None: not known.
+    /// Lag behind the source in milliseconds, or null if unknown.
     #[serde(default)]
     pub behind_ms: Option<u64>,
-    /// Who can take its place; only the leader knows.
+    /// Failover status. Present only on the leader.
     #[serde(default)]
     pub succession: Option<SuccessionStatus>,
 }
 
-/// Who can take the source's place.
+/// Status of failover and of the candidates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SuccessionStatus {
-    /// After so many milliseconds without a source, one of them takes over by itself. None: when an operator
-    /// says so.
+    /// Milliseconds that the source must be unavailable before automatic failover. Null if
+    /// automatic failover is disabled.
     pub after_ms: Option<u64>,
-    /// Whether one that is read-only is made writable then.
+    /// Whether automatic failover makes a read-only candidate writable.
     pub promotes: bool,
-    /// Whom the store is going over to just now.
+    /// The target of the switch in progress.
     pub switching_to: Option<String>,
-    /// Why the last one did not take over.
+    /// Why the last switch failed.
     pub failed: Option<String>,
-    /// Who would take over now.
+    /// The candidate that would be chosen now.
     pub next: Option<String>,
-    /// Whether the store had all that the source had, when the source was heard of last. Otherwise nobody
-    /// takes its place by itself.
+    /// Whether the cluster was caught up at its last contact with the source. Automatic failover
+    /// requires this.
     pub had_all: bool,
-    /// Whether commits of the source could wait for the store then.
+    /// Whether the source supported semi-sync at that time.
     pub had_semi_sync: bool,
-    /// All of them.
+    /// All failover candidates.
     pub candidates: Vec<CandidateStatus>,
 }
 
-/// A server that can take the source's place.
+/// A failover candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CandidateStatus {
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// The account.
+    /// The replication user.
     pub user: String,
-    /// The lowest is taken first.
+    /// Lower values are preferred.
     pub priority: u32,
-    /// Whether it is the source now.
+    /// Whether it is the current source.
     pub is_source: bool,
-    /// Whether it lets nobody write, as it said last.
+    /// Whether it was read-only when last probed.
     pub read_only: Option<bool>,
-    /// Whether it has all that the store has.
+    /// Whether it has every transaction that the cluster has.
     pub ready: bool,
-    /// How it is, in words.
+    /// Description of its state.
     pub text: String,
 }
 
-/// One member of the cluster.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Its number.
+    /// Node ID.
     pub node: u64,
-    /// Where other nodes reach it.
+    /// Address at which other nodes reach it.
     pub address: String,
-    /// `voter`, `learner`, or `leaving`: gone when the running change ends.
+    /// `voter`, `learner` or `leaving` (removed when the change in progress completes).
     pub role: String,
-    /// Whether a change runs before which it was a voter.
+    /// Whether it was a voter before the membership change in progress.
     pub outgoing: bool,
-    /// Whether it is a learner that the leader promotes when it has caught up.
+    /// Whether it is a learner that the leader promotes once it has caught up.
     #[serde(default)]
     pub becomes_voter: bool,
-    /// Entries of the log that it lacks; only the leader knows.
+    /// Lag in log entries. Present only on the leader.
     pub lacks: Option<u64>,
-    /// The newest version that its program knows, once it was heard of.
+    /// The highest cluster version that its binary supports, once it has been seen.
     #[serde(default)]
     pub knows: Option<u8>,
 }
 
-/// One client with a dump.
+/// A client that is reading binlog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaStatus {
     /// User and address.
     pub client: String,
-    /// Its server id.
+    /// The client's server ID.
     pub server_id: u32,
-    /// Its UUID.
+    /// The client's server UUID.
     pub uuid: Option<String>,
-    /// `locating`, `streaming` or `waiting` (for the source to go on).
+    /// `locating`, `streaming` or `waiting` (for new binlog from the source).
     pub state: String,
-    /// GTIDs it has and this node does not: errant, or this node is behind.
+    /// GTIDs that the client has and this node does not. Either they are errant, or this node is
+    /// lagging.
     pub ahead: GtidSet,
-    /// Last entry sent.
+    /// Index of the last entry sent.
     pub sent_index: u64,
-    /// Up to where it has everything, as it said last; only a semi-synchronous replica does.
+    /// The position that it last acknowledged. Present only for semi-sync replicas.
     #[serde(default)]
     pub acknowledged: Option<Coordinate>,
 }
 
-/// A program that reads changes of rows.
+/// A row change consumer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerStatus {
-    /// What it is called.
+    /// The consumer's name.
     pub name: String,
-    /// The last transaction that it has.
+    /// SCN of the last transaction that it has consumed.
     pub scn: Scn,
-    /// How many transactions came since.
+    /// Lag in transactions.
     pub behind: u64,
-    /// For how many seconds it said nothing, by the clock of this node.
+    /// Seconds since it last reported its position, by this node's clock.
     pub silent_s: Option<u64>,
 }
 
-/// A node's disk.
+/// Status of a node's disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskStatus {
     /// `ok`, `nearly full`, `full` or `damaged`.
     pub state: String,
-    /// What is wrong and what to do; of a disk that is `ok`, why it has more binlog than it should.
+    /// The problem and how to fix it. If the state is `ok`, why the disk holds more binlog than the
+    /// retention limits allow.
     pub error: Option<String>,
     /// The segment being written.
     pub segment: u64,
-    /// The parts of the log that cannot be read. The node votes, and serves the rest.
+    /// Corrupt ranges of the log. The node still votes and serves the rest.
     #[serde(default)]
     pub damage: Vec<DamageStatus>,
-    /// Repairs since the start.
+    /// Number of repairs since the node started.
     #[serde(default)]
     pub repaired: u64,
-    /// What was repaired last.
+    /// The most recently repaired range.
     #[serde(default)]
     pub last_repaired: Option<DamageStatus>,
-    /// The search for damage.
+    /// Progress of the scrub, which checks for corruption.
     #[serde(default)]
     pub scrub: ScrubStatus,
 }
 
-/// A damaged part of a node's log.
+/// A corrupt range of a node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamageStatus {
-    /// The segment of the first bad record.
+    /// The segment of the first corrupt record.
     pub segment: u64,
-    /// Where the record begins.
+    /// Offset of that record.
     pub offset: u64,
-    /// What is wrong with it.
+    /// Description of the corruption.
     pub what: String,
-    /// The first entry in or behind the damage.
+    /// The first entry in or after the corrupt range.
     pub first: u64,
-    /// The last one.
+    /// The last affected entry.
     pub last: u64,
     /// The transactions that cannot be read.
     pub gtids: GtidSet,
-    /// Whether all members, and the archive, say that they have no copy.
+    /// Whether all members and the archive have reported that they have no copy.
     pub lost: bool,
 }
 
@@ -282,15 +287,15 @@ impl std::fmt::Display for DamageStatus {
     }
 }
 
-/// The scrub, which reads a node's whole log again and again.
+/// Status of the scrub, which continuously verifies a node's whole log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubStatus {
-    /// Seconds in which it finds any damage.
+    /// Any corruption is detected within this many seconds.
     pub within_s: u64,
-    /// How much of the log this pass has read.
+    /// Progress of the current pass, in percent.
     pub percent: u64,
-    /// Passes that have ended.
+    /// Number of completed passes.
     pub passes: u64,
-    /// When the last one ended, in seconds since 1970.
+    /// When the last pass completed, in Unix seconds.
     pub ended_unix_s: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! A part of the binlog, cut between transactions, as files that `mysqlbinlog` reads.
+//! Extracts a range of transactions from binlog files, as files that `mysqlbinlog` can read.
 
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::MAGIC;
@@ -7,12 +7,12 @@ use kingbus_source::number;
 
 use super::{Splitter, Transaction};
 
-/// What divides transactions into earlier and later ones.
+/// A boundary that divides transactions into earlier and later ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bound {
     /// These are the earlier ones.
     Gtids(GtidSet),
-    /// Those that begin before this place.
+    /// The earlier ones start before this position.
     Place(Coordinate),
 }
 
@@ -26,7 +26,8 @@ impl Bound {
         }
     }
 
-    /// Whether a file with these transactions may have earlier ones, and whether it may have later ones.
+    /// Returns whether a file with these transactions may have earlier ones, and whether it may
+    /// have later ones.
     pub fn divides(&self, file: &str, gtids: &GtidSet) -> (bool, bool) {
         match self {
             Bound::Gtids(earlier) => (earlier.intersects(gtids), !earlier.contains_set(gtids)),
@@ -38,13 +39,13 @@ impl Bound {
     }
 }
 
-/// Cuts one file. Its head always stays.
+/// Extracts a range from one file. The header events are always kept.
 #[derive(Debug)]
 pub struct Excerpt {
     file: Option<u64>,
     after: Option<Bound>,
     until: Option<Bound>,
-    /// Of `until`, the GTIDs that are still to come, if the excerpt ends in this file.
+    /// The GTIDs of `until` that have not been seen yet, if the excerpt ends in this file.
     left: Option<GtidSet>,
     splitter: Splitter,
     is_wanted: bool,
@@ -52,7 +53,8 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
-    /// Of the file with this name and these transactions. `until` is given for the last file only.
+    /// Creates an excerpt of the file with this name and these transactions. Pass `until` only for
+    /// the last file.
     pub fn new(file: &str, gtids: &GtidSet, after: Option<Bound>, until: Option<Bound>) -> Excerpt {
         let left = match &until {
             Some(Bound::Gtids(until)) => Some(until.intersection(gtids)),
@@ -69,7 +71,7 @@ impl Excerpt {
         }
     }
 
-    /// Takes the next bytes, and appends those that stay.
+    /// Consumes the next bytes and appends those that are kept to `out`.
     pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         self.splitter.take(bytes, |piece| {
             if let Some(new) = piece.begins() {
@@ -99,7 +101,7 @@ impl Excerpt {
         })
     }
 
-    /// There are no more bytes. Error: the file is cut off.
+    /// Ends the input. Fails if the file is truncated.
     pub fn finish(&self) -> Result<(), String> {
         self.splitter.finish()
     }

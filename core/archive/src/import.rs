@@ -1,4 +1,5 @@
-//! Binlog files in the place of a source: from their bytes to chunks for the log.
+//! Imports binlog files instead of replicating from a source, converting their bytes into chunks
+//! for the Raft log.
 
 use bytes::Bytes;
 use kingbus_base::types::Epoch;
@@ -15,16 +16,16 @@ use super::{Piece, Splitter};
 pub struct Import {
     assembler: Assembler,
     splitter: Splitter,
-    /// What the store had at the beginning; it is passed over.
+    /// The GTIDs stored before the import; they are skipped.
     had: GtidSet,
-    /// What came since.
+    /// The GTIDs read so far.
     came: GtidSet,
     may_have_holes: bool,
     is_in_use: bool,
 }
 
 impl Import {
-    /// For a store that has these transactions, and ends in that file.
+    /// Starts an import into a store that has the transactions `had` and ends in the file `stored`.
     pub fn new(epoch: Epoch, had: GtidSet, stored: Option<StoredFile>) -> Import {
         let history = History::new(Uuid::default(), had.clone(), GtidSet::new(), None);
         Import {
@@ -37,7 +38,7 @@ impl Import {
         }
     }
 
-    /// The next file begins. Only a manifest can vouch for one with holes.
+    /// Starts the next file. Holes are allowed only if a manifest declares them.
     pub fn begin(&mut self, name: &str, may_have_holes: bool) -> Result<(), String> {
         (self.splitter, self.may_have_holes, self.is_in_use) =
             (Splitter::verifying(), may_have_holes, false);
@@ -47,7 +48,7 @@ impl Import {
             .map_err(|failure| failure.text)
     }
 
-    /// Takes its next bytes. Error: what is wrong with it, and where.
+    /// Consumes the next bytes of the file. The error describes the problem and its position.
     pub fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
         let mut splitter = std::mem::take(&mut self.splitter);
         let taken = splitter.take(bytes, |piece| self.piece(piece));
@@ -55,7 +56,7 @@ impl Import {
         taken
     }
 
-    /// The file ends. The last one may end inside of a transaction if its server was still writing it.
+    /// Ends the file. The last one may end inside a transaction if its server was still writing it.
     pub fn end(&self, is_last: bool) -> Result<(), String> {
         match is_last && self.is_in_use {
             true => Ok(()),
@@ -63,17 +64,17 @@ impl Import {
         }
     }
 
-    /// Whether more bytes are taken; else not until enough is committed.
+    /// Whether more input is accepted. If not, more chunks must be committed first.
     pub fn wants_input(&self) -> bool {
         self.assembler.wants_input()
     }
 
-    /// The next chunk, with its number.
+    /// Returns the next chunk with its sequence number.
     pub fn poll(&mut self) -> Option<(u64, Bytes)> {
         self.assembler.poll()
     }
 
-    /// All chunks up to and with `seq` are committed.
+    /// Records that all chunks up to and including `seq` are committed.
     pub fn committed(&mut self, seq: u64) {
         self.assembler.committed(seq);
     }
@@ -105,7 +106,7 @@ impl Import {
         taken.map_err(|failure| failure.text)
     }
 
-    /// Whether the event continues what came before it.
+    /// Checks that the event continues the preceding history.
     fn check(&mut self, piece: &Piece<'_>) -> Result<(), String> {
         let position = piece.position;
         if piece.follows_hole && !self.may_have_holes {

@@ -1,4 +1,4 @@
-//! The files of an archive, and how they continue the store into the past.
+//! Lists the files of an archive and works out how far they extend the nodes' binlog into the past.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use super::Manifest;
 #[derive(Clone, Debug, Default)]
 pub struct Inventory(Vec<Arc<Manifest>>);
 
-/// Where the binlog begins that the nodes have.
+/// The start of the binlog that the nodes still have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Oldest {
     /// The transactions before it.
     pub purged: GtidSet,
-    /// The number of its first transaction.
+    /// The SCN of its first transaction.
     pub scn: Scn,
     /// Its first file.
     pub file: Option<String>,
@@ -37,7 +37,7 @@ impl From<&Status> for Oldest {
 }
 
 impl Oldest {
-    /// Whether a file of this name comes earlier. The store's names never go back.
+    /// Whether a file of this name is older. Stored file names always increase.
     pub fn is_behind(&self, name: &str) -> bool {
         number(name) < self.file.as_deref().and_then(number)
     }
@@ -67,25 +67,25 @@ impl fmt::Display for Gap {
 }
 
 impl Inventory {
-    /// Of these, in any order.
+    /// Creates an inventory from manifests in any order.
     pub fn new(mut files: Vec<Arc<Manifest>>) -> Inventory {
         files.sort_by_cached_key(|file| (number(&file.name), file.name.clone()));
         Inventory(files)
     }
 
-    /// All files.
     pub fn files(&self) -> &[Arc<Manifest>] {
         &self.0
     }
 
-    /// The file of this name.
+    /// Looks up a file by name.
     pub fn get(&self, name: &str) -> Option<&Arc<Manifest>> {
         let order =
             |file: &Arc<Manifest>| (number(&file.name), &*file.name).cmp(&(number(name), name));
         self.0.binary_search_by(order).ok().map(|at| &self.0[at])
     }
 
-    /// Whether it has transactions, and a store that has these never had any of them, nor of those before.
+    /// Whether the archive belongs to a different history: it has transactions, but `executed`
+    /// shares none with its last non-empty file or anything before it.
     pub fn is_of_other_history(&self, executed: &GtidSet) -> bool {
         let last = self
             .0
@@ -96,7 +96,8 @@ impl Inventory {
         })
     }
 
-    /// The files that the nodes have no more. An archive of another history has none.
+    /// Returns the files that the nodes have purged; none if the archive belongs to a different
+    /// history.
     pub fn before(&self, oldest: &Oldest) -> &[Arc<Manifest>] {
         let files = &self.0[..self.0.partition_point(|file| oldest.is_behind(&file.name))];
         let last = files.iter().rfind(|file| !file.gtids.is_empty());
@@ -106,7 +107,7 @@ impl Inventory {
         }
     }
 
-    /// Of those, the last ones, which lead to the nodes' binlog without a gap.
+    /// Returns the suffix of the purged files that reaches the nodes' binlog without a gap.
     pub fn unbroken(&self, oldest: &Oldest) -> &[Arc<Manifest>] {
         let files = self.before(oldest);
         if files
@@ -121,7 +122,7 @@ impl Inventory {
         &files[gap.map_or(0, |gap| gap + 1)..]
     }
 
-    /// Where the binlog begins that archive and nodes have together.
+    /// Returns the start of the binlog that the archive and the nodes have together.
     pub fn widen(&self, oldest: &Oldest) -> Oldest {
         let (files, mut wide) = (self.unbroken(oldest), oldest.clone());
         files
@@ -133,7 +134,7 @@ impl Inventory {
         wide
     }
 
-    /// What is missing between the files, and between the last one and the nodes' binlog.
+    /// Returns the gaps between files, and between the last file and the nodes' binlog.
     pub fn gaps(&self, oldest: Option<&Oldest>) -> Vec<Gap> {
         let between = self
             .0
@@ -153,7 +154,8 @@ impl Inventory {
         .collect()
     }
 
-    /// The file that has a transaction, and whether the transaction before that file is archived, too.
+    /// Returns the file that contains a transaction, and whether the transaction before that file
+    /// is also archived.
     pub fn locate(&self, sought: Sought, oldest: &Oldest) -> Option<(&Arc<Manifest>, bool)> {
         let files = self.before(oldest);
         let at = files.iter().position(|file| match sought {
@@ -170,8 +172,9 @@ impl Inventory {
         ))
     }
 
-    /// The first files, which were archived more than `keep_s` ago by two clocks: this node's, and that of
-    /// the storage when it took the last file. What the nodes have stays, or it would be archived again.
+    /// Returns the oldest files that were archived more than `keep_s` ago by two clocks: this
+    /// node's, and the storage's as of the last upload. Files that the nodes still have are kept,
+    /// since they would be archived again.
     pub fn expired(&self, oldest: &Oldest, now_s: u64, keep_s: u64) -> &[Arc<Manifest>] {
         let now_s = self.0.last().map_or(0, |last| last.archived_s.min(now_s));
         let files = self.before(oldest);

@@ -1,15 +1,16 @@
-//! Binlog as plain files: what an archive has of them, and how they are served, cut, searched and imported.
+//! Processes binlog as plain files: lists an archive's contents, and serves, extracts, searches and
+//! imports files.
 //!
 //! ```text
-//!                                 ┌─> Survey    what is in a file        archive, verify, find
-//! bytes of a file ──> Splitter ───┼─> Replay    what a client is sent    dumps from the archive
-//!                                 ├─> Excerpt   a part of the binlog     kingbus dump
-//!                                 ├─> Recut     the same chunks again    repairs
-//!                                 └─> Import    chunks for the log       kingbus import
+//!                                 ┌─> Survey    summary of a file        archive, verify, find
+//! bytes of a file ──> Splitter ───┼─> Replay    events for a client      dumps from the archive
+//!                                 ├─> Excerpt   a range of the binlog    kingbus dump
+//!                                 ├─> Recut     the original chunks      repairs
+//!                                 └─> Import    chunks for the Raft log  kingbus import
 //! ```
 //!
-//! A file may have holes, where the store lacks transactions of the source's file. The positions in its
-//! events are those of the source then, and not offsets.
+//! A file may have holes where kingbus did not store transactions of the source's file. The
+//! positions in its events are then the source's positions, not file offsets.
 
 #![forbid(unsafe_code)]
 

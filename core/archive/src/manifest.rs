@@ -1,13 +1,14 @@
-//! What the archive says of a file. Stored forms never change: a new one has another `format`.
+//! Defines the manifest of an archived file. Stored formats never change: a new one gets a new
+//! `format` number.
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
-/// The form of today.
+/// The current manifest format.
 pub const FORMAT: u32 = 1;
 
-/// A file that is archived.
+/// The metadata of an archived file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// [`FORMAT`].
@@ -20,14 +21,14 @@ pub struct Manifest {
     pub bytes: u64,
     /// Its SHA-256, in hexadecimal digits.
     pub sha256: String,
-    /// Whether it has no hole. The store lacks what the source committed before the store began, and what it
-    /// had from an earlier source.
+    /// Whether the file has no holes. kingbus omits what the source committed before replication
+    /// started, and what it already had from an earlier source.
     pub whole: bool,
-    /// The number of the last transaction in it, or before it.
+    /// The SCN of the last transaction in or before the file.
     pub scn: Scn,
     /// The earliest commit in it, in UTC.
     pub first_commit: Option<String>,
-    /// The latest one.
+    /// The latest commit in it, in UTC.
     pub last_commit: Option<String>,
     /// The transactions before it.
     pub before: GtidSet,
@@ -44,14 +45,16 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// The number of its `nth` transaction, from 1; 0 is the one before the file.
+    /// Returns the SCN of the file's `nth` transaction, counting from 1; 0 is the one before the
+    /// file.
     pub fn scn_of(&self, nth: u64) -> Scn {
         let before = self.scn.number().saturating_sub(self.gtids.count());
         Scn::new(self.scn.generation(), before + nth)
     }
 
-    /// What is missing between this file and a place behind the transactions `before`, the last of which has
-    /// this number. GTIDs that a source never sent are in the set, and have no number.
+    /// Returns the GTIDs missing between this file and the position after `before`, whose last
+    /// transaction has this number. GTIDs that a source never sent are in the set but have no
+    /// number.
     pub(super) fn missing_until(&self, before: &GtidSet, number: u64) -> GtidSet {
         match self.scn.number() == number {
             true => GtidSet::new(),
@@ -59,7 +62,7 @@ impl Manifest {
         }
     }
 
-    /// What is missing between this file and the next one.
+    /// Returns the GTIDs missing between this file and the next.
     pub(super) fn missing_before(&self, next: &Manifest) -> GtidSet {
         self.missing_until(&next.before, next.scn_of(0).number())
     }

@@ -1,5 +1,5 @@
-//! Cuts chunks out of an archived file once more, where the rows of the index say: for a repair, when no node
-//! can read them.
+//! Rebuilds chunks from an archived file at the boundaries recorded in the index, to repair entries
+//! that no node can read.
 
 use std::collections::VecDeque;
 
@@ -12,13 +12,14 @@ use kingbus_log::state::index::{BinlogFile, ChunkRow, Row};
 
 use super::{Splitter, Transaction};
 
-/// Reads one file, for chunks in ascending order.
+/// Reads one file and rebuilds its chunks in ascending order.
 #[derive(Debug)]
 pub struct Recut {
     splitter: Splitter,
-    /// What lies before this position is dropped.
+    /// Data before this position is dropped.
     from: u64,
-    /// Events, or pieces of them, by their positions: those of one chunk and one call of `take` at most.
+    /// Buffered events or fragments with their positions: at most those of one chunk plus one call
+    /// of `take`.
     kept: VecDeque<(u64, Vec<u8>, Option<Transaction>)>,
 }
 
@@ -33,7 +34,7 @@ impl Default for Recut {
 }
 
 impl Recut {
-    /// Goes on to a chunk. False: it is past it.
+    /// Advances to a chunk. Returns false if the reader is already past it.
     pub fn seek(&mut self, chunk: &ChunkRow) -> bool {
         self.from = self.from.max(chunk.start_position);
         let passed = self
@@ -43,14 +44,14 @@ impl Recut {
         self.from == chunk.start_position
     }
 
-    /// Whether the file was read to the end of a chunk.
+    /// Whether the file has been read up to the end of the chunk.
     pub fn has(&self, chunk: &ChunkRow) -> bool {
         self.kept
             .back()
             .is_some_and(|(at, bytes, _)| at + bytes.len() as u64 >= chunk.end_position)
     }
 
-    /// Takes the next bytes of the file. Error: what is wrong with it.
+    /// Consumes the next bytes of the file. Fails if it is malformed.
     pub fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.splitter.take(bytes, |piece| {
             let at = piece.position + piece.offset as u64;
@@ -62,7 +63,8 @@ impl Recut {
         })
     }
 
-    /// The body of the entry that was sought. None: the file has something else there.
+    /// Rebuilds the body of the entry passed to `seek`. Returns None if the file does not match the
+    /// row.
     pub fn spare(&self, file: &BinlogFile, row: &Row) -> Option<Spare> {
         let chunk = row.chunk()?;
         let (start, end) = (chunk.start_position, chunk.end_position);
@@ -83,7 +85,7 @@ impl Recut {
                 Some(Transaction {
                     gtid, committed_us, ..
                 }) if gtids.add(gtid) => {
-                    // Before MySQL 8.0 a chunk has no times.
+                    // Before MySQL 8.0, chunks have no commit timestamps.
                     let commit_timestamp = if chunk.commits.1 == 0 {
                         0
                     } else {

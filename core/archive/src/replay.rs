@@ -1,4 +1,5 @@
-//! A dump out of archived files: what a `Cursor` would have sent while the nodes had them.
+//! Serves a dump from archived files, sending what a `Cursor` would have sent while the nodes still
+//! had them.
 
 use std::sync::Arc;
 
@@ -17,10 +18,10 @@ use super::{Gap, Inventory, Manifest, Oldest, Piece, Splitter};
 
 const FIRST_POSITION: u64 = MAGIC.len() as u64;
 
-/// One client's way through the archive.
+/// One client's dump from the archive.
 #[derive(Debug)]
 pub struct Replay {
-    /// What it wants. What it is sent is added to the set that it has.
+    /// The client's request. Sent transactions are added to its executed set.
     request: DumpRequest,
     server_id: u32,
     splitter: Splitter,
@@ -28,42 +29,44 @@ pub struct Replay {
     file: Option<File>,
 }
 
-/// How a dump goes on.
+/// The next step of a dump.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// With the bytes of this file.
+    /// Continue with this file.
     File(Arc<Manifest>),
-    /// At the node, with this request.
+    /// Continue from the node's log, with this request.
     Node(DumpRequest),
-    /// Not at all: error 1236, with this text.
+    /// Fail with error 1236 and this message.
     Refuse(String),
 }
 
-/// How far a file is.
+/// The progress through one file.
 #[derive(Debug, Default)]
 struct File {
     manifest: Arc<Manifest>,
-    /// Where the client begins, if it named this file.
+    /// The start position, if the client named this file.
     named: Option<u64>,
     checksum: Checksum,
-    /// FORMAT_DESCRIPTION and PREVIOUS_GTIDS wait here until it is known what the client has of the file.
+    /// FORMAT_DESCRIPTION and PREVIOUS_GTIDS are held back until it is known how much of the file
+    /// the client has.
     format: Vec<u8>,
     previous: Vec<u8>,
     is_announced: bool,
-    /// Transactions that have begun.
+    /// Number of transactions started.
     transactions: u64,
-    /// Whether the client has the one that began last.
+    /// Whether the client already has the current transaction.
     is_known: bool,
-    /// Whether something was passed over since the last event.
+    /// Whether anything was skipped since the last event sent.
     skipped: bool,
-    /// Whether the client's clock shows the last transaction.
+    /// Whether the client knows the SCN of the last transaction.
     knows_clock: bool,
-    /// The position for a heartbeat. None: inside of a transaction that is sent, or behind the file's end.
+    /// The position for a heartbeat. None while a transaction is being sent, and after the end of
+    /// the file.
     resting: Option<u64>,
 }
 
 impl Replay {
-    /// None: the client asks for nothing that is older than the nodes' binlog.
+    /// Returns None if the client needs nothing older than the nodes' binlog.
     pub fn new(request: DumpRequest, server_id: u32, oldest: &Oldest) -> Option<Replay> {
         let is_older = match &request.place {
             Some(place) => !place.file.is_empty() && oldest.is_behind(&place.file),
@@ -77,7 +80,7 @@ impl Replay {
         })
     }
 
-    /// Chooses what comes first, or behind the file that has ended.
+    /// Chooses the first step, or the step after the file that just ended.
     pub fn choose(&mut self, inventory: &Inventory, oldest: &Oldest) -> Next {
         let files = inventory.before(oldest);
         let last = self.file.as_ref().map(|file| &*file.manifest);
@@ -151,7 +154,8 @@ impl Replay {
         }
     }
 
-    /// Takes the next bytes of the file, and appends what the client is sent. Error: the text for error 1236.
+    /// Consumes the next bytes of the file and appends the client's events to `out`. The error is
+    /// the message for error 1236.
     pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         let file = self.file.as_mut().expect("a file was chosen");
         self.splitter.take(bytes, |piece| {
@@ -159,7 +163,7 @@ impl Replay {
         })
     }
 
-    /// The file has no more bytes. Error: the text for error 1236.
+    /// Ends the file. The error is the message for error 1236.
     pub fn end(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         let file = self.file.as_mut().expect("a file was chosen");
         if self.splitter.finish().is_err() || file.transactions != file.manifest.gtids.count() {
@@ -172,12 +176,12 @@ impl Replay {
         if self.request.place.is_none() {
             self.request.executed.union(&file.manifest.gtids);
         }
-        // The ROTATE before the next file is read as this file's events are.
+        // The client parses the ROTATE before the next file with this file's checksum setting.
         self.request.checksum = file.checksum == Checksum::Crc32;
         Ok(())
     }
 
-    /// Appends a heartbeat, unless none can come here.
+    /// Appends a heartbeat, if one is allowed here.
     pub fn heartbeat(&self, out: &mut Vec<u8>) {
         if let Some(file) = &self.file {
             file.heartbeat(&self.request, self.server_id, out);
@@ -229,7 +233,8 @@ impl File {
         Ok(())
     }
 
-    /// Whether the event is at or behind the place that the client named. Error: there is no such place.
+    /// Whether the event is at or after the client's start position. Fails if that position is
+    /// invalid.
     fn has_reached(&self, piece: &Piece<'_>, request: &DumpRequest) -> Result<bool, String> {
         let name = &self.manifest.name;
         match self.named {
@@ -243,7 +248,7 @@ impl File {
         }
     }
 
-    /// Tells the client of the file, unless it was told.
+    /// Sends the file's ROTATE and header events, once.
     fn announce(&mut self, request: &DumpRequest, server_id: u32, out: &mut Vec<u8>) {
         if std::mem::replace(&mut self.is_announced, true) {
             return;
@@ -259,7 +264,8 @@ impl File {
             Some(_) if from > FIRST_POSITION && !request.by_gtid => {
                 out.extend(in_the_middle(&self.format))
             }
-            // It has seen this start of the source, and would drop its temporary tables again.
+            // The client has already seen this source restart, and would drop its temporary tables
+            // again.
             None if self.is_known => out.extend(without_created(&self.format)),
             Some(_) | None => out.append(&mut self.format),
         }

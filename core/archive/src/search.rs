@@ -1,4 +1,4 @@
-//! Looks for a transaction in binlog files, which have no index.
+//! Searches binlog files, which have no index, for a transaction.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use kingbus_binlog::gtid::{Gtid, GtidSet};
 
 use super::{Manifest, Piece, Splitter, Transaction};
 
-/// Looks through an archived file as the node looks through its log.
+/// Scans an archived file for a transaction, with the same result as a search of the node's log.
 #[derive(Debug)]
 pub struct Lookup {
     sought: Sought,
@@ -21,7 +21,6 @@ pub struct Lookup {
 }
 
 impl Lookup {
-    /// For this, in that file.
     pub fn new(sought: Sought, file: Arc<Manifest>) -> Lookup {
         Lookup {
             sought,
@@ -32,7 +31,8 @@ impl Lookup {
         }
     }
 
-    /// Takes the next bytes. `is_first` of what is found says that the file has nothing from before the time.
+    /// Consumes the next bytes. In the result, `is_first` means that the file has no transaction
+    /// before the requested time.
     pub fn take(&mut self, bytes: &[u8]) -> Result<Option<FoundTransaction>, String> {
         let mut found = None;
         self.splitter.take(bytes, |piece| {
@@ -67,32 +67,30 @@ impl Lookup {
     }
 }
 
-/// Looks through one file for statements with a text. Case, backticks and the kind of white space do not
-/// count: the source rewrites statements such as DROP TABLE.
+/// Scans one file for statements that contain a text. Case, backticks and differences in white
+/// space are ignored, because the source rewrites statements such as DROP TABLE.
 #[derive(Debug)]
 pub struct TextSearch {
     text: String,
     splitter: Splitter,
     listing: Listing,
-    /// The transaction that ended last.
+    /// The last completed transaction.
     last: Option<Gtid>,
-    /// The one that matched last.
+    /// The last matching transaction.
     matched: Option<Gtid>,
 }
 
-/// A transaction that has the text.
+/// A transaction that contains the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Match {
-    /// The transaction.
     pub transaction: Transaction,
-    /// The one before it in the file.
+    /// The previous transaction in the file.
     pub previous: Option<Gtid>,
-    /// Its first statement with the text, as SHOW BINLOG EVENTS has it.
+    /// Its first matching statement, as SHOW BINLOG EVENTS prints it.
     pub statement: String,
 }
 
 impl TextSearch {
-    /// For this text.
     pub fn new(text: &str) -> TextSearch {
         TextSearch {
             text: plain(text),
@@ -103,7 +101,7 @@ impl TextSearch {
         }
     }
 
-    /// Takes the next bytes.
+    /// Consumes the next bytes and calls `found` for each match.
     pub fn take(&mut self, bytes: &[u8], mut found: impl FnMut(Match)) -> Result<(), String> {
         self.splitter.take(bytes, |piece| {
             if piece.head.kind == kind::FORMAT_DESCRIPTION {

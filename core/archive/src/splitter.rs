@@ -1,4 +1,4 @@
-//! From the bytes of a binlog file, cut anywhere, to its events.
+//! Splits the bytes of a binlog file, in arbitrary fragments, into events.
 
 use kingbus_binlog::event::boundary::{Boundary, BoundaryError, Step};
 use kingbus_binlog::event::crc::Crc;
@@ -7,18 +7,18 @@ use kingbus_binlog::event::{
 };
 use kingbus_binlog::gtid::Gtid;
 
-/// An event up to this length comes in one piece. The first piece of a longer one has at least as much.
+/// Events up to this length are delivered whole. The first piece of a longer one is at least this
+/// long.
 const WHOLE_BYTES_MAX: usize = 1 << 20;
 
-/// What a file begins with that MySQL has encrypted.
+/// The magic number of a file that MySQL has encrypted.
 const MAGIC_ENCRYPTED: [u8; 4] = [0xfd, b'b', b'i', b'n'];
 
 /// A transaction in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Its GTID.
     pub gtid: Gtid,
-    /// Where it begins.
+    /// Its start position.
     pub position: u64,
     /// When it was committed, in microseconds since 1970.
     pub committed_us: u64,
@@ -29,24 +29,23 @@ pub struct Transaction {
 pub struct Piece<'a> {
     /// The event's header.
     pub head: Header,
-    /// Where the event begins.
+    /// The event's start position.
     pub position: u64,
-    /// Whether something is missing before the event.
+    /// Whether there is a hole before the event.
     pub follows_hole: bool,
     /// The transaction that the event belongs to.
     pub transaction: Option<&'a Transaction>,
     /// Whether the transaction ends with these bytes.
     pub commits: bool,
-    /// What the events of the file end with.
+    /// The checksum algorithm of the file.
     pub checksum: Checksum,
-    /// Where the bytes are in the event.
+    /// Offset of `bytes` in the event.
     pub offset: usize,
-    /// The bytes.
     pub bytes: &'a [u8],
 }
 
 impl Piece<'_> {
-    /// The transaction that begins with these bytes.
+    /// Returns the transaction that starts with this piece.
     pub fn begins(&self) -> Option<&Transaction> {
         self.transaction
             .filter(|open| open.position == self.position && self.offset == 0)
@@ -60,19 +59,19 @@ impl Piece<'_> {
         )
     }
 
-    /// Where the event ends.
+    /// Returns the event's end position.
     pub fn end(&self) -> u64 {
         self.position + u64::from(self.head.len)
     }
 }
 
-/// Reads one file. After an error it is of no more use.
+/// Splits one file into events. It cannot be used after an error.
 #[derive(Debug, Default)]
 pub struct Splitter {
     verifies: bool,
-    /// Behind the event that began last; 0 before the magic number.
+    /// The end position of the most recently started event; 0 before the magic number.
     position: u64,
-    /// Bytes that are too few for a piece.
+    /// Buffered bytes that do not yet make a piece.
     begun: Vec<u8>,
     long: Option<Long>,
     checksum: Option<Checksum>,
@@ -80,7 +79,7 @@ pub struct Splitter {
     transaction: Option<Transaction>,
 }
 
-/// An event that comes in pieces.
+/// A long event that is delivered in pieces.
 #[derive(Debug)]
 struct Long {
     head: Header,
@@ -90,7 +89,7 @@ struct Long {
 }
 
 impl Splitter {
-    /// One that also verifies the checksums of events.
+    /// Creates a splitter that also verifies event checksums.
     pub fn verifying() -> Splitter {
         Splitter {
             verifies: true,
@@ -98,7 +97,8 @@ impl Splitter {
         }
     }
 
-    /// Takes the next bytes. Error: that of `each`, or what is wrong with the file, and where.
+    /// Consumes the next bytes and calls `each` for every piece. Returns the error of `each`, or
+    /// the file's problem and its position.
     pub fn take(
         &mut self,
         mut bytes: &[u8],
@@ -123,7 +123,7 @@ impl Splitter {
         Ok(())
     }
 
-    /// There are no more bytes. Error: a file cannot end here.
+    /// Ends the input. Fails if the file is truncated.
     pub fn finish(&self) -> Result<(), String> {
         let position = self.position;
         match self.transaction {
@@ -138,12 +138,12 @@ impl Splitter {
         }
     }
 
-    /// Where the last event ends.
+    /// Returns the end position of the last event.
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// How many bytes make a piece of what begins with these.
+    /// Returns the bytes needed for the piece that starts with `bytes`.
     fn needed(&self, bytes: &[u8]) -> usize {
         match (self.position, Header::parse(bytes)) {
             (0, _) => MAGIC.len(),
@@ -171,7 +171,7 @@ impl Splitter {
         if verifies && is_whole && !checksum_ok(bytes) {
             return Err(damaged(counted));
         }
-        // An event says where it ends, modulo 2^32.
+        // The header has the end position, modulo 2^32.
         let hole = head
             .next_position
             .wrapping_sub((counted + u64::from(head.len)) as u32);
@@ -256,7 +256,7 @@ impl Splitter {
         Ok(bytes.len())
     }
 
-    /// What the events end with, as the first one says.
+    /// Returns the file's checksum algorithm, which its first event declares.
     fn checksum(&mut self, head: &Header, event: &[u8]) -> Result<Checksum, String> {
         match self.checksum {
             Some(_) if head.kind == kind::FORMAT_DESCRIPTION => Err(

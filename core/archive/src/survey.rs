@@ -1,28 +1,28 @@
-//! What is in a binlog file, found by reading all of it.
+//! Summarizes and validates a binlog file by reading all of it.
 
 use kingbus_binlog::event::{FormatDescription, kind, parse_previous_gtids};
 use kingbus_binlog::gtid::GtidSet;
 
 use super::Splitter;
 
-/// What was in the bytes so far.
+/// A summary of the bytes read so far.
 #[derive(Debug, Default)]
 pub struct Survey {
     splitter: Splitter,
     /// The file's first event.
     pub format: Option<FormatDescription>,
-    /// What PREVIOUS_GTIDS names.
+    /// The set in PREVIOUS_GTIDS.
     pub previous: Option<GtidSet>,
     /// The complete transactions.
     pub gtids: GtidSet,
     /// The earliest and the latest commit, in microseconds since 1970.
     pub commits_us: Option<(u64, u64)>,
-    /// How many bytes.
+    /// Number of bytes read.
     pub bytes: u64,
 }
 
 impl Survey {
-    /// One that also verifies the checksums of events.
+    /// Creates a survey that also verifies event checksums.
     pub fn verifying() -> Survey {
         Survey {
             splitter: Splitter::verifying(),
@@ -30,7 +30,7 @@ impl Survey {
         }
     }
 
-    /// Takes the next bytes. Error: what is wrong with the file, and where.
+    /// Consumes the next bytes. The error describes the problem and its position.
     pub fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.bytes += bytes.len() as u64;
         self.splitter.take(bytes, |piece| {
@@ -59,7 +59,7 @@ impl Survey {
         })
     }
 
-    /// The file ends here, and is said to have these transactions. Error: that is not so.
+    /// Ends the input. Fails unless the file is complete and has exactly the transactions `said`.
     pub fn finish(&self, said: &GtidSet) -> Result<(), String> {
         self.splitter.finish()?;
         match self.gtids == *said {
@@ -71,7 +71,7 @@ impl Survey {
         }
     }
 
-    /// The store had these transactions before the file. Error: the file does not continue them.
+    /// Checks that the file continues the transactions `before` without gaps or duplicates.
     pub fn follows(&self, before: &GtidSet) -> Result<(), String> {
         let missing = self
             .previous
@@ -87,7 +87,7 @@ impl Survey {
         }
     }
 
-    /// Whether it has no hole.
+    /// Whether the file has no holes.
     pub fn is_whole(&self) -> bool {
         self.splitter.position() == self.bytes
     }

@@ -1,36 +1,38 @@
-//! Memory for what is about as long as a chunk. It is used again as soon as nobody holds what was in it: new
-//! memory of this size costs as much as two copies of what goes into it, since the system clears each page.
+//! Pools chunk-sized buffers. A buffer is reused as soon as its last reference is dropped: fresh
+//! memory of this size costs as much as copying its contents twice, because the kernel zeroes each
+//! page.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
-/// Most bytes of events in one chunk.
+/// Maximum bytes of events in one chunk.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// Long bodies begin at multiples of this, in the file and in memory: what is written past the page cache is
-/// whole blocks. No file system here asks for more (`statx(2)`, `STATX_DIOALIGN`).
+/// Alignment of long bodies in the file and in memory, since direct I/O writes whole blocks. No
+/// supported file system requires more (`statx(2)`, `STATX_DIOALIGN`).
 pub const BLOCK_BYTES: u64 = 4096;
 
-/// Room of each: a full chunk of small transactions with its table, or a message with one.
+/// Capacity of a buffer: a full chunk of small transactions with its table, or a message containing
+/// one.
 const BUFFER_BYTES: usize = CHUNK_BYTES_MAX + 64 * 1024;
 
-/// With what is left free before the first byte.
+/// Allocation size, including the padding for alignment.
 const MEMORY_BYTES: usize = BUFFER_BYTES + BLOCK_BYTES as usize;
 
-/// Buffers kept while nothing is in them.
+/// Maximum number of idle buffers.
 const SPARE_MAX: usize = 16;
 
-/// Buffers, shared by all clones.
+/// A buffer pool, shared by all its clones.
 #[derive(Clone, Debug, Default)]
 pub struct Buffers {
     spare: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
 impl Buffers {
-    /// An empty buffer for `len` bytes, more or less. If that is long, its byte `placed` will be where a
-    /// block of memory begins, so that what follows can be written to a disk's blocks without being copied.
+    /// Returns an empty buffer for about `len` bytes. In a large buffer, the byte at offset
+    /// `placed` is block-aligned, so that what follows can be written to disk without copying.
     pub fn take(&self, len: usize, placed: usize) -> Buffer {
         if !fills(len) {
             return Buffer::from(Vec::with_capacity(len));
@@ -43,7 +45,7 @@ impl Buffers {
         Buffer { memory, from }
     }
 
-    /// What was put into a buffer. A short piece does not keep a whole one.
+    /// Freezes a buffer. Short contents are copied, so that they do not pin a whole pooled buffer.
     pub fn share(&self, buffer: Buffer) -> Bytes {
         if buffer.memory.capacity() != MEMORY_BYTES {
             return Bytes::from(buffer);
@@ -61,21 +63,21 @@ impl Buffers {
     }
 }
 
-/// Whether so many bytes are worth a whole buffer.
+/// Whether this length justifies a pooled buffer.
 fn fills(len: usize) -> bool {
     (BUFFER_BYTES / 2..=BUFFER_BYTES).contains(&len)
 }
 
-/// Bytes that are being put together.
+/// A buffer that is being filled.
 #[derive(Debug, Default)]
 pub struct Buffer {
     memory: Vec<u8>,
-    /// Where its bytes begin.
+    /// Offset of the contents in `memory`.
     from: usize,
 }
 
 impl Buffer {
-    /// The memory behind what it has, to be appended to.
+    /// Returns the underlying vector, for appending.
     pub fn memory(&mut self) -> &mut Vec<u8> {
         &mut self.memory
     }
@@ -112,7 +114,7 @@ impl DerefMut for Buffer {
     }
 }
 
-/// A buffer with something in it.
+/// A frozen buffer, which returns to the pool when dropped.
 struct Used {
     buffer: Buffer,
     buffers: Buffers,
@@ -159,7 +161,7 @@ mod tests {
     #[test]
     fn the_placed_byte_begins_a_block_of_memory() {
         let buffers = Buffers::default();
-        // The second round has the memory of the first, with other bytes before.
+        // The second round reuses the first round's memory, with stale contents.
         for round in 0..2 {
             let full = [0, 1, 77, 4095, 4096, 70_000].map(|placed| {
                 let mut buffer = buffers.take(BUFFER_BYTES, placed);

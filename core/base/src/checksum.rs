@@ -1,16 +1,17 @@
-//! CRC-32C, the checksum of bodies in the log and between nodes.
+//! Computes CRC-32C, the checksum of bodies in the Raft log and between nodes.
 
 use std::sync::LazyLock;
 
 use crc_fast::CrcParams;
 
-/// From so many bytes on multiplication without carry can be faster than the processor's instruction for this
-/// checksum: some begin only one of those in three cycles.
+/// From this length on, carry-less multiplication can beat the CRC instruction, which some CPUs
+/// issue only once every three cycles.
 const LONG_BYTES_MIN: usize = 1 << 10;
 
-/// Whether the instruction is faster for long bodies too: on processors that multiply 32 bytes at once and
-/// begin one such instruction in each cycle (AMD since Zen 3, Intel since Alder Lake). The library multiplies
-/// more than 16 at once only with AVX-512, and is faster then.
+/// Whether the CRC instruction is faster for long bodies too. That holds on CPUs with 32-byte
+/// carry-less multiplication, which issue one CRC instruction per cycle (AMD since Zen 3, Intel
+/// since Alder Lake). The library multiplies more than 16 bytes at once only with AVX-512, and is
+/// faster then.
 static INSTRUCTION: LazyLock<bool> = LazyLock::new(|| {
     #[cfg(target_arch = "x86_64")]
     return is_x86_feature_detected!("vpclmulqdq") && !is_x86_feature_detected!("avx512vl");
@@ -18,19 +19,19 @@ static INSTRUCTION: LazyLock<bool> = LazyLock::new(|| {
     false
 });
 
-/// CRC-32/ISCSI in <https://reveng.sourceforge.io/crc-catalogue/all.htm>. The library's own algorithm of that
-/// name takes the instruction too.
+/// CRC-32/ISCSI in <https://reveng.sourceforge.io/crc-catalogue/all.htm>. The library's built-in
+/// algorithm of that name would also use the CRC instruction.
 static MULTIPLIED: LazyLock<CrcParams> = LazyLock::new(|| {
     let (init, xorout) = (u32::MAX.into(), u32::MAX.into());
     CrcParams::new("CRC-32C", 32, 0x1edc_6f41, init, true, xorout, 0xe306_9283)
 });
 
-/// The CRC-32C of `bytes`.
+/// Returns the CRC-32C of `bytes`.
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc32c_append(0, bytes)
 }
 
-/// The CRC-32C of `bytes` behind others, which have this one.
+/// Extends `crc` with `bytes`.
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     if bytes.len() < LONG_BYTES_MIN || *INSTRUCTION {
         return crc32c::crc32c_append(crc, bytes);
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// A log outlives the processor that wrote it.
+        /// A log may be read on a different CPU than the one that wrote it.
         #[test]
         fn both_ways_give_the_same(
             bytes in proptest::collection::vec(any::<u8>(), 0..5 * LONG_BYTES_MIN),

@@ -1,17 +1,17 @@
-//! A hash of values that is the same in every process: for comparing a node with its replay.
+//! Computes a hash that is stable across processes, for comparing a node with its replay.
 
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
-/// Any odd number with its bits well mixed.
+/// An arbitrary odd number with well-mixed bits.
 const FACTOR: u64 = 0xa076_1d64_78bd_642f;
-/// Another one.
+/// The initial state, chosen the same way.
 const START: u64 = 0xe703_7ed1_a0b4_28db;
 
-/// Pieces of bytes from this length on are taken a word at a time.
+/// Slices of at least this length are hashed a word at a time.
 const LONG_BYTES: usize = 16;
 
-/// The hash of values in their order.
+/// An order-dependent hash of a sequence of values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint(u64);
 
@@ -22,14 +22,14 @@ impl Default for Fingerprint {
 }
 
 impl Fingerprint {
-    /// Of one value.
+    /// Hashes a single value.
     pub fn of(value: &impl Serialize) -> u64 {
         let mut fingerprint = Fingerprint::default();
         fingerprint.add(value);
         fingerprint.value()
     }
 
-    /// Goes on with a value.
+    /// Adds a value to the hash.
     pub fn add(&mut self, value: &impl Serialize) {
         let hashing = Hashing {
             state: self.0,
@@ -46,10 +46,10 @@ impl Fingerprint {
     }
 }
 
-/// Where postcard's bytes go.
+/// A postcard sink that hashes its output.
 struct Hashing {
     state: u64,
-    /// Single bytes, gathered.
+    /// Pending single bytes.
     word: u64,
     filled: u32,
 }
@@ -60,7 +60,7 @@ impl Hashing {
         self.state = ((product as u64) ^ ((product >> 64) as u64)).wrapping_add(START);
     }
 
-    /// Takes what was gathered, with its length.
+    /// Mixes in the pending bytes and their count.
     fn settle(&mut self) {
         let (word, filled) = (self.word, self.filled);
         if filled > 0 {

@@ -1,19 +1,18 @@
-//! Deliberate defects, to show that the simulator would find real ones. Each is an `if` at the place it
-//! spoils, a constant `false` unless the feature `planted` is on.
+//! Defines injected bugs, which show that the simulator would find real ones. Each is an `if` in
+//! the affected code, and is a constant `false` unless the feature `planted` is enabled.
 
 macro_rules! bugs {
     ($($bug:ident = $name:literal: $doc:literal,)*) => {
-        /// A defect.
+        /// An injected bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Bug {
             $(#[doc = $doc] $bug,)*
         }
 
         impl Bug {
-            /// All of them.
+            /// All injected bugs.
             pub const ALL: &[Bug] = &[$(Bug::$bug),*];
 
-            /// Its name.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Bug::$bug => $name,)*
@@ -49,7 +48,7 @@ bugs! {
     IndexNotRefilled = "index-not-refilled": "What the index lost is not put into it again.",
     WrittenBehindSeal = "written-behind-seal": "A node that starts goes on behind a seal.",
 
-    // A disk that fails.
+    // Disk failures.
     DamagedNodeVotes = "damaged-node-votes": "A damaged node stays in the cluster.",
     DamagedNodeAnswers = "damaged-node-answers":
         "A damaged node sends what waited for its disk before.",
@@ -60,12 +59,12 @@ bugs! {
         "A leader that was asked to hand over is done before another one leads.",
     StuckLeaderStays = "stuck-leader-stays": "A leader whose disk does not answer goes on leading.",
 
-    // The clock.
+    // Transaction numbers (SCN).
     ClockForgetsPurged = "clock-forgets-purged": "Purged transactions do not count for the clock.",
     ConsumerRepeats = "consumer-repeats": "A reader of changes gets its last transaction again.",
     SearchIgnoresPurge = "search-ignores-purge": "A search counts on over rows that were purged meanwhile.",
 
-    // Another source.
+    // Source failover.
     PromotedBehind = "promoted-behind":
         "A server takes the source's place without all that the store has.",
     LeftSourceFollowed = "left-source-followed":
@@ -107,7 +106,7 @@ bugs! {
     EntryTypeForgotten = "entry-type-forgotten":
         "A follower that is far behind gets a change of the members as an unknown entry.",
 
-    // After a lost majority.
+    // Recovery from quorum loss.
     RecoveryDropsTail = "recovery-drops-tail":
         "A node goes on alone without the entries that it did not know to be committed.",
     RecoveryKeepsFounder = "recovery-keeps-founder": "A node goes on alone as the cluster of before.",
@@ -269,7 +268,7 @@ bugs! {
     OldConnectionHeard = "old-connection-heard": "What an old connection to the source says counts.",
     OrdersNumberedAnew = "orders-numbered-anew": "Each lead numbers its orders to servers from 1.",
 
-    // Conversations.
+    // Protocol sessions.
     SkipInChunkUntold = "skip-in-chunk-untold": "No heartbeat stands for what is left out inside of a chunk.",
     AcknowledgedUncommitted = "acknowledged-uncommitted": "A commit acknowledges later chunks, too.",
     SilenceUnnoticed = "silence-unnoticed": "A connection to the source never times out.",
@@ -278,19 +277,19 @@ bugs! {
     NumberedOn = "numbered-on": "Packets are not numbered anew behind an event that asks for an answer.",
 }
 
-/// Whether this defect is planted on this thread.
+/// Whether this bug is injected on this thread.
 #[cfg(feature = "planted")]
 pub(crate) fn planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Whether this defect is planted: never.
+/// Always false without the feature.
 #[cfg(not(feature = "planted"))]
 pub const fn planted(_: Bug) -> bool {
     false
 }
 
-/// Plants a defect on this thread, in place of the one before.
+/// Injects a bug on this thread, replacing the previous one.
 #[cfg(feature = "planted")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);

@@ -1,5 +1,5 @@
-//! A reader over bytes that others sent: every read is total and answers `None` past the end.
-//! Integers are little-endian, as everywhere in MySQL's protocol and binlog.
+//! Reads untrusted bytes without panicking: every read returns `None` past the end. Integers are
+//! little-endian, as everywhere in MySQL's protocol and binlog.
 
 /// Reads from the front of a slice.
 #[derive(Clone, Copy, Debug)]
@@ -8,22 +8,20 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader at the first byte.
     pub fn new(bytes: &'a [u8]) -> Self {
         Reader { rest: bytes }
     }
 
-    /// The bytes not yet read.
+    /// Returns the unread bytes.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// How many bytes are not yet read.
+    /// Returns the number of unread bytes.
     pub fn len(&self) -> usize {
         self.rest.len()
     }
 
-    /// Whether all is read.
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
@@ -77,7 +75,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// An integer of the protocol's length-encoded form. `0xfb` (NULL) and `0xff` are no integers.
+    /// Reads a length-encoded integer. `0xfb` (NULL) and `0xff` are invalid.
     pub fn lenenc(&mut self) -> Option<u64> {
         let mut ahead = *self;
         let n = match ahead.u8()? {
@@ -91,7 +89,7 @@ impl<'a> Reader<'a> {
         Some(n)
     }
 
-    /// Bytes with a length-encoded length in front.
+    /// Reads bytes prefixed by a length-encoded length.
     pub fn lenenc_bytes(&mut self) -> Option<&'a [u8]> {
         let mut ahead = *self;
         let n = usize::try_from(ahead.lenenc()?).ok()?;
@@ -100,7 +98,7 @@ impl<'a> Reader<'a> {
         Some(bytes)
     }
 
-    /// Bytes up to a NUL, which is read too; `None` when there is no NUL.
+    /// Reads up to and past a NUL; `None` if there is no NUL.
     pub fn nul_str(&mut self) -> Option<&'a [u8]> {
         let n = self.rest.iter().position(|&b| b == 0)?;
         let bytes = self.bytes(n)?;
@@ -108,9 +106,9 @@ impl<'a> Reader<'a> {
         Some(bytes)
     }
 
-    /// An unsigned integer as MySQL's serialization library writes it: the number of trailing one
-    /// bits of the first byte says how many bytes follow (mysql/serialization, variable length
-    /// integers; GTID_TAGGED events and tagged GTID sets).
+    /// Reads an unsigned varint of MySQL's serialization library (mysql/serialization), used in
+    /// GTID_TAGGED events and tagged GTID sets. The number of trailing one bits in the first byte
+    /// is the number of bytes that follow.
     pub fn varint(&mut self) -> Option<u64> {
         let mut ahead = *self;
         let more = ahead.rest.first()?.trailing_ones();
@@ -125,7 +123,7 @@ impl<'a> Reader<'a> {
         Some(n)
     }
 
-    /// A signed integer of the same library: zigzag.
+    /// Reads a signed (zigzag) varint of the same library.
     pub fn varint_signed(&mut self) -> Option<i64> {
         let n = self.varint()?;
         Some((n >> 1) as i64 ^ -((n & 1) as i64))

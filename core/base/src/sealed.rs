@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Bytes that only the shell can read: encrypted under the cluster's secret.
+/// Bytes encrypted with the cluster secret, which only the shell can decrypt.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed(pub Vec<u8>);
 

@@ -1,4 +1,4 @@
-//! Newtypes that keep the axes of the store apart.
+//! Defines newtypes for indexes, terms, IDs and positions, so that they cannot be confused.
 
 use std::num::NonZeroU32;
 
@@ -21,7 +21,7 @@ macro_rules! axis {
 }
 
 axis! {
-    /// Place of an entry in the Raft log; the first entry is 1, 0 is "before the log".
+    /// The position of an entry in the Raft log. The first entry is 1; 0 means before the log.
     Index
 }
 axis! {
@@ -29,7 +29,7 @@ axis! {
     Term
 }
 axis! {
-    /// A member of the cluster, as the configuration numbers it; never 0.
+    /// The ID of a cluster member, from the configuration; never 0.
     NodeId
 }
 axis! {
@@ -37,35 +37,36 @@ axis! {
     Tick
 }
 axis! {
-    /// A segment file. Never used twice, also when its file is recycled: it is the generation too.
+    /// The ID of a segment. It is never reused, even if the file is recycled, so it also serves as
+    /// the generation.
     SegmentId
 }
 axis! {
-    /// One client connection on this node, numbered by the shell.
+    /// Identifies a client connection on this node; assigned by the shell.
     ReplicaId
 }
 axis! {
-    /// One connection to a source, numbered upwards over the life of the stream.
+    /// Identifies a connection to a source. It increases over the life of the stream.
     Epoch
 }
 
-/// The disk of one node: a number drawn when the first file of its log is made. A node with an emptied disk
-/// has another one.
+/// A random ID chosen when a node creates its first segment. It changes if the node's data is
+/// wiped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DiskId(NonZeroU32);
 
 impl DiskId {
-    /// From its form on disk and on the wire, where 0 is none.
+    /// Converts the stored and wire format, in which 0 means none.
     pub fn new(number: u32) -> Option<DiskId> {
         NonZeroU32::new(number).map(DiskId)
     }
 
-    /// One for a new log.
+    /// Derives the ID of a new log from a random number.
     pub fn of_random(number: u32) -> DiskId {
         DiskId(NonZeroU32::new(number).unwrap_or(NonZeroU32::MAX))
     }
 
-    /// On disk and on the wire; 0: none.
+    /// Returns the stored and wire format; 0 for none.
     pub fn number(disk: Option<DiskId>) -> u32 {
         disk.map_or(0, |disk| disk.0.get())
     }
@@ -94,8 +95,8 @@ impl Tick {
     }
 }
 
-/// The body of one record in a segment: where it lies. The record's header lies directly before
-/// `offset` and has the checksum of the whole body.
+/// The location of a record's body in a segment. The record's header directly precedes `offset` and
+/// has the checksum of the whole body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Span {
     /// The segment file.
@@ -123,17 +124,16 @@ impl Slice {
         self.to - self.from
     }
 
-    /// Whether there is no byte in it.
     pub fn is_empty(&self) -> bool {
         self.from == self.to
     }
 }
 
-/// A place in the source's binlog.
+/// A file and position in the source's binlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordinate {
-    /// Name of the binlog file, as the source calls it.
+    /// Name of the binlog file on the source.
     pub file: String,
-    /// Position in it, in bytes; counted here in 64 bits (the 32-bit fields of events wrap).
+    /// Byte position in the file, tracked in 64 bits because the 32-bit fields of events wrap.
     pub position: u64,
 }

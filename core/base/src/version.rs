@@ -1,36 +1,36 @@
-//! The version of everything that nodes write, to disk and to each other.
+//! Defines the cluster version, which covers everything that nodes write to disk and to each other.
 //!
-//! | version | since | new in it |
+//! | version | since | adds |
 //! |---|---|---|
 //! | 1 | 0.1 | |
-//! | 2 | 0.2 | its own number; refusals that stay; GTIDs that no source sends; compression; future voters |
+//! | 2 | 0.2 | the version itself; persistent refusals; GTIDs that no source sends; compression; future voters |
 //!
-//! The log says which version its cluster speaks. Each message says which one the sender knows. The leader
-//! raises the cluster's by one when all members know the next. Until then no node writes what an older
-//! program cannot read, so each node can go back to the program that it ran before.
+//! The Raft log records the cluster version, and each message carries the sender's highest
+//! supported version. The leader raises the cluster version by one when all members support the
+//! next. Until then no node writes anything that an older binary cannot read, so every node can be
+//! downgraded.
 //!
-//! Bytes of a version that a program does not know are left as they are: it says which version wrote them,
-//! and does not start.
+//! A binary leaves data of an unsupported version untouched: it reports the version and refuses to
+//! start.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A version of stored and sent forms.
+/// A version of the stored and wire formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version(pub u8);
 
 impl Version {
-    /// What every program knows, and what a log speaks that does not say.
+    /// Supported by every binary, and the default for a log that records no version.
     pub const FIRST: Version = Version(1);
 
-    /// With commands that name a version, refuse a source, or skip GTIDs.
+    /// Adds commands that set the version, refuse a source, or skip GTIDs.
     pub const SECOND: Version = Version(2);
 
-    /// The newest that this program knows.
+    /// The highest version that this binary supports.
     pub const LAST: Version = Version::SECOND;
 
-    /// The one after it.
     pub fn next(self) -> Version {
         Version(self.0 + 1)
     }
@@ -48,24 +48,24 @@ impl fmt::Display for Version {
     }
 }
 
-/// Why stored or sent bytes are not understood.
+/// Why stored or received bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// A later program wrote them: what they are, and what is known here.
+    /// Written by a newer binary. The text names the data and the supported versions.
     Later(String),
-    /// No program writes this: what is wrong with it.
+    /// Invalid in every version. The text describes the problem.
     Malformed(String),
 }
 
 impl Unreadable {
-    /// What is of a later version than a program knows.
+    /// Builds the error for data of an unsupported newer version.
     pub fn later(what: &str, is: impl fmt::Display, knows: impl fmt::Display) -> Unreadable {
         Unreadable::Later(format!(
             "{what} of version {is}, and this program knows versions up to {knows}"
         ))
     }
 
-    /// Whether a later program would understand.
+    /// Whether a newer binary could decode the data.
     pub fn is_later(&self) -> bool {
         matches!(self, Unreadable::Later(_))
     }

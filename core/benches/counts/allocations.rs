@@ -1,4 +1,4 @@
-//! Counts allocations. Growing one counts as another.
+//! Counts heap allocations. A reallocation counts as one more.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -12,7 +12,7 @@ static ALLOCATOR: Counting = Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
-/// Allocations so far.
+/// Returns the number of allocations so far.
 pub(crate) fn so_far() -> u64 {
     ALLOCATIONS.load(Relaxed)
 }

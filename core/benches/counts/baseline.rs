@@ -1,4 +1,4 @@
-//! The baseline: what was counted when it was last written.
+//! Reads, writes and compares against the stored baseline of instruction and allocation counts.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,18 +6,17 @@ use std::process::Command;
 
 use crate::valgrind::Count;
 
-/// A count may differ from its baseline by so much, either way.
+/// Allowed relative deviation from the baseline, in either direction.
 const SLACK: f64 = 0.10;
 
-/// Begins the line that says what the baseline was made with.
+/// Prefix of the line that records the baseline's toolchain.
 const MADE_WITH: &str = "# with ";
 
-/// Where the baseline is.
 fn path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/counts/baseline.tsv")
 }
 
-/// What the counts depend on besides the source.
+/// Describes the toolchain and CPU, on which the counts also depend.
 fn made_with() -> String {
     let first_line = |program: &str, argument: &str| {
         let output = Command::new(program).arg(argument).output();
@@ -34,7 +33,8 @@ fn made_with() -> String {
     .join(", ")
 }
 
-/// The C library and the checksums choose their instructions by it. Valgrind knows none newer than AVX2.
+/// Returns the CPU class, by which libc and the checksums select instructions. Valgrind supports
+/// nothing newer than AVX2.
 fn processor() -> &'static str {
     #[cfg(target_arch = "x86_64")]
     if std::is_x86_feature_detected!("avx2") {
@@ -43,7 +43,7 @@ fn processor() -> &'static str {
     std::env::consts::ARCH
 }
 
-/// Makes these counts the baseline.
+/// Stores these counts as the baseline.
 pub(crate) fn write(counts: &[Count]) {
     let mut text = format!(
         "# Written by ci/counts --update\n{MADE_WITH}{}\n# what\tinstructions\tallocations, each time\n",
@@ -61,8 +61,8 @@ pub(crate) fn write(counts: &[Count]) {
     println!("{} counts written to {}", counts.len(), path().display());
 }
 
-/// Prints a table, and says whether every count is near its baseline. By another compiler, C library,
-/// valgrind or processor a count cannot be judged: that is told, and is no failure.
+/// Prints a table and returns whether every count is close to its baseline. Counts from a different
+/// compiler, libc, valgrind or CPU are not comparable: that gives a warning, not a failure.
 pub(crate) fn compare(counts: &[Count]) -> bool {
     let text = std::fs::read_to_string(path());
     let text = text.unwrap_or_else(|error| panic!("{}: {error}", path().display()));
@@ -83,7 +83,7 @@ pub(crate) fn compare(counts: &[Count]) -> bool {
             differ += 1;
             continue;
         };
-        // As precise as the baseline's.
+        // Round to the baseline's precision.
         let (instructions, allocations) = (round(instructions, 10.0), round(allocations, 10_000.0));
         let far = is_far(base.0, instructions) || is_far(base.1, allocations);
         println!(
@@ -103,7 +103,7 @@ pub(crate) fn compare(counts: &[Count]) -> bool {
     differ == 0 || explain(differ, &text)
 }
 
-/// Says what to do about counts that differ, and whether it may be left at that.
+/// Prints advice for counts that differ, and returns whether the difference is acceptable.
 fn explain(differ: usize, baseline: &str) -> bool {
     let (now, base) = (
         made_with(),

@@ -1,4 +1,4 @@
-//! Nodes without shells: their effects are carried out at once, in order, in memory.
+//! Runs nodes without a shell, executing their effects immediately, in order and in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,18 +27,18 @@ pub(crate) struct Machine {
     /// Bodies of records, by segment and offset.
     bodies: BTreeMap<(u64, u64), Bytes>,
     pub(crate) file: Option<BinlogFile>,
-    /// The last entry that the index has.
+    /// The last entry in the index.
     applied: Index,
 }
 
-/// All nodes; the first one leads.
+/// A cluster whose first node is the leader.
 pub(crate) struct Cluster {
     pub(crate) machines: Vec<Machine>,
     inputs: VecDeque<(usize, Input)>,
-    /// What the leader wants of the source's session.
+    /// The last chunk that the leader reported as committed to the source session.
     pub(crate) committed: Option<u64>,
     dump: Option<Epoch>,
-    /// What the leader sends to replicas.
+    /// The leader's pending sends to replicas.
     pub(crate) sends: VecDeque<(Bytes, Option<Slice>)>,
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn config(id: u64, nodes: u64) -> Config {
 }
 
 impl Cluster {
-    /// Nodes of which the first has become the leader, and follows a source as epoch 1.
+    /// Creates a cluster whose first node is the leader and replicates from a source in epoch 1.
     pub(crate) fn streaming(nodes: u64) -> Cluster {
         let machine = |id| Machine {
             node: Node::new(config(id, nodes), Recovered::default()),
@@ -87,7 +87,7 @@ impl Cluster {
             compression: Default::default(),
             encryption: Default::default(),
         });
-        // Only the first one's clock runs until it leads, so that no other one stands.
+        // Only the first node ticks until it is elected, so no other node becomes a candidate.
         for _ in 0..200 {
             cluster.tell(Input::Tick);
         }
@@ -95,7 +95,7 @@ impl Cluster {
             token: 1,
             definition,
         }));
-        // A majority confirms the lead first.
+        // A quorum first confirms the leadership.
         cluster.tell(Input::Tick);
         cluster.tell(Input::Source(SourceInput::Established {
             epoch: Epoch(1),
@@ -105,10 +105,10 @@ impl Cluster {
         cluster
     }
 
-    /// Tells the leader, and does all that follows.
+    /// Delivers an input to the leader and runs until the cluster is idle.
     pub(crate) fn tell(&mut self, input: Input) {
         self.inputs.push_back((0, input));
-        // What was said at the start is polled first.
+        // First drain the effects from startup.
         for at in 0..self.machines.len() {
             self.poll(at);
         }
@@ -123,7 +123,7 @@ impl Cluster {
         self.tell(Input::Source(SourceInput::Chunk { epoch, seq, body }));
     }
 
-    /// The bytes of a slice, on the leader's disk.
+    /// Reads a slice from the leader's disk.
     pub(crate) fn bytes(&self, slice: Slice) -> Bytes {
         let body = self.machines[0].body(slice.span);
         body.slice(slice.from as usize..slice.to as usize)
@@ -203,7 +203,7 @@ impl Machine {
                 None
             }
             DiskEffect::Create { .. } => None,
-            // The few that there are would not change much.
+            // The few checkpoints that exist would hardly change the counts.
             DiskEffect::FindCheckpoint { token, .. } => Some(DiskInput::Checkpoint {
                 token,
                 checkpoint: None,

@@ -1,5 +1,5 @@
-//! Sets of GTIDs as there are in practice: a few sources, one of which goes on; holes where replicas run
-//! transactions in parallel.
+//! Benchmarks realistic GTID sets: a few sources, one of them active, with gaps from parallel
+//! appliers.
 
 use std::hint::black_box;
 
@@ -7,9 +7,9 @@ use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use crate::count;
 
-/// Sources that a store has seen.
+/// Number of sources in the set.
 pub(crate) const SOURCES: u8 = 8;
-/// Holes in the set of a replica with parallel appliers.
+/// Gaps in the set of a replica with parallel appliers.
 const HOLES: u64 = 64;
 const TIMES: u64 = 1_000;
 
@@ -17,7 +17,7 @@ pub(crate) fn tsid(source: u8) -> Tsid {
     Tsid::untagged(Uuid([source; 16]))
 }
 
-/// What a store has whose last source was at `gno`.
+/// Builds the executed set with the last source at `gno`.
 pub(crate) fn executed(gno: u64) -> GtidSet {
     let mut set = GtidSet::new();
     for source in 1..SOURCES {
@@ -27,7 +27,7 @@ pub(crate) fn executed(gno: u64) -> GtidSet {
     set
 }
 
-/// What a replica has that is at about the same place.
+/// Builds the set of a replica at about the same position.
 fn of_replica(gno: u64) -> GtidSet {
     let mut set = executed(gno - 2 * HOLES);
     for hole in 0..HOLES {

@@ -1,24 +1,24 @@
-//! The binlog that the cases work on.
+//! Generates the binlog that the benchmarks use.
 
 use kingbus_core::binlog::event::kind;
 
 use crate::binlog::Binlog;
 
-/// Events of a transaction.
+/// Events per transaction.
 pub(crate) const EVENTS: u64 = 5;
 /// Length of a transaction, in bytes.
 const TRANSACTION_BYTES: usize = 500;
 /// Length of GTID, QUERY, TABLE_MAP and XID in it.
 const AROUND_BYTES: usize = 72 + 42 + 63 + 31;
 
-/// A file with so many transactions of 500 bytes: GTID, BEGIN, TABLE_MAP, WRITE_ROWS, XID.
+/// Builds a file with `count` transactions of 500 bytes: GTID, BEGIN, TABLE_MAP, WRITE_ROWS, XID.
 pub(crate) fn small_transactions(count: u64) -> Binlog {
     let mut binlog = Binlog::new(true);
     add_small(&mut binlog, count);
     binlog
 }
 
-/// More of them.
+/// Appends more such transactions.
 pub(crate) fn add_small(binlog: &mut Binlog, count: u64) {
     for _ in 0..count {
         let start = binlog.position;

@@ -1,4 +1,4 @@
-//! Records on their way to a segment, and the fold over a segment at a start.
+//! Benchmarks writing records to a segment and recovering a segment at startup.
 
 use bytes::Bytes;
 use kingbus_core::base::types::{Epoch, Index, SegmentId};
@@ -74,13 +74,13 @@ pub(crate) fn cases() {
             .expect("not damaged");
         recovery.finish(None::<&Row>).expect("not damaged")
     });
-    // The last one is in the log, and not known to be committed.
+    // The last entry is in the log, but not known to be committed.
     assert_eq!(recovered.applied.index, Index(ENTRIES - 1));
     assert!(recovered.applied.executed.count() > ENTRIES / 2);
     assert_eq!(ops.len() as u64, ENTRIES - 1);
 }
 
-/// The beginning of a store, then chunks of one small transaction.
+/// Builds the initial command, then chunks of one small transaction each.
 fn entries() -> Vec<Entry> {
     let binlog = small_transactions(ENTRIES);
     let mut assembler = Assembler::new(Epoch(1), None, History::default());
@@ -107,7 +107,7 @@ fn entries() -> Vec<Entry> {
     bodies.into_iter().zip(1..).map(entry).collect()
 }
 
-/// What the segment's file has after these writes.
+/// Returns the contents of the segment file after these writes.
 fn file(effects: Vec<DiskEffect>) -> Bytes {
     let mut file = Vec::new();
     for effect in effects {
@@ -120,7 +120,7 @@ fn file(effects: Vec<DiskEffect>) -> Bytes {
             other => panic!("not an effect of the writer: {other:?}"),
         }
     }
-    // Behind the records the file is empty, up to its length.
+    // The file is zero-filled after the records.
     file.resize(file.len() + 4096, 0);
     file.into()
 }

@@ -1,10 +1,10 @@
-//! Instructions and allocations of the core's parts and of its two paths, compared with
-//! `baseline.tsv`. To be run by `ci/counts`.
+//! Counts instructions and allocations of the core's components and of the ingest and serving
+//! paths, and compares them with `baseline.tsv`. Run it with `ci/counts`.
 //!
-//! All cases run in one process under callgrind, which counts only inside of [`counted_region`] and
-//! writes down what it counted at each [`case_counted`]. They run in a thread: its stack begins at the
-//! border of a page, whatever the name of the folder and the environment.
-// The tool reads files and starts programs; the machines under test do not.
+//! All cases run in one process under callgrind, which counts only inside [`counted_region`] and
+//! dumps its counts at each [`case_counted`]. They run in a spawned thread, whose stack is
+//! page-aligned regardless of the directory name and the environment.
+// This tool reads files and starts processes; the state machines under test do not.
 #![allow(clippy::disallowed_methods, clippy::print_stdout)]
 
 mod allocations;
@@ -32,7 +32,7 @@ mod valgrind;
 
 use std::process::ExitCode;
 
-/// What tells the process that it is the one that is counted.
+/// The argument that marks the measured child process.
 const CASES: &str = "--cases";
 
 fn main() -> ExitCode {
@@ -71,7 +71,7 @@ fn run_cases() {
     paths::cases();
 }
 
-/// Counts what `work` does, which is to do something `times` times.
+/// Measures `work`, which performs an operation `times` times.
 fn count<T>(name: &str, times: u64, mut work: impl FnMut() -> T) -> T {
     let mut done = None;
     let before = allocations::so_far();
@@ -82,13 +82,13 @@ fn count<T>(name: &str, times: u64, mut work: impl FnMut() -> T) -> T {
     done.expect("the work was done")
 }
 
-/// The one function whose instructions are counted, with all that it calls.
+/// The only function whose instructions are counted, including its callees.
 #[inline(never)]
 fn counted_region(work: &mut dyn FnMut()) {
     work();
 }
 
-/// Where callgrind writes down what it counted of a case.
+/// The point at which callgrind dumps the counts of a case.
 #[inline(never)]
 fn case_counted() {
     std::hint::black_box(());

@@ -1,5 +1,5 @@
-//! The two paths: from the socket of the source to what is committed on three nodes, and from there to
-//! the bytes for a replica's socket. Without the operating system and without the index's database.
+//! Benchmarks the ingest path (source socket to commit on three nodes) and the serving path
+//! (committed log to a replica's socket), excluding the operating system and the index database.
 
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
@@ -17,13 +17,13 @@ use crate::stream::dumping;
 
 /// Bytes of one read of the source's socket.
 const READ_BYTES: usize = 64 << 10;
-/// Reads while one write is on its way, so that chunks become full.
+/// Reads per in-flight write, so that chunks fill up.
 const READS_A_WRITE: usize = 16;
 /// Bytes of one write to a replica's socket.
 const WRITE_BYTES: usize = 128 << 10;
 /// Transactions in full chunks.
 const BULK: u64 = 8_000;
-/// Transactions in a chunk of their own each.
+/// Transactions that each get their own chunk.
 const SINGLE: u64 = 500;
 
 pub(crate) fn cases() {
@@ -63,7 +63,7 @@ pub(crate) fn cases() {
     serve(cluster, "SERVING: a transaction by itself", SINGLE, &binlog);
 }
 
-/// A cluster that follows a source.
+/// A cluster that replicates from a source.
 struct Following {
     session: Session,
     chunks: Vec<(u64, Bytes)>,
@@ -71,7 +71,7 @@ struct Following {
 }
 
 impl Following {
-    /// With somewhat of binlog, so that everything is under way.
+    /// Creates a cluster warmed up with some binlog.
     fn begun(nodes: u64) -> (Following, Binlog) {
         let binlog = small_transactions(100);
         let mut following = Following {
@@ -83,7 +83,7 @@ impl Following {
         (following, binlog)
     }
 
-    /// While a write is on its way, more is read.
+    /// Ingests while writes are in flight, so that chunks fill up.
     fn in_full_chunks(&mut self, bytes: &[u8]) {
         for write in bytes.chunks(READ_BYTES * READS_A_WRITE) {
             for read in write.chunks(READ_BYTES) {
@@ -106,7 +106,7 @@ impl Following {
         self.poll();
     }
 
-    /// Until everything is committed.
+    /// Runs until everything is committed.
     fn settle(&mut self) {
         while !self.chunks.is_empty() {
             for (seq, body) in self.chunks.drain(..) {
@@ -135,7 +135,7 @@ impl Following {
     }
 }
 
-/// The packets of more transactions.
+/// Generates more transactions and returns their packets.
 fn more(binlog: &mut Binlog, transactions: u64) -> Vec<u8> {
     let before = binlog.stream.len();
     add_small(binlog, transactions);

@@ -1,4 +1,4 @@
-//! Messages between nodes.
+//! Benchmarks encoding and decoding messages between nodes.
 
 use bytes::{Bytes, BytesMut};
 use kingbus_core::base::types::{DiskId, Index, NodeId};
@@ -40,7 +40,7 @@ fn to_and_fro(what: &str, envelope: &Envelope) -> Bytes {
     received
 }
 
-/// What a node receives of a frame.
+/// Serializes a frame as a node receives it.
 pub(crate) fn wire(
     frame: Frame,
     stored: &dyn Fn(kingbus_core::base::types::Span) -> Bytes,

@@ -1,4 +1,4 @@
-//! The start of a dump in the middle of 1 TiB of log. The index is a model: it says what one would.
+//! Benchmarks starting a dump in the middle of 1 TiB of log, using a model of the index.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -25,7 +25,7 @@ const ENTRIES: u64 = 4 << 20;
 /// Entries between two checkpoints of the index, which are 16 MiB apart.
 const CHECKPOINT_ENTRIES: u64 = 64;
 const TRANSACTIONS_AN_ENTRY: u64 = 500;
-/// Transactions of the replica.
+/// Number of transactions that the replica has.
 const HAS: u64 = TRANSACTIONS_AN_ENTRY * (ENTRIES / 2) + 30_000;
 const ENTRY_BYTES: u32 = 256 << 10;
 const SEGMENT_ENTRIES: u64 = 1_000;
@@ -47,7 +47,7 @@ pub(crate) fn cases() {
     search(&model);
 }
 
-/// The search as the index's thread does it: each checkpoint is read from its bytes.
+/// Searches as the index thread does, decoding each checkpoint from its bytes.
 fn search(model: &Model) {
     let has = executed(HAS);
     let to = Index(ENTRIES + 1);
@@ -70,7 +70,7 @@ fn search(model: &Model) {
     });
 }
 
-/// What the index answers until the first stored event is sent.
+/// Records the index's replies until the first stored event is sent.
 fn answers(model: &Model) -> Vec<Input> {
     let mut node = model.node();
     node.step(model.dump());
@@ -100,7 +100,7 @@ fn sends_stored(effect: &Effect) -> bool {
 /// A log with one binlog file.
 struct Model {
     file: BinlogFile,
-    /// The entry that begins the file.
+    /// The entry that starts the file.
     header: Bytes,
 }
 
@@ -130,7 +130,7 @@ impl Model {
         }
     }
 
-    /// A node alone, which leads and serves.
+    /// Creates a single node that is the leader and serves replicas.
     fn node(&self) -> Node {
         let term = 7;
         let mut node = Node::new(
@@ -159,7 +159,7 @@ impl Model {
         node
     }
 
-    /// A replica that has half of it.
+    /// Builds the request of a replica that has half of the log.
     fn dump(&self) -> Input {
         Input::Replica(ReplicaInput::Dump {
             replica: REPLICA,
@@ -210,7 +210,7 @@ impl Model {
         }
     }
 
-    /// The last one at or before an entry.
+    /// Returns the last checkpoint at or before an entry.
     fn checkpoint(&self, at: Index) -> Option<Box<Checkpoint>> {
         let at = Index(at.0 / CHECKPOINT_ENTRIES * CHECKPOINT_ENTRIES);
         let checkpoint = Checkpoint {
@@ -250,7 +250,7 @@ impl Model {
                 file: Some(self.file.clone()),
             }),
             DiskEffect::ReadBody { token, span } => {
-                // Of the entry with the last transactions that the replica has, all are its own.
+                // The replica has every transaction of its last entry, so that entry is never read.
                 assert_eq!(span, self.file.span, "the file's header");
                 let body = self.header.clone();
                 Some(DiskInput::Body { token, body })

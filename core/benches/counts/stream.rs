@@ -1,4 +1,4 @@
-//! Parts of the way from a source's events to chunks, and from chunks to a replica's packets.
+//! Benchmarks the stages from source events to chunks, and from chunks to replica packets.
 
 use std::hint::black_box;
 
@@ -19,10 +19,10 @@ use crate::server::{Wire, settings, stream};
 
 /// About two chunks.
 const TRANSACTIONS: u64 = 4_000;
-/// Where a shell writes to the socket.
+/// Size of the shell's socket writes.
 const WRITE_BYTES: usize = 128 << 10;
 const KIB: u64 = 1 << 10;
-/// A chunk with more bytes is a full one.
+/// Larger chunks count as full.
 const FULL_BYTES: usize = 512 << 10;
 
 pub(crate) fn cases() {
@@ -35,7 +35,7 @@ pub(crate) fn cases() {
     replica_packets(&binlog);
 }
 
-/// Finds events and the borders of transactions in the bytes of a file.
+/// Finds events and transaction boundaries in the bytes of a file.
 fn split(binlog: &Binlog) {
     let events = binlog.stream.len() as u64 - 1;
     count("split: an event", events, || {
@@ -75,7 +75,7 @@ fn checksums(binlog: &Binlog) {
     );
 }
 
-/// The session of a semi-synchronous source, up to its chunks.
+/// Measures a semi-sync source session, from packets to chunks.
 fn source_packets(binlog: &Binlog) {
     let mut wire = Wire::dumping(settings());
     wire.receives(&stream(&binlog.stream[..3], true));
@@ -92,7 +92,7 @@ fn source_packets(binlog: &Binlog) {
     assert_eq!(wire.failed, None);
 }
 
-/// From events to chunks of 1 MiB; those that are full.
+/// Assembles events into chunks of 1 MiB, and returns the full ones.
 fn assemble(binlog: &Binlog) -> Vec<bytes::Bytes> {
     let mut chunks = Vec::with_capacity(8);
     let mut assembler = Assembler::new(Epoch(1), None, History::default());
@@ -100,7 +100,7 @@ fn assemble(binlog: &Binlog) -> Vec<bytes::Bytes> {
     for event in head {
         assembler.event(event).expect("well-formed");
     }
-    // The first chunks go out at once; while they are under way the others become full.
+    // The first chunks are emitted immediately; the others fill up while those are in flight.
     chunks.extend(assembler.poll());
     count("assembler: an event", events.len() as u64, || {
         for event in events {
@@ -114,7 +114,7 @@ fn assemble(binlog: &Binlog) -> Vec<bytes::Bytes> {
     full
 }
 
-/// What the table of a chunk costs whoever reads it.
+/// Measures the cost of reading a chunk's transaction table.
 fn tables(chunks: &[bytes::Bytes]) {
     let body = &chunks[0];
     let transactions = Chunk::parse(body).expect("a chunk").transactions.len() as u64;
@@ -146,7 +146,7 @@ fn tables(chunks: &[bytes::Bytes]) {
     );
 }
 
-/// A client whose dump has begun.
+/// Creates a client whose dump has started.
 pub(crate) fn dumping() -> Client {
     let mut client = Client::logged_in(REPLICA_9_7, greeting());
     client.packet(0, b"\x03\0\x01SET @source_binlog_checksum = 'CRC32'");

@@ -1,11 +1,11 @@
-//! Runs the cases under callgrind and gathers what it says.
+//! Runs the cases under callgrind and collects the results.
 
 use std::path::Path;
 use std::process::Command;
 
 use crate::CASES;
 
-/// What was counted of one case, for each time that its work was done.
+/// The counts of one case, per iteration.
 pub(crate) struct Count {
     pub(crate) name: String,
     pub(crate) instructions: f64,
@@ -16,7 +16,7 @@ pub(crate) struct Count {
 pub(crate) fn counts() -> Result<Vec<Count>, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let folder = program.with_extension("callgrind");
-    // What an earlier run left would be taken for this one's.
+    // Remove stale output, which would be mistaken for this run's.
     let _ = std::fs::remove_dir_all(&folder);
     std::fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let output = Command::new("valgrind")
@@ -44,7 +44,7 @@ pub(crate) fn counts() -> Result<Vec<Count>, String> {
         .collect()
 }
 
-/// The count of the case that said this line, and whose profile this is.
+/// Combines a case's output line with its profile.
 fn of_case(line: &str, profile: &Path) -> Result<Count, String> {
     let mut fields = line.split('\t');
     let mut next = || fields.next().ok_or(format!("no case says '{line}'"));

@@ -1,40 +1,42 @@
-//! The clock of the store: each transaction has a sequence change number (SCN), the same on every node.
+//! Defines the sequence change number (SCN), a logical clock that orders transactions identically
+//! on every node.
 //!
 //! ```text
-//! 16 bits   generation    grows when another source is followed
-//! 48 bits   number        how many transactions the store has or had, with this one
+//! 16 bits   generation    increases when the source changes
+//! 48 bits   number        count of transactions up to and including this one, purged ones included
 //! ```
 //!
-//! The number is the size of the set of GTIDs, so every log has it, however old it is. It is found in the
-//! index as GTIDs are.
+//! The number is the size of the executed GTID set, so it is defined for every log, however old. It
+//! is looked up in the index in the same way as a GTID.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Bits of the number.
+/// Width of the transaction number, in bits.
 const NUMBER_BITS: u32 = 48;
 
-/// A transaction's place in the order of the store. 0 is before all.
+/// A transaction's position in the cluster's commit order. 0 precedes all transactions.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Scn(pub u64);
 
 impl Scn {
-    /// GTID sets can name more transactions than anybody commits; there the clock stands still.
+    /// Builds an SCN. Both parts saturate, because a GTID set can contain more transactions than
+    /// anyone could commit.
     pub fn new(generation: u64, number: u64) -> Scn {
         let generation = generation.min((1 << (64 - NUMBER_BITS)) - 1);
         let number = number.min((1 << NUMBER_BITS) - 1);
         Scn(generation << NUMBER_BITS | number)
     }
 
-    /// How many sources were followed before the one that it came from.
+    /// Returns the number of sources before the one that this transaction came from.
     pub fn generation(self) -> u64 {
         self.0 >> NUMBER_BITS
     }
 
-    /// Which transaction it is.
+    /// Returns the transaction number.
     pub fn number(self) -> u64 {
         self.0 & ((1 << NUMBER_BITS) - 1)
     }

@@ -1,6 +1,6 @@
-//! Where the log begins. Every segment says it in its second record, so the newest segment that was
-//! written whole decides: segments before the first one it names are void, whether or not they are still
-//! there.
+//! Records where the Raft log starts. Every segment stores this in its second record, and the
+//! newest fully written segment is authoritative: segments before the first one it names are
+//! obsolete, even if they still exist.
 
 use bytes::Bytes;
 use kingbus_base::types::SegmentId;
@@ -12,17 +12,17 @@ use super::scan::{Read, scan};
 use crate::state::base::Base;
 use crate::state::stored::{self, first, second};
 
-/// Where the log begins.
+/// The start of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beginning {
-    /// The first segment; those before it are void.
+    /// The first segment; earlier ones are obsolete.
     pub first: SegmentId,
     /// The state before the log's first entry; None: nothing was ever purged.
     pub base: Option<Base>,
 }
 
 impl Beginning {
-    /// The body of its record: a byte for the version that the log spoke, then postcard.
+    /// Encodes the record body: one byte for the cluster version, then postcard.
     pub fn encode(&self) -> Bytes {
         let Beginning { first, base } = self;
         let speaks = base.as_ref().map_or(Version::FIRST, |b| b.applied.speaks);
@@ -51,7 +51,7 @@ impl Beginning {
         body.into()
     }
 
-    /// Reads what [`encode`](Self::encode) made, by a program that knows so many versions.
+    /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
     pub fn decode(body: &[u8], knows: Version) -> Result<Beginning, Unreadable> {
         Ok(match stored::version("a beginning", body, 1, knows)? {
             (Version::FIRST, body) => {
@@ -68,8 +68,8 @@ impl Beginning {
     }
 }
 
-/// What the newest whole segment says; None: there is none. A segment that was damaged since is passed
-/// over here and found when it is read.
+/// Returns the log start recorded in the newest complete segment, if any. A corrupt segment is
+/// skipped here, and detected later when it is read.
 pub fn beginning(
     cluster: Uuid,
     segments: &[SegmentId],
@@ -83,10 +83,10 @@ pub fn beginning(
 
 fn of_segment(cluster: Uuid, id: SegmentId, read: &mut Read<'_>) -> Option<Beginning> {
     let mut found = None;
-    // The first error ends the walk; so does, as one, the record that was looked for.
+    // The scan stops at the first error, so finding the record is also reported as one.
     let _ = scan(cluster, (id, 0), false, read, &mut |header, _, body| {
         if header.kind == Kind::Beginning {
-            // One of a later program is refused when its segment is read.
+            // A record from a newer binary is rejected later, when its segment is read.
             found = Beginning::decode(&body, Version::LAST).ok();
             return Err("found".into());
         }

@@ -1,5 +1,5 @@
-//! A copy of a recent checkpoint, kept outside of the index. With it a node that lacks its index starts at
-//! the end of its log, and makes the index while it runs. Its loss costs only time.
+//! Keeps a copy of a recent checkpoint outside the index. With it, a node whose index is missing
+//! starts at the end of its log and rebuilds the index while running. Losing it only costs time.
 
 use bytes::Bytes;
 use kingbus_base::checksum::crc32c;
@@ -9,14 +9,15 @@ use kingbus_base::types::SegmentId;
 use super::record::{Kind, RECORD_HEADER_LEN, RecordHeader};
 use crate::state::index::{Checkpoint, IndexOp};
 
-/// Picks the first checkpoint of each segment from what a node puts into its index.
+/// Selects the first checkpoint of each segment from a node's index writes.
 #[derive(Debug, Default)]
 pub struct Bookmarks {
     segment: SegmentId,
 }
 
 impl Bookmarks {
-    /// What is to be kept in the place of the last bookmark, also while the index takes no puts.
+    /// Returns the bookmark that replaces the previous one, if any. This also applies while the
+    /// index is not accepting writes.
     pub fn next(&mut self, ops: &[IndexOp]) -> Option<Vec<u8>> {
         let checkpoint = ops.iter().rev().find_map(|op| match op {
             IndexOp::Checkpoint(checkpoint) if checkpoint.segment > self.segment => {
@@ -31,8 +32,9 @@ impl Bookmarks {
     }
 }
 
-/// The checkpoint of a bookmark that is sound, and is of this log: it may have outlived the log that it was
-/// made of. Where two logs have an entry of the same index and term, they are the same up to there.
+/// Returns the bookmark's checkpoint if it is intact and belongs to this log; a bookmark may
+/// outlive its log. Two logs that have an entry with the same index and term are identical up to
+/// that entry.
 pub(super) fn checkpoint(
     bookmark: &[u8],
     read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, String>,

@@ -1,12 +1,13 @@
-//! Holds the segments against the index.
+//! Verifies the segments against the index.
 //!
 //! ```text
 //! | header, hard state, beginning | entry 7 | entry 8 | hard state, seal || header, .. | entry 9 |
 //! '------------- gap -------------'                   '------- gap ------''---- gap ---'
 //! ```
 //!
-//! The index says where each entry lies, so a check finds its way behind any damage. All that lies between
-//! two entries is a gap, replaced entries too. A gap counts to the entry behind it.
+//! The index has the position of each entry, so a check can continue after any corruption.
+//! Everything between two entries is a gap, including overwritten entries. A gap is attributed to
+//! the entry after it.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, SegmentId, Span};
@@ -19,57 +20,57 @@ use super::record::{Kind, SEGMENT_HEADER_LEN, header_crc};
 use super::scan::{UNCHAINED, wrong_header};
 use crate::state::index::{BinlogFile, Row};
 
-/// What a check found.
+/// The result of a check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Checked {
     /// The first entry that was read.
     pub first: Index,
-    /// The last one.
+    /// The last entry that was read.
     pub last: Index,
     /// Bytes of their bodies.
     pub bytes: u64,
-    /// What is damaged, ascending.
+    /// The corrupt ranges, ascending.
     pub flaws: Vec<Flaw>,
-    /// The entries whose bodies must come from elsewhere.
+    /// The entries whose bodies need a repair copy.
     pub lacking: Vec<Row>,
     /// Their binlog file.
     pub file: Option<BinlogFile>,
 }
 
-/// Damage in entries that follow each other, or in the gaps before them.
+/// Corruption in consecutive entries, or in the gaps before them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flaw {
     /// The first entry.
     pub first: Index,
-    /// The last one.
+    /// The last entry.
     pub last: Index,
-    /// The first bad record.
+    /// The position of the first bad record.
     pub place: Place,
-    /// What is wrong with it.
+    /// A description of its corruption.
     pub what: String,
     /// The segment of the last bad record.
     pub reaches: SegmentId,
     /// The first and the last body that cannot be read.
     pub bodies: Option<(Span, Span)>,
-    /// The transactions in such bodies.
+    /// The transactions in the unreadable bodies.
     pub gtids: GtidSet,
 }
 
 impl Flaw {
-    /// Whether a body lies in it.
+    /// Whether a body is within the unreadable range.
     pub fn covers(&self, span: Span) -> bool {
         self.bodies
             .is_some_and(|(first, last)| (first..=last).contains(&span))
     }
 }
 
-/// What is checked, and rewritten, as a whole.
+/// The unit that is checked and rewritten as a whole.
 pub(super) enum Stretch {
     Entry(Row),
     Gap(Gap),
 }
 
-/// What lies before an entry, in one segment.
+/// The records before an entry, within one segment.
 pub(super) struct Gap {
     pub(super) before: Index,
     pub(super) from: Place,
@@ -77,7 +78,7 @@ pub(super) struct Gap {
     pub(super) to: Option<u64>,
 }
 
-/// The stretches of one chore, in the order of the log.
+/// The entries and gaps of one job, in log order.
 pub(super) struct Walk {
     /// The entry before them.
     pub(super) before: Option<Row>,
@@ -86,7 +87,7 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    /// Error: the index fails.
+    /// Fails if the index cannot be read.
     pub(super) fn new(
         log: &Settled,
         store: &mut dyn Store,
@@ -128,7 +129,7 @@ impl Walk {
             from = (SegmentId(from.0.0 + 1), 0);
         }
         if from.0 < to.0 {
-            // A number is left out where a crash tore the head of its segment.
+            // A segment ID is skipped if a crash tore the header of that segment.
             let all = store.segments().unwrap_or_default().into_iter();
             all.filter(|id| (from.0..to.0).contains(id))
                 .for_each(|id| add((id, 0), None));
@@ -141,8 +142,8 @@ impl Walk {
 }
 
 impl Gap {
-    /// Reads it, behind a header with the checksum `previous`, if that is known. Returns the checksum of its
-    /// last header. Error: the offset of a bad record, and what is wrong.
+    /// Verifies the gap. `previous` is the checksum of the preceding header, if known. Returns the
+    /// checksum of the gap's last header, or the offset and description of a bad record.
     pub(super) fn check(
         &self,
         log: &Settled,
@@ -191,7 +192,8 @@ impl Gap {
     }
 }
 
-/// Reads entries, the gaps before them, and all that the index has of them. Error: the index fails.
+/// Reads and verifies entries, the gaps before them, and their index data. Fails if the index
+/// cannot be read.
 pub(super) fn check(
     log: &Settled,
     store: &mut dyn Store,
@@ -263,7 +265,7 @@ impl Checked {
         }
     }
 
-    /// Extends the last flaw, or begins one.
+    /// Extends the last corrupt range, or starts a new one.
     fn flaw(&mut self, entry: Index, place: Place, what: String) -> &mut Flaw {
         let (first, last, reaches) = (entry, entry, place.0);
         if self

@@ -1,5 +1,5 @@
-//! Work on stored bytes that nobody waits for: checks, repairs, and a new index. The node gives out one chore
-//! at a time, and a shell runs it beside the log's writer. See docs/internals/repair.md.
+//! Runs background jobs on the stored log: checks, repairs and index rebuilds. The node issues one
+//! job at a time, and the shell runs it alongside the log writer. See docs/internals/repair.md.
 
 use bytes::Bytes;
 use kingbus_base::types::{DiskId, Index, SegmentId, Span, Term};
@@ -13,45 +13,43 @@ use super::record::{RECORD_HEADER_LEN, record_len};
 use super::reindex::{self, Reindexed};
 use crate::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 
-/// Entries of one chore.
+/// Maximum entries per job.
 pub const CHORE_ROWS_MAX: usize = 1_024;
 
-/// A chore takes no further entry once it has so many bytes.
+/// A job takes no more entries once it has this many bytes.
 const CHORE_BYTES_MAX: u64 = 1 << 20;
 
 /// A segment, and an offset in it.
 pub type Place = (SegmentId, u64);
 
-/// A node's segments and index. Errors say what the system said.
+/// Access to a node's segments and index. Errors carry the system's message.
 pub trait Store {
-    /// The segments that exist, ascending.
+    /// Lists the existing segments, ascending.
     fn segments(&mut self) -> Result<Vec<SegmentId>, String>;
-    /// `len` bytes as the disk itself has them, fewer only at the end of the file.
+    /// Reads `len` bytes from the disk itself, bypassing caches; fewer only at the end of the file.
     fn read(&mut self, at: Place, len: usize) -> Result<Bytes, String>;
-    /// Writes durably into a sealed segment, which is made if it is missing.
+    /// Writes durably into a sealed segment, creating it if it is missing.
     fn write(&mut self, at: Place, parts: &[Bytes]) -> Result<(), String>;
-    /// The rows `from..to`.
+    /// Returns the rows `from..to`.
     fn rows(&mut self, from: Index, to: Index) -> Result<Vec<Row>, String>;
-    /// The last checkpoint at or before an entry.
+    /// Returns the last checkpoint at or before an entry.
     fn checkpoint(&mut self, at: Index) -> Result<Option<Checkpoint>, String>;
-    /// The last binlog file that begins at or before an entry.
+    /// Returns the last binlog file that starts at or before an entry.
     fn file(&mut self, at: Index) -> Result<Option<BinlogFile>, String>;
-    /// Empties the index. From here on the shell drops the node's puts and questions.
+    /// Empties the index. From then on the shell drops the node's index writes and read requests.
     fn clear_index(&mut self) -> Result<(), String>;
-    /// Puts these into the index.
+    /// Writes these operations to the index.
     fn put(&mut self, ops: Vec<IndexOp>) -> Result<(), String>;
-    /// The index takes the node's puts and questions again.
+    /// Resumes serving the node's index writes and read requests.
     fn resume_index(&mut self);
-    /// Keeps these for [`Recovered::notes`](super::Recovered::notes). Their loss does no harm.
+    /// Stores the notes for [`Recovered::notes`](super::Recovered::notes). Losing them is harmless.
     fn keep_notes(&mut self, notes: &[u8]);
 }
 
-/// The part of a log that does not change any more.
+/// The part of a log that no longer changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Settled {
-    /// The cluster.
     pub cluster: Uuid,
-    /// The disk.
     pub disk: DiskId,
     /// The first entry.
     pub first: Index,
@@ -59,68 +57,68 @@ pub struct Settled {
     pub first_segment: Option<SegmentId>,
     /// The last applied entry.
     pub applied: Index,
-    /// Everything before this place is durable, and no entry there is still to be applied.
+    /// Everything before this position is durable, and no entry there is waiting to be applied.
     pub end: Place,
     /// The segments before this one are sealed.
     pub open: SegmentId,
 }
 
-/// The body of an entry, from another node or from the archive.
+/// A copy of an entry's body, from another node or from the archive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spare {
     /// The entry.
     pub index: Index,
-    /// Its term: with the index, it names the same body on every node.
+    /// Its term, which with the index identifies the same body on every node.
     pub term: Term,
     /// The CRC32C with which it was stored.
     pub crc: u32,
-    /// The body.
     pub body: Bytes,
 }
 
-/// What is to be done. A range of entries includes both ends, and a chore may stop before the last one.
+/// A background job. Entry ranges are inclusive, and a job may stop before the end of its range.
 #[derive(Clone, Debug, Serialize)]
 pub enum Chore {
-    /// Reads these entries, and what lies before each. The one behind `applied` stands for the rest.
+    /// Checks these entries and the gap before each. The index after `applied` stands for the rest
+    /// of the log.
     Check(Index, Index),
-    /// Checks from the entry at or behind this place on.
+    /// Checks from the first entry at or after this position.
     CheckAt(Place),
-    /// Rewrites what is damaged of these entries, then checks them.
+    /// Rewrites the corrupt parts of these entries, then checks them.
     Patch(Index, Index, Vec<Spare>),
-    /// Reads these entries for another node. The rows are of those that are not applied.
+    /// Reads these entries for another node. The rows are those of unapplied entries.
     Lend(Index, Index, Vec<Row>),
-    /// Makes the next part of a new index.
+    /// Runs the next step of an index rebuild.
     Reindex {
-        /// How far earlier parts are; None: this is the first part.
+        /// The progress of earlier steps; None for the first step.
         read: Option<Reindexed>,
-        /// The end of what is durable.
+        /// The end of the durable log.
         durable: Place,
         /// Bytes of log between two checkpoints.
         checkpoint_bytes: u64,
     },
-    /// Keeps the node's notes.
+    /// Stores the node's notes.
     Note(Bytes),
 }
 
-/// What came of a chore.
+/// The result of a job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Done {
-    /// Of `Check`, `CheckAt` and `Patch`.
+    /// From `Check`, `CheckAt` and `Patch`.
     Checked(Box<Checked>),
-    /// Of `Lend`: the sound entries, and the first body that is not.
+    /// From `Lend`: the intact entries, and the first unreadable body.
     Lent(Vec<Spare>, Option<Span>),
-    /// Of `Reindex`: how far it is; None: the index is whole.
+    /// From `Reindex`: the progress; None when the index is complete.
     Reindexed(Option<Reindexed>),
-    /// Of `Reindex`: this segment cannot be read, and why.
+    /// From `Reindex`: this segment cannot be read, and why.
     Stuck(SegmentId, String),
-    /// Of `Note`.
+    /// From `Note`.
     Noted,
     /// The index cannot be used, for this reason.
     IndexFailed(String),
 }
 
 impl Chore {
-    /// Does it.
+    /// Runs the job.
     pub fn carry_out(self, log: &Settled, store: &mut dyn Store) -> Done {
         let checked = |checked| Done::Checked(Box::new(checked));
         let done = match self {
@@ -146,12 +144,12 @@ impl Chore {
     }
 }
 
-/// Where the record of a body begins.
+/// Returns the position of the record that holds this body.
 pub fn record_start(span: Span) -> Place {
     (span.segment, span.offset - RECORD_HEADER_LEN)
 }
 
-/// Where the next record begins.
+/// Returns the position of the following record.
 pub(super) fn record_end(span: Span) -> Place {
     (
         span.segment,
@@ -159,7 +157,7 @@ pub(super) fn record_end(span: Span) -> Place {
     )
 }
 
-/// The rows of as many of these entries as one chore takes. They are of one binlog file.
+/// Returns the rows of as many of these entries as fit in one job, all from one binlog file.
 pub(super) fn batch(
     log: &Settled,
     store: &mut dyn Store,
@@ -173,7 +171,7 @@ pub(super) fn batch(
         .clamp(first.0, first.0 + CHORE_ROWS_MAX as u64);
     let (mut rows, mut bytes, mut from) = (Vec::new(), 0, first.0);
     while from < to {
-        // Of long entries, a few are enough.
+        // Read few rows at first: with large entries, a few fill the job.
         let next = to.min(from + 4 + 2 * rows.len() as u64);
         let more = store.rows(Index(from), Index(next))?;
         if !more.iter().map(|row| row.index.0).eq(from..next) {
@@ -195,7 +193,7 @@ pub(super) fn batch(
     Ok(rows)
 }
 
-/// The first entry that ends behind a place.
+/// Returns the first entry that ends after a position.
 fn locate(log: &Settled, store: &mut dyn Store, place: Place) -> Result<Index, String> {
     let (mut low, mut high) = (log.first, log.applied.next());
     while low < high {
@@ -229,7 +227,7 @@ fn lend(
                 crc: header.body_crc,
                 body,
             }),
-            // One that is not applied may not be written yet.
+            // An unapplied entry may not have been written yet.
             Err(_) if row.index > log.applied => {}
             Err(_) => unreadable = unreadable.or(Some(row.span)),
         }

@@ -1,25 +1,25 @@
-//! A chunk: what one Raft entry carries of the source's binlog.
+//! Encodes and parses chunks: the part of the source's binlog that one Raft entry carries.
 //!
 //! ```text
-//! head, 56 bytes, little endian
+//! header, 56 bytes, little endian
 //!   0  kind            u8   1
 //!   1  version         u8   1
 //!   2  part            u8   0 Whole, 1 First, 2 Middle, 3 Last
-//!   3  flags           u8   bit 0: begins a binlog file; bit 1: its events carry a CRC32
+//!   3  flags           u8   bit 0: starts a binlog file; bit 1: its events carry a CRC32
 //!   4  events length   u32  bytes
-//!   8  epoch           u64  the connection to the source that brought it
+//!   8  epoch           u64  the source connection that delivered it
 //!  16  file ordinal    u64  grows by one with each binlog file
 //!  24  start position  u64  of the first byte of events, in the source's file
 //!  32  end position    u64  one past the last byte of events
-//!  40  first commit    u64  microseconds since 1970, 0 where unknown
+//!  40  first commit    u64  microseconds since 1970, 0 if unknown
 //!  48  last commit     u64
 //! events               the source's bytes, unchanged
-//! tail                 file name, how far its number is raised, then the table of transactions (varints)
+//! trailer              file name, offset of its number, then the table of transactions (varints)
 //! ```
 //!
-//! The table stands behind the events, so that a chunk is one buffer, filled from the socket and
-//! finished in place. Every event outside the table's transactions is a control event (format
-//! description, PREVIOUS_GTIDS, ROTATE, STOP ...). A chunk never spans two binlog files.
+//! The table follows the events, so that a chunk is one buffer, filled from the socket and finished
+//! in place. Every event outside the table's transactions is a control event (format description,
+//! PREVIOUS_GTIDS, ROTATE, STOP ...). A chunk never spans two binlog files.
 
 use bytes::BufMut;
 use kingbus_base::buffers::{Buffer, CHUNK_BYTES_MAX};
@@ -29,11 +29,11 @@ use kingbus_base::version::Unreadable;
 use kingbus_binlog::gtid::{GNO_MAX, Gtid, Tag, Tsid, Uuid};
 use serde::{Deserialize, Serialize};
 
-/// Most bytes of a chunk's body: events, and a table in which each transaction has at least 60 bytes
-/// of events and at most about 40 of table.
+/// Maximum size of a chunk's body: the events and the table. Each transaction has at least 60 bytes
+/// of events and at most about 40 in the table.
 pub const BODY_BYTES_MAX: usize = 2 * CHUNK_BYTES_MAX;
 
-/// Length of the head, in bytes; the events begin there.
+/// Length of the header, and the offset of the events.
 pub const HEAD_LEN: usize = 56;
 
 const KIND: u8 = 1;
@@ -41,7 +41,7 @@ const VERSION: u8 = 1;
 const BEGINS_FILE: u8 = 1;
 const CHECKSUM: u8 = 2;
 
-/// What a chunk holds of a transaction.
+/// Which part of a transaction a chunk holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
     /// Whole transactions, any number of them, and control events.
@@ -57,7 +57,7 @@ pub enum Part {
 /// A transaction, or a piece of one, inside a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Transaction {
-    /// Its GTID.
+    /// The transaction's GTID.
     pub gtid: Gtid,
     /// Its first byte, counted from the first byte of the chunk's events.
     pub offset: u32,
@@ -82,7 +82,7 @@ pub struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    /// An empty chunk. `file` has at most 255 bytes.
+    /// Creates an empty chunk. `file` has at most 255 bytes.
     pub fn new(epoch: Epoch, file: &str, file_ordinal: u64, start: u64, checksum: bool) -> Self {
         ChunkBuilder {
             body: Buffer::from(vec![0; HEAD_LEN]),
@@ -111,24 +111,25 @@ impl ChunkBuilder {
         self.body.memory().extend_from_slice(bytes);
     }
 
-    /// The events from `at` on.
+    /// Returns the events from offset `at`.
     pub fn events_from(&self, at: usize) -> &[u8] {
         &self.body[HEAD_LEN + at..]
     }
 
-    /// The memory behind the events, to be appended to as by `push`.
+    /// Returns the underlying vector, for appending events directly instead of with `push`.
     pub fn memory(&mut self) -> &mut Vec<u8> {
         self.body.memory()
     }
 
-    /// Goes on in this empty memory, so that a chunk that will be full does not grow step by step.
+    /// Moves the contents into this empty buffer, so that a chunk that will be full is not
+    /// reallocated as it grows.
     pub fn go_on_in(&mut self, mut buffer: Buffer) {
         buffer.memory().extend_from_slice(&self.body);
         self.body = buffer;
     }
 
-    /// Takes off the events from `at` on, which are in no transaction of the table: they begin a
-    /// chunk of their own.
+    /// Moves the events from offset `at` into a new chunk. They must not belong to a transaction in
+    /// the table.
     pub fn split_off(&mut self, at: usize) -> ChunkBuilder {
         let covered = self.transactions.last().map_or(0, |t| t.offset + t.len);
         assert!(
@@ -164,14 +165,15 @@ impl ChunkBuilder {
         self.transactions.len()
     }
 
-    /// Says that the first event is the header of a new binlog file, and how far the number in the
-    /// file's name is above the source's.
+    /// Marks the first event as the header of a new binlog file. `raise` is how much the number in
+    /// the stored file name exceeds the source's.
     pub fn begins_file(&mut self, raise: u64) {
         self.begins_file = true;
         self.raise = raise;
     }
 
-    /// The finished body. `end_position` is one past the last byte in the source's file.
+    /// Finishes and returns the body. `end_position` is one past the last byte in the source's
+    /// file.
     pub fn finish(mut self, part: Part, end_position: u64) -> Buffer {
         let events_len = self.events_len() as u32;
         assert!(
@@ -225,8 +227,8 @@ impl ChunkBuilder {
     }
 }
 
-/// One row: whether the TSID is that of the row before (then not repeated), GNO and offset as
-/// differences to what would follow, length, commit time as zigzag difference.
+/// Encodes one table row: a flag that omits the TSID if it equals the previous row's, GNO and
+/// offset as deltas from their expected values, the length, and the commit time as a zigzag delta.
 fn put_transaction(out: &mut Vec<u8>, t: &Transaction, last: Option<&Transaction>) {
     match last {
         Some(l) if l.gtid.tsid == t.gtid.tsid => out.put_u8(0),
@@ -245,7 +247,7 @@ fn put_transaction(out: &mut Vec<u8>, t: &Transaction, last: Option<&Transaction
     put_varint(out, zigzag(t.commit_timestamp.wrapping_sub(time) as i64));
 }
 
-/// The GNO, offset and commit time that a row is written against.
+/// Returns the GNO, offset and commit time that a row's deltas are relative to.
 fn expected(last: Option<&Transaction>) -> (u64, u64, u64) {
     last.map_or((0, 0, 0), |l| {
         let end = u64::from(l.offset) + u64::from(l.len);
@@ -284,17 +286,17 @@ fn unzigzag(value: u64) -> i64 {
 /// A chunk, without its events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// What it holds of a transaction.
+    /// Which part of a transaction it holds.
     pub part: Part,
     /// Whether its first event is the header of a new binlog file.
     pub begins_file: bool,
-    /// Where it begins a file: how far the number in the file's name is above the source's.
+    /// If it starts a file: how much the number in the stored file name exceeds the source's.
     pub raise: u64,
     /// Whether its events carry a CRC32.
     pub checksum: bool,
-    /// The connection that brought it.
+    /// The source connection that delivered it.
     pub epoch: Epoch,
-    /// Number of its binlog file.
+    /// Ordinal of its binlog file.
     pub file_ordinal: u64,
     /// Name of its binlog file.
     pub file: String,
@@ -304,7 +306,7 @@ pub struct Chunk {
     pub end_position: u64,
     /// First and last commit, microseconds since 1970, 0 where unknown.
     pub commits: (u64, u64),
-    /// Where the events begin in the body.
+    /// Offset of the events in the body.
     pub events_from: u32,
     /// One past the last byte of the events.
     pub events_to: u32,
@@ -312,14 +314,14 @@ pub struct Chunk {
     pub transactions: Vec<Transaction>,
 }
 
-/// The body is not a chunk, or not one that this program understands.
+/// The body is not a chunk that this binary can parse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkError {
     /// Not of kind 1.
     Kind,
-    /// Of a version this program does not know.
+    /// An unsupported version.
     Version(u8),
-    /// Lengths or values that cannot be.
+    /// Invalid lengths or values.
     Malformed,
 }
 
@@ -342,13 +344,13 @@ impl std::fmt::Display for ChunkError {
     }
 }
 
-/// Whether an entry's body says that it is a chunk.
+/// Whether an entry's body is tagged as a chunk.
 pub fn is_chunk(body: &[u8]) -> bool {
     body.first() == Some(&KIND)
 }
 
 impl Chunk {
-    /// Reads everything but the events.
+    /// Parses everything except the events.
     pub fn parse(body: &[u8]) -> Result<Chunk, ChunkError> {
         if !is_chunk(body) {
             return Err(ChunkError::Kind);

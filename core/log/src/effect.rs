@@ -8,92 +8,68 @@ use serde::Serialize;
 use super::{Chore, Settled};
 use crate::state::index::IndexOp;
 
-/// To the disk.
+/// An effect on the disk.
 #[derive(Clone, Debug, Serialize)]
 pub enum DiskEffect {
-    /// Make a segment file of this length, preallocated. Comes before the first write to it.
+    /// Create and preallocate a segment file. Precedes the first write to it.
     Create {
-        /// The file.
         segment: SegmentId,
-        /// Its length in bytes.
+        /// File size in bytes.
         len: u64,
     },
-    /// Write the parts one after the other at `offset`; when `sync`, make this and all earlier
-    /// writes durable (also in earlier segments) and answer `Written`. The bytes must be readable
-    /// by `Span` from now on.
+    /// Write the parts consecutively at `offset`. If `sync` is set, make this and all earlier
+    /// writes durable, including those to earlier segments, and reply with `Written`. The bytes
+    /// must be readable by `Span` from now on.
     Write {
-        /// Grows with every write.
+        /// Increases with every write.
         seq: u64,
-        /// The file.
         segment: SegmentId,
-        /// Where.
         offset: u64,
-        /// What; records, each a header part and a body part (which may be missing).
+        /// The records, each as a header part followed by an optional body part.
         parts: Vec<Bytes>,
-        /// Whether an answer is wanted.
+        /// Whether to sync and reply.
         sync: bool,
     },
-    /// Delete all segment files before this one; not synced, some may come back after a crash. What was
-    /// to be sent from them is dropped.
+    /// Delete all segment files before this one. The deletion is not synced, so some may reappear
+    /// after a crash. Pending sends from them are dropped.
     Forget {
-        /// The first one that stays.
+        /// The first segment to keep.
         before: SegmentId,
     },
-    /// Put these into the index, atomically, not synced.
+    /// Apply these operations to the index atomically, without syncing.
     Index(Vec<IndexOp>),
-    /// Answer with the index's rows `from..to`, as many as fit, at least one if there is one.
+    /// Reply with as many of the index rows `from..to` as fit, and at least one if any exists.
     ReadRows {
-        /// For the answer.
         token: u64,
         /// First index.
         from: Index,
         /// One past the last.
         to: Index,
-        /// At most so many rows.
         rows_max: usize,
     },
-    /// Answer with the last checkpoint at or before `at`.
-    ReadCheckpoint {
-        /// For the answer.
-        token: u64,
-        /// Where to look back from.
-        at: Index,
-    },
-    /// Answer with the last checkpoint of the entries `from..to` whose executed set lies in `has`, see
+    /// Reply with the last checkpoint at or before `at`.
+    ReadCheckpoint { token: u64, at: Index },
+    /// Reply with the last checkpoint in `from..to` whose executed set is a subset of `has`. See
     /// [`last_within`](crate::state::search::last_within).
     FindCheckpoint {
-        /// For the answer.
         token: u64,
-        /// What a replica has.
+        /// The replica's executed GTIDs.
         has: GtidSet,
         /// First index.
         from: Index,
         /// One past the last.
         to: Index,
     },
-    /// Answer with the last binlog file that starts at or before `at`.
-    ReadFile {
-        /// For the answer.
-        token: u64,
-        /// Where to look back from.
-        at: Index,
-    },
-    /// Answer with the first binlog files that start at or after `from`, in their order.
+    /// Reply with the last binlog file that starts at or before `at`.
+    ReadFile { token: u64, at: Index },
+    /// Reply with the first binlog files that start at or after `from`, in order.
     ReadFiles {
-        /// For the answer.
         token: u64,
-        /// Where to look from.
         from: Index,
-        /// At most so many.
         files_max: usize,
     },
-    /// Answer with the bytes of this record's body.
-    ReadBody {
-        /// For the answer.
-        token: u64,
-        /// The record.
-        span: Span,
-    },
-    /// Carry this out when the index has all earlier puts, and answer `Done`.
+    /// Reply with the body of this record.
+    ReadBody { token: u64, span: Span },
+    /// Run this job once the index has all earlier writes, and reply with `Done`.
     Chore(Box<(Chore, Settled)>),
 }

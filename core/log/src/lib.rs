@@ -1,4 +1,4 @@
-//! The log on disk: records in segments, where they go, how they are read back after a crash, and repaired.
+//! Stores the Raft log on disk: record and segment formats, the writer, crash recovery and repair.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Single records, read from a store of which any part may be damaged.
+//! Reads individual records from segments that may be corrupt anywhere.
 
 use bytes::Bytes;
 
@@ -9,12 +9,13 @@ use crate::state::index::Row;
 /// Bytes read at once.
 const AHEAD_BYTES: usize = 256 << 10;
 
-/// Reads ahead. Errors say what is wrong with a record.
+/// A record reader with read-ahead. Errors describe the corruption.
 pub(super) struct Pages<'a> {
     store: &'a mut dyn Store,
     start: Place,
     bytes: Bytes,
-    /// A read failed. Only what is needed is read from then on: a bad sector takes no neighbour with it.
+    /// Set after a read error. It disables read-ahead, so that a bad sector does not affect its
+    /// neighbors.
     is_careful: bool,
 }
 
@@ -28,7 +29,7 @@ impl Pages<'_> {
         }
     }
 
-    /// Exactly so many bytes.
+    /// Reads exactly `len` bytes.
     pub(super) fn get(&mut self, at: Place, len: usize) -> Result<Bytes, String> {
         let end = (self.start.0, self.start.1 + self.bytes.len() as u64);
         if at < self.start || end < (at.0, at.1 + len as u64) {
@@ -53,7 +54,7 @@ impl Pages<'_> {
         }
     }
 
-    /// The header that was written to a place.
+    /// Reads the header at a position and verifies that it was written there.
     pub(super) fn header(&mut self, at: Place) -> Result<RecordHeader, String> {
         match RecordHeader::parse(&self.get(at, RECORD_HEADER_LEN as usize)?) {
             Some(header) if (header.segment, header.offset) == at => Ok(header),
@@ -62,7 +63,7 @@ impl Pages<'_> {
         }
     }
 
-    /// The body that was written behind a header.
+    /// Reads and verifies the body that follows a header.
     pub(super) fn body(&mut self, header: &RecordHeader) -> Result<Bytes, String> {
         let body = self.get(
             (header.segment, header.offset + RECORD_HEADER_LEN),
@@ -74,7 +75,7 @@ impl Pages<'_> {
         }
     }
 
-    /// The header of an entry.
+    /// Reads an entry's header and verifies it against the index row.
     pub(super) fn header_of(&mut self, row: &Row) -> Result<RecordHeader, String> {
         let header = self.header(record_start(row.span))?;
         match (header.kind, header.index, header.term, header.len)
@@ -85,7 +86,7 @@ impl Pages<'_> {
         }
     }
 
-    /// Header and body of an entry.
+    /// Reads an entry's header and body.
     pub(super) fn entry(&mut self, row: &Row) -> Result<(RecordHeader, Bytes), String> {
         let header = self.header_of(row)?;
         Ok((header, self.body(&header)?))

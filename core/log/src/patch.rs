@@ -1,8 +1,9 @@
-//! Rewrites damaged records where they lie, in sealed segments.
+//! Rewrites corrupt records in place, in sealed segments.
 //!
-//! An entry gets its body back, at the same offset. A gap becomes padding: a later segment has what counts of
-//! it, the hard state and the beginning. A new header is made to have the checksum that the next record
-//! names, so no sound neighbour is touched, and a crash in between leaves no more damage than there was.
+//! An entry's body is restored at the same offset. A gap is replaced by padding, since a later
+//! segment repeats what matters in it: the hard state and the log start. Each new header is given
+//! the checksum that the next record refers to, so intact neighbors are untouched, and a crash
+//! during the repair adds no corruption.
 
 use bytes::Bytes;
 use kingbus_base::buffers::BLOCK_BYTES;
@@ -22,7 +23,8 @@ use crate::state::index::{Content, Row};
 /// The longest body of padding.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
-/// Bytes that follow each other. They are written at once: a disk replaces a bad block only as a whole.
+/// Contiguous bytes. They are written together, because a disk remaps a bad block only when all of
+/// it is written.
 struct Write {
     at: Place,
     end: Place,
@@ -32,12 +34,13 @@ struct Write {
 struct Patch<'a> {
     log: &'a Settled,
     pages: Pages<'a>,
-    /// The checksum of the header before the next stretch, if it is known.
+    /// The checksum of the header before the next entry or gap, if known.
     previous: Option<u32>,
     writes: Vec<Write>,
 }
 
-/// Repairs what it can of these entries, and returns what is left. Error: the index fails.
+/// Repairs these entries as far as possible, and returns the remaining corruption. Fails if the
+/// index cannot be read.
 pub(super) fn patch(
     log: &Settled,
     store: &mut dyn Store,
@@ -74,7 +77,8 @@ pub(super) fn patch(
 }
 
 impl Write {
-    /// A bad block may reach beyond the end. Its rest is given up only where other copies exist.
+    /// Writes the bytes. A bad block may extend past their end; the rest of it is overwritten only
+    /// if other copies exist.
     fn to(mut self, store: &mut dyn Store, has_copies: bool) -> Result<(), String> {
         let (written, rest) = (store.write(self.at, &self.parts), rest_of_block(self.end.1));
         if written.is_ok() || !has_copies || store.read(self.end, rest.len()).is_ok() {
@@ -160,7 +164,8 @@ impl Patch<'_> {
         }
     }
 
-    /// The header with the checksum that the next one names. If that is damaged, it follows this one later.
+    /// Adjusts the header to have the checksum that the next record refers to. If that record is
+    /// corrupt too, it is chained to this one later.
     fn leading_to(&mut self, header: RecordHeader, next: Place) -> RecordHeader {
         match self.pages.header(next) {
             Ok(next) if !planted(Bug::PatchBreaksChain) => header.with_crc(next.previous),
@@ -193,7 +198,8 @@ impl Patch<'_> {
     }
 }
 
-/// The body of an entry, if a spare matches all that is left of it: its row, and perhaps its header.
+/// Returns the entry's body from a repair copy that matches what is left of the entry: its row and,
+/// if readable, its header.
 fn proved(row: &Row, old: Option<RecordHeader>, spares: &[Spare]) -> Option<Bytes> {
     if row.span.len == 0 {
         return Some(Bytes::new());
@@ -207,7 +213,7 @@ fn proved(row: &Row, old: Option<RecordHeader>, spares: &[Spare]) -> Option<Byte
 }
 
 impl Spare {
-    /// Whether it is meant for this entry.
+    /// Whether the copy has this entry's index, term and length.
     pub fn fits(&self, row: &Row) -> bool {
         (self.index, self.term, self.body.len()) == (row.index, row.term, row.span.len as usize)
     }

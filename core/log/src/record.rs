@@ -1,8 +1,8 @@
-//! Segment files: their header, and the records in them.
+//! Defines the on-disk format of segment files and their records.
 //!
 //! ```text
 //! segment header, 64 bytes, little endian            record header, 64 bytes, little endian
-//!   0  magic "KINGBUS\n"                               0  body length   u32  bytes
+//!   0  magic "KINGBUS", LF                             0  body length   u32  bytes
 //!   8  version      u32  2                             4  kind          u8   1 entry, 2 hard state,
 //!  12  reserved     u32                                                      3 beginning, 4 seal,
 //!                                                                            5 padding
@@ -13,27 +13,27 @@
 //!  56  disk         u32                               24  index         u64  (hard state: the vote)
 //!  60  CRC32C of bytes 0..60                          32  commit        u64  known when written
 //!                                                     40  durable / 8   u32  offset in this segment
-//!                                                     44  opening       u32  drawn by who wrote it
+//!                                                     44  opening       u32  the writer's nonce
 //!                                                     48  CRC32C of the body
-//!                                                     52  header CRC of the record before
+//!                                                     52  header CRC of the previous record
 //!                                                     56  offset / 8    u32  of the record, in its file
 //!                                                     60  CRC32C of bytes 0..60
 //! ```
 //!
-//! Records begin at multiples of 8 bytes. Each names its segment and its place there, so that neither
-//! what a recycled file held before nor what a disk wrote or read at a wrong place is ever taken for a
-//! record of it, and the header before it (the segment's, for the first
-//! record), so that what a crash left behind a torn record never follows the record written in its
-//! place; not even when that is the same but for the `opening`, a number that each process draws at
-//! random when it opens the log. `durable` is the end of what was known to be on disk
-//! when the record was made: a bad record before that offset is damage, never a torn tail.
+//! Records start at multiples of 8 bytes. Each stores its segment and offset, so that stale data in
+//! a recycled file and misdirected reads or writes are never accepted as records. Each also stores
+//! the checksum of the previous header (the segment's, for the first record), so that data left
+//! after a torn record never chains to the record written in its place. That holds even if the new
+//! record is otherwise identical, because of `opening`, a random nonce that each process picks when
+//! it opens the log. `durable` is the end of what was known to be on disk when the record was
+//! created: a bad record before that offset is corruption, never a torn tail.
 //!
 //! ```text
 //! .. short | padding | header | long body              | padding | next ..
-//!          ^ any multiple of 8  ^ a block begins                   ^ a block begins
+//!          ^ any multiple of 8  ^ block boundary                   ^ block boundary
 //! ```
 //!
-//! The body of padding is zeros. Segments of version 1 have none.
+//! The body of padding is zeros. Segments of version 1 have no padding.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kingbus_base::checksum::crc32c;
@@ -45,42 +45,42 @@ use kingbus_binlog::gtid::Uuid;
 
 use crate::chunk::BODY_BYTES_MAX;
 
-/// Length of a segment's header, in bytes; its first record begins there.
+/// Length of a segment's header, and the offset of its first record.
 pub const SEGMENT_HEADER_LEN: u64 = 64;
 
 /// Length of a record's header, in bytes.
 pub const RECORD_HEADER_LEN: u64 = 64;
 
-/// Records begin at multiples of this.
+/// Records start at multiples of this.
 pub const ALIGNMENT: u64 = 8;
 
 const MAGIC: &[u8; 8] = b"KINGBUS\n";
 const SEGMENT_VERSION: u32 = 2;
 
-/// The first version that this program reads: it had no padding.
+/// The oldest supported version, which had no padding.
 const SEGMENT_VERSION_MIN: u32 = 1;
 
 /// [`Kind::Beginning`].
 const KIND_OF_ANY_LENGTH: u8 = 3;
 
-/// The entry type of padding, or of a seal, that a repair wrote in the place of other records.
+/// The entry type that marks padding or a seal written by a repair over other records.
 pub(super) const PATCHED: u8 = 1;
 
 /// CRC-32C's polynomial, with its bits reversed.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// What a record is.
+/// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A Raft entry; the body is its data.
     Entry,
     /// Term (in `term`) and vote (in `index`); no body.
     HardState,
-    /// What the log begins with; the body is a [`Beginning`](super::Beginning).
+    /// The start of the log; the body is a [`Beginning`](super::Beginning).
     Beginning,
     /// The end of a segment; no body.
     Seal,
-    /// Nothing, up to where a block begins; the body is zeros.
+    /// Filler up to a block boundary; the body is zeros.
     Padding,
 }
 
@@ -89,32 +89,29 @@ pub enum Kind {
 pub struct RecordHeader {
     /// Length of the body, in bytes.
     pub len: u32,
-    /// What it is.
     pub kind: Kind,
-    /// Raft's entry type. Of other records: 1 if a repair wrote them, else 0.
+    /// Raft's entry type. In other records: 1 if a repair wrote them, otherwise 0.
     pub entry_type: u8,
     /// The segment it was written to.
     pub segment: SegmentId,
-    /// Its term.
     pub term: Term,
-    /// Its index; of a hard state: the vote.
+    /// The entry's index, or the vote in a hard state.
     pub index: Index,
     /// Commit index known when it was written.
     pub commit: Index,
-    /// End of what was durable in this segment when it was made.
+    /// End of the durable part of this segment when the record was created.
     pub durable: u64,
-    /// Drawn at random when the log was opened by the process that wrote it.
+    /// A random nonce that the writing process picked when it opened the log.
     pub opening: u32,
     /// CRC32C of the body.
     pub body_crc: u32,
-    /// The checksum at the end of the header before this one.
+    /// The checksum of the previous header.
     pub previous: u32,
-    /// Where it begins in its segment.
+    /// The record's offset in its segment.
     pub offset: u64,
 }
 
 impl RecordHeader {
-    /// The bytes of the header.
     pub fn encode(&self) -> [u8; RECORD_HEADER_LEN as usize] {
         let mut bytes = [0; RECORD_HEADER_LEN as usize];
         let mut out = &mut bytes[..];
@@ -142,7 +139,7 @@ impl RecordHeader {
         bytes
     }
 
-    /// Reads a header; None unless its checksum is right and its values can be.
+    /// Parses a header; None if its checksum or values are invalid.
     pub fn parse(bytes: &[u8]) -> Option<RecordHeader> {
         let bytes = bytes.get(..RECORD_HEADER_LEN as usize)?;
         let mut reader = Reader::new(bytes);
@@ -177,13 +174,14 @@ impl RecordHeader {
         (crc_right && len_possible).then_some(header)
     }
 
-    /// The checksum at its end.
+    /// Returns the header's checksum.
     pub(super) fn crc(&self) -> u32 {
         header_crc(&self.encode())
     }
 
-    /// The same with the one `opening` that gives it this checksum. A CRC is linear: the difference, run
-    /// backwards over the 16 bytes from `opening` on, is the change that causes it.
+    /// Returns the header with the unique `opening` that gives it this checksum. A CRC is linear,
+    /// so running the difference backwards over the 16 bytes from `opening` onward yields the
+    /// required change.
     pub(super) fn with_crc(mut self, crc: u32) -> RecordHeader {
         self.opening ^= (0..16 * 8).fold(self.crc() ^ crc, |bits, _| match bits >> 31 {
             0 => bits << 1,
@@ -193,20 +191,20 @@ impl RecordHeader {
         self
     }
 
-    /// From the first byte of the header to the first byte after the padding behind the body.
+    /// Returns the record's length, including header and alignment.
     pub fn record_len(&self) -> u64 {
         record_len(self.len as usize)
     }
 
-    /// Whether `body` is the one this header was made for.
+    /// Whether `body` matches the header's length and checksum.
     pub fn body_is(&self, body: &[u8]) -> bool {
         body.len() == self.len as usize
             && (crc32c(body) == self.body_crc || planted(Bug::BodyCrcIgnored))
     }
 }
 
-/// What a whole header is that follows in its place, but is of a kind that only a later program knows. None:
-/// it is none.
+/// Detects a valid, correctly chained header of a kind that only a newer binary supports. Returns
+/// None for anything else.
 pub(super) fn unknown_kind(bytes: &[u8], place: (SegmentId, u64, u32)) -> Option<Unreadable> {
     let mut bytes: [u8; RECORD_HEADER_LEN as usize] = bytes.try_into().ok()?;
     if header_crc(&bytes) != crc32c::crc32c(&bytes[..60]) {
@@ -228,7 +226,7 @@ fn place(offset: u64) -> u32 {
     u32::try_from(offset / ALIGNMENT).expect("a segment is at most 32 GiB long")
 }
 
-/// The checksum at the end of a header of 64 bytes, a segment's or a record's.
+/// Returns the checksum stored at the end of a 64-byte segment or record header.
 pub fn header_crc(header: &[u8]) -> u32 {
     u32::from_le_bytes([header[60], header[61], header[62], header[63]])
 }
@@ -241,18 +239,15 @@ pub fn record_len(len: usize) -> u64 {
 /// A segment's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// The cluster's UUID.
     pub cluster: Uuid,
-    /// The segment.
     pub segment: SegmentId,
     /// The first index that may be in it.
     pub first_index: Index,
-    /// The disk, the same in all segments of a log.
+    /// The disk ID, the same in all segments of a log.
     pub disk: DiskId,
 }
 
 impl SegmentHeader {
-    /// The bytes of the header.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(SEGMENT_HEADER_LEN as usize);
         out.extend_from_slice(MAGIC);
@@ -268,8 +263,7 @@ impl SegmentHeader {
         out.freeze()
     }
 
-    /// Reads a header; the error says what is wrong with it. Of every version, magic and checksum are the
-    /// same.
+    /// Parses a header. The magic number and the checksum are the same in every version.
     pub fn parse(bytes: &[u8]) -> Result<SegmentHeader, Unreadable> {
         let Some(bytes) = bytes.get(..SEGMENT_HEADER_LEN as usize) else {
             return Err("shorter than a segment header".into());

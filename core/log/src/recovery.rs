@@ -1,4 +1,4 @@
-//! From bytes on disk to the state of a node: a pure fold over the segments.
+//! Recovers a node's state from its segments at startup, as a pure fold over the records.
 
 use std::collections::VecDeque;
 
@@ -23,17 +23,19 @@ use crate::state::count::{Place, count};
 use crate::state::index::{Checkpoint, IndexOp, Row};
 use crate::state::meta::{Change, Meta};
 
-/// Segments that a start reads for the index's sake alone. More are left to the running node.
+/// Maximum segments that startup reads only to catch up the index. A larger backlog is left to the
+/// running node.
 const BEHIND_MAX: u64 = 1;
 
-/// Reads segments, in ascending order, after the last checkpoint of the index (or all of them).
+/// Reads the segments in ascending order, from the index's last checkpoint or from the start.
 #[derive(Debug)]
 pub struct Recovery {
     cluster: Uuid,
     from: SegmentId,
-    /// An entry in that segment, before which the checkpoint has all entries; 0 without a checkpoint.
+    /// Offset of an entry in that segment; the checkpoint covers all entries before it. 0 without a
+    /// checkpoint.
     resumes: u64,
-    /// Damage before that entry.
+    /// Corruption before that entry, which was skipped.
     passed: Option<Damage>,
     makes_index: bool,
     fold: Fold,
@@ -44,25 +46,26 @@ pub struct Recovery {
 #[derive(Debug)]
 struct Fold {
     state: Recovered,
-    /// An entry was read that follows the state. Until then others may come: what they followed was
-    /// replaced, and lies in a segment that is not read, or where a repair wrote padding.
+    /// Whether an entry that continues the state has been read. Until then, unconnected entries may
+    /// appear: their predecessors were overwritten, and are in an unread segment or under a
+    /// repair's padding.
     attached: bool,
-    /// A hard state was read, and no damage was passed since.
+    /// Whether a hard state has been read, with no corruption skipped since.
     has_vote: bool,
-    /// A beginning was read.
+    /// Whether a log start record has been read.
     has_beginning: bool,
     /// Bytes of log between two checkpoints of the index.
     checkpoint_bytes: u64,
-    /// The newest version that is understood.
+    /// The highest supported version.
     knows: Version,
 }
 
-/// What a node begins with.
+/// The state that a node starts with.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Recovered {
     /// State after the last entry known to be committed.
     pub applied: Applied,
-    /// The entries behind it, ascending.
+    /// The entries after it, ascending.
     pub metas: VecDeque<Meta>,
     /// First index of each term in the log, ascending.
     pub terms: Vec<(Index, Term)>,
@@ -70,28 +73,28 @@ pub struct Recovered {
     pub hard: HardState,
     /// Commit index, as far as known.
     pub commit: Index,
-    /// Where to write on.
+    /// Where writing continues.
     pub end: End,
-    /// The log's first entry, as its newest segment says; nothing is needed of what was before.
+    /// The log's first entry, according to its newest segment. Nothing before it is needed.
     pub begins: Index,
     /// The first segment of the log.
     pub first_segment: SegmentId,
-    /// The disk, as the log's segments say; None: there is no log.
+    /// The disk ID in the log's segments; None if there is no log.
     pub disk: Option<DiskId>,
-    /// Segments before that one, and one in which not even the header was written; to be deleted.
+    /// Segments to delete: those before the first, and one whose header was never written.
     pub discard: Vec<SegmentId>,
-    /// Where damage was passed over.
+    /// The position of corruption that was skipped.
     pub passed: Option<(SegmentId, u64)>,
-    /// The index lacks the entries from this segment on. It takes no puts and no questions until the node's
-    /// chores have made it whole.
+    /// The index is missing the entries from this segment onward. It accepts no writes or read
+    /// requests until the node's jobs have completed it.
     pub unindexed: Option<SegmentId>,
-    /// What the node noted of damage and of its scrub; the shell fills it in.
+    /// The node's notes on corruption and scrub progress; filled in by the shell.
     pub notes: Bytes,
 }
 
 impl Recovery {
-    /// Goes on from the index's last checkpoint. Without one, or when what follows it is gone, the index
-    /// is made anew from where the log begins.
+    /// Resumes from the index's last checkpoint. If there is none, or the entries after it are
+    /// gone, the index is rebuilt from the start of the log.
     pub fn new(
         cluster: Uuid,
         checkpoint_bytes: u64,
@@ -137,8 +140,8 @@ impl Recovery {
         }
     }
 
-    /// Goes on from a bookmark instead, if the index is missing or far behind it. Returns whether it does:
-    /// then nothing that is read may be put into the index.
+    /// Resumes from a bookmark instead, if the index is missing or lags far behind it. If this
+    /// returns true, nothing that is read may be written to the index.
     pub fn skip_to(
         &mut self,
         bookmark: &[u8],
@@ -157,17 +160,17 @@ impl Recovery {
         true
     }
 
-    /// The first segment to be read; 0 or 1: the first there is.
+    /// Returns the first segment to read; 0 or 1 means the first that exists.
     pub fn from_segment(&self) -> SegmentId {
         self.from
     }
 
-    /// Whether the index is made anew.
+    /// Whether the index is being rebuilt.
     pub fn makes_index(&self) -> bool {
         self.makes_index
     }
 
-    /// Whether this segment must be read. One before the log's first is void, and will be discarded.
+    /// Whether this segment must be read. One before the start of the log is marked for deletion.
     pub fn wants(&mut self, id: SegmentId) -> bool {
         if id < self.fold.state.first_segment {
             self.discard.push(id);
@@ -175,8 +178,8 @@ impl Recovery {
         id >= self.from
     }
 
-    /// Reads one segment of `len` bytes. `last`: there is none after it. What the index lacks goes to
-    /// `index`, in order.
+    /// Reads one segment of `len` bytes; `last` marks the final one. Passes the missing index
+    /// operations to `index`, in order.
     pub fn segment(
         &mut self,
         id: SegmentId,
@@ -195,7 +198,8 @@ impl Recovery {
             )
         };
         let (tail, has_head) = match walk(&mut self.fold, 0) {
-            // The checkpoint has the entries. `finish` sees to it that later records have the rest.
+            // The checkpoint covers the entries. `finish` checks that later records supply the hard
+            // state and the log start.
             Err(damage) if !damage.later && id == self.from && damage.offset < self.resumes => {
                 let has_head = damage.offset > 0;
                 self.passed = Some(damage);
@@ -250,26 +254,26 @@ impl Recovery {
         Ok(())
     }
 
-    /// The last entry so far.
+    /// Returns the last entry read so far.
     pub(super) fn last(&self) -> Index {
         let state = &self.fold.state;
         Index(state.applied.index.0 + state.metas.len() as u64)
     }
 
-    /// Whether the segment that was read last has sound records up to this offset, or up to its seal.
+    /// Whether the last segment read is intact up to this offset, or up to its seal.
     pub(super) fn reaches(&self, (segment, offset): (SegmentId, u64)) -> bool {
         let end = &self.fold.state.end;
         end.segment == segment && (end.sealed || end.offset >= offset)
     }
 
-    /// The log is committed up to this entry. Returns whether it was read that far.
+    /// Applies the log up to this committed entry. Returns whether it was read that far.
     pub(super) fn commit(&mut self, last: Index, index: &mut dyn FnMut(Vec<IndexOp>)) -> bool {
         self.fold.apply(last, index);
         self.fold.state.applied.index >= last
     }
 
-    /// The state to begin with. `last_row` is the last row of the index: what was applied was durable
-    /// before, so a log that ends earlier has lost its end.
+    /// Returns the recovered state. `last_row` is the last row of the index. Entries are durable
+    /// before they are applied, so a log that ends earlier has lost its tail.
     pub fn finish(mut self, last_row: Option<&Row>) -> Result<Recovered, Damage> {
         let last = self.last();
         if let Some(damage) = self.passed {
@@ -279,7 +283,7 @@ impl Recovery {
             self.fold.state.passed = Some((damage.segment, damage.offset));
         }
         let state = &self.fold.state;
-        // A checkpoint counts its entry also where the record is gone.
+        // A checkpoint includes its entry even if the record is gone.
         let end = (state.end.segment, state.end.offset);
         let is_gone = |row: &&Row| record_start(row.span) >= end && !planted(Bug::LostEndUnnoticed);
         if let Some(row) = last_row.filter(|row| row.index > last || is_gone(row)) {
@@ -291,7 +295,7 @@ impl Recovery {
                 later: false,
             });
         }
-        // The number of a discarded segment is not used again.
+        // The ID of a discarded segment is never reused.
         let discarded = self.discard.iter().max().copied().unwrap_or_default();
         if discarded > self.fold.state.end.segment {
             self.fold.state.end = End {
@@ -307,8 +311,9 @@ impl Recovery {
     }
 }
 
-/// Term and vote are not the checkpoint's business: it may have been kept where the log lost what was not
-/// durable, and may be lost itself later. The segment that is read first begins with them.
+/// Initializes the state from a checkpoint. Term and vote do not come from it: a checkpoint may
+/// survive when the log loses its non-durable tail, and may itself be lost later. The first segment
+/// read starts with them.
 fn begin(state: &mut Recovered, checkpoint: Checkpoint) {
     state.commit = checkpoint.applied.index;
     state.applied = checkpoint.applied;
@@ -362,15 +367,15 @@ impl Fold {
         Ok(())
     }
 
-    /// Whether an entry has a place behind the state. One that has none does no harm where nothing
-    /// behind the state was committed yet: what it followed was replaced.
+    /// Whether to process an entry. One that does not connect to the state is harmless if nothing
+    /// after the state was committed yet: its predecessors were overwritten.
     fn follows(&mut self, header: &RecordHeader) -> bool {
         let next = Index(self.state.applied.index.next().0 + self.state.metas.len() as u64);
         self.attached |= header.index <= next;
         self.attached || header.commit >= next
     }
 
-    /// Applies what is committed, as far as it is there.
+    /// Applies the committed entries that have been read.
     fn apply(&mut self, commit: Index, index: &mut dyn FnMut(Vec<IndexOp>)) {
         let state = &mut self.state;
         let last = Index(state.applied.index.0 + state.metas.len() as u64);
@@ -404,8 +409,8 @@ fn entry(
     if header.index > after_last {
         return Err(format!("entry {} where {after_last} was due", header.index).into());
     }
-    // A later record of an index replaces what was there and all behind it, also where the record
-    // itself is of an entry that the checkpoint has.
+    // A later record with the same index replaces that entry and all after it, even if the
+    // checkpoint already covers the record's entry.
     if !planted(Bug::ReplacedEntriesKept) {
         state
             .metas

@@ -1,5 +1,5 @@
-//! Makes the index anew while the log grows: a recovery, a few segments at a time. Each part goes on from the
-//! last checkpoint of the part before it.
+//! Rebuilds the index while the log grows, by running recovery over a few segments at a time. Each
+//! step resumes from the last checkpoint of the previous step.
 
 use std::cell::RefCell;
 
@@ -14,20 +14,20 @@ use super::recovery::Recovery;
 use crate::state::base::Base;
 use crate::state::index::IndexOp;
 
-/// Segments that one part reads for the first time. The node's puts wait meanwhile.
+/// Maximum new segments per step. The node's index writes wait during a step.
 const SEGMENTS_MAX: u64 = 4;
 
-/// How far a new index is.
+/// The progress of an index rebuild.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reindexed {
     /// The last segment that was read.
     pub last: SegmentId,
-    /// Those before this one have only purged entries. They give no checkpoint to go on from, and are not
-    /// deleted before there is an index.
+    /// Segments before this one have only purged entries. They provide no checkpoint to resume
+    /// from, and are not deleted until the index exists.
     pub needed: SegmentId,
 }
 
-/// Makes the next part. Error: the new index fails, too.
+/// Runs the next step. Fails if the new index fails too.
 pub(super) fn reindex(
     log: &Settled,
     store: &mut dyn Store,
@@ -39,7 +39,7 @@ pub(super) fn reindex(
         store.clear_index()?;
     }
     let (mut ids, checkpoint) = (store.segments()?, store.checkpoint(Index(u64::MAX))?);
-    // The segment that tells of the last purge may lie behind entries that are not applied.
+    // The segment that records the last purge may come after unapplied entries.
     let durable = if planted(Bug::NewIndexMissesPurge) {
         log.end
     } else {
@@ -95,7 +95,8 @@ pub(super) fn reindex(
         if let Err(damage) = recovery.segment(id, 0, id == log.end.0, &mut read, &mut put) {
             return Ok(Done::Stuck(id, damage.to_string()));
         }
-        // A lost write looks like a torn tail. An entry that it replaced must not be taken for applied.
+        // A lost write looks like a torn tail. An entry that it overwrote must not be treated as
+        // applied.
         if id == log.end.0 && !recovery.reaches(log.end) && !planted(Bug::NewIndexMissesLostWrite) {
             let what = format!("segment {id} ends before offset {}", log.end.1);
             return Ok(Done::Stuck(id, what));
@@ -111,7 +112,7 @@ pub(super) fn reindex(
             format!("the segments end before entry {}", log.applied),
         ));
     }
-    // The index has missed the node's word of a purge or a snapshot, if one came meanwhile.
+    // The index missed any purge or snapshot that the node reported during the rebuild.
     ops.extend(
         first
             .filter(|_| is_last && !planted(Bug::NewIndexKeepsPurged))

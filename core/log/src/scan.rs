@@ -1,4 +1,4 @@
-//! Reads the records of one segment, and tells a torn tail from damage.
+//! Scans the records of one segment, and distinguishes a torn tail from corruption.
 
 use bytes::Bytes;
 use kingbus_base::planted::{Bug, planted};
@@ -14,28 +14,27 @@ use super::record::{
 /// Bytes read at once.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// What a segment is made of before it is written: passed over at once.
+/// Unwritten space in a segment, which is skipped in bulk.
 static EMPTY: [u8; 4096] = [0; 4096];
 
-/// How far a planted defect looks for a record behind a bad one.
+/// How far the injected bug searches for a record after a bad one.
 const CLAIM_BYTES_PLANTED: usize = 1024;
 
-/// What is wrong with a record whose chain is broken.
+/// The error for a record that breaks the checksum chain.
 pub(super) const UNCHAINED: &str = "a record that does not follow the one before it";
 
-/// Bytes of a segment: `read(offset, len)` gives `len` bytes, fewer only at the end of the file.
+/// Reads a segment: `read(offset, len)` returns `len` bytes, fewer only at the end of the file.
 pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, String> + 'a;
 
-/// Stored bytes that were durable once and are no longer what they were.
+/// Stored bytes that have changed since they became durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The segment.
     pub segment: SegmentId,
-    /// Where in it.
     pub offset: u64,
     /// What was found there.
     pub what: String,
-    /// Nothing is damaged: a later program wrote this, and only such a one can go on. Nothing may be deleted.
+    /// True if this is not corruption, but data from a newer binary, which is needed to continue.
+    /// Nothing may be deleted.
     pub later: bool,
 }
 
@@ -56,12 +55,12 @@ impl std::fmt::Display for Damage {
 /// How a segment ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// With a seal; one past it.
+    /// Sealed; the offset after the seal.
     Sealed(u64),
-    /// Without; one past the last whole record, and the checksum of its header. What follows was never
-    /// acknowledged.
+    /// Not sealed: the offset after the last complete record, and the checksum of its header.
+    /// Anything beyond was never acknowledged.
     Open(u64, u32),
-    /// Not even its header was written whole.
+    /// The segment header was not fully written.
     Nothing,
 }
 
@@ -75,12 +74,12 @@ struct Window<'a, 'b> {
 }
 
 impl Window<'_, '_> {
-    /// The bytes at `offset`, fewer than `len` only at the end of the file.
+    /// Returns the bytes at `offset`, fewer than `len` only at the end of the file.
     fn get(&mut self, offset: u64, len: usize) -> Result<Bytes, String> {
         let inside =
             offset >= self.start && offset + len as u64 <= self.start + self.bytes.len() as u64;
         if !inside {
-            // A bad sector may lie behind what is needed.
+            // The read-ahead may have hit a bad sector beyond the needed bytes.
             let read = (self.read)(offset, len.max(self.ahead)).or_else(|_| {
                 self.ahead = 0;
                 (self.read)(offset, len)
@@ -97,8 +96,8 @@ impl Window<'_, '_> {
     }
 }
 
-/// Walks through a segment, from its head or from a record on. `each` gets every whole record: header, offset
-/// of the body, body. `last`: no later segment exists, so its end may be torn.
+/// Scans a segment from its header or from a record. `each` receives every complete record: header,
+/// body offset and body. `last` means that no later segment exists, so the tail may be torn.
 pub fn scan(
     cluster: Uuid,
     (segment, mut offset): (SegmentId, u64),
@@ -172,7 +171,7 @@ pub(super) fn wrong_header(head: &[u8], cluster: Uuid, segment: SegmentId) -> Op
     }
 }
 
-/// Header, its checksum, body; or what is wrong.
+/// A header, its checksum and the body, or the error.
 type Record = Result<(RecordHeader, u32, Bytes), Unreadable>;
 
 fn record_at(
@@ -229,7 +228,7 @@ fn claimed_durable(
             from += EMPTY.len();
         }
         while let Some(head) = block.get(from..from + RECORD_HEADER_LEN as usize) {
-            // Empty space is passed over without a checksum.
+            // Skip empty space without computing a checksum.
             if head[4] != 0
                 && RecordHeader::parse(head)
                     .is_some_and(|h| claims(&h, segment, at + from as u64, offset))
@@ -245,7 +244,8 @@ fn claimed_durable(
     }
 }
 
-/// Whether a header found at `at` is of the record there, and says that the byte at `offset` was durable.
+/// Whether a header found at `at` was written there, and says that the byte at `offset` was
+/// durable.
 fn claims(header: &RecordHeader, segment: SegmentId, at: u64, offset: u64) -> bool {
     header.segment == segment && header.offset == at && header.durable > offset
 }

@@ -1,13 +1,12 @@
-//! A record that is read back while the node runs, for a replica or a peer: it must be the one that was
-//! written there.
+//! Verifies a record that a running node reads back for a replica or a peer.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::Span;
 
 use super::record::{RECORD_HEADER_LEN, RecordHeader};
 
-/// Whether `head` and `body`, as the disk gives them now, are the record whose body was written to
-/// `span`. The error says what is wrong.
+/// Checks that `head` and `body`, as read from disk, are the record whose body was written to
+/// `span`.
 pub fn check_body(span: Span, head: &[u8], body: &[u8]) -> Result<(), &'static str> {
     if planted(Bug::ColdReadUnchecked) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Where records go: lays out segments, encodes records, keeps count of what is durable.
+//! Writes the log: lays out segments, encodes records and tracks what is durable.
 
 use std::collections::VecDeque;
 
@@ -19,30 +19,30 @@ use super::record::{
 use super::recovery::Recovered;
 use crate::state::base::Base;
 
-/// Term and vote, as Raft wants them kept.
+/// The term and vote that Raft requires to be persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
     /// Raft's current term.
     pub term: u64,
-    /// Whom this node voted for in it; 0: nobody.
+    /// The node voted for in this term; 0 for none.
     pub vote: u64,
 }
 
 /// Appends records to segments.
 ///
-/// A segment is written only after everything in the segments before it is durable, so a bad record in
-/// any but the last segment is damage.
+/// A segment is written only after all earlier segments are durable, so a bad record in any but the
+/// last segment is corruption.
 #[derive(Debug, Serialize)]
 pub struct Writer {
     layout: Layout,
     opening: u32,
     disk: DiskId,
-    /// Whether a segment that names the disk is durable.
+    /// Whether a segment with the disk ID is durable.
     disk_is_kept: bool,
     segment: SegmentId,
     /// The first segment of the log.
     first: SegmentId,
-    /// The first entry of the log, as this segment says.
+    /// The first entry of the log, according to the current segment.
     begins: Index,
     /// Length of this segment's file.
     capacity: u64,
@@ -54,11 +54,11 @@ pub struct Writer {
     last_crc: u32,
     sealed: bool,
     last_seq: u64,
-    /// Writes that were not answered: sequence number and end, in this segment.
+    /// Unconfirmed writes in this segment: sequence number and end offset.
     in_flight: VecDeque<(u64, u64)>,
 }
 
-/// Most padding of a long body: before its header, and behind it.
+/// Maximum padding around a long body, before its header and after it.
 const PADDING_MAX: u64 = 2 * (BLOCK_BYTES + RECORD_HEADER_LEN);
 
 /// How segments are laid out.
@@ -68,12 +68,12 @@ pub struct Layout {
     pub cluster: Uuid,
     /// Length of their files, in bytes.
     pub segment_bytes: u64,
-    /// Bodies of so many bytes begin at a block, and another block begins behind them.
+    /// Bodies of at least this size are block-aligned, with padding to the next block after them.
     pub long_body_bytes: usize,
 }
 
 impl Layout {
-    /// Most bytes that an entry with a body of `len` bytes takes.
+    /// Returns the maximum space that an entry with a body of `len` bytes takes.
     pub fn entry_len_max(&self, len: usize) -> u64 {
         let padding = if self.is_long(len) { PADDING_MAX } else { 0 };
         record_len(len) + padding
@@ -84,7 +84,7 @@ impl Layout {
     }
 }
 
-/// What a segment begins with.
+/// The values needed to start a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SegmentStart {
     /// Term and vote.
@@ -93,7 +93,7 @@ pub struct SegmentStart {
     pub commit: Index,
     /// The next entry of the log.
     pub first_index: Index,
-    /// Length of the records of the entries to come at once, in bytes, at most.
+    /// Upper bound on the size of the entry records that follow immediately, in bytes.
     pub entries_len: u64,
 }
 
@@ -130,8 +130,8 @@ const NO_BODY: Body = Body {
 };
 
 impl Writer {
-    /// Goes on where a log ends. `opening` was drawn at random; a log that begins gets the number of its disk
-    /// from it.
+    /// Continues at the end of a recovered log. `opening` is a random nonce; a new log derives its
+    /// disk ID from it.
     pub fn new(layout: Layout, opening: u32, recovered: &Recovered) -> Writer {
         let end = recovered.end;
         Writer {
@@ -142,7 +142,7 @@ impl Writer {
             segment: end.segment,
             first: recovered.first_segment,
             begins: recovered.begins.max(Index(1)),
-            // A file that was cut short still gets its seal.
+            // Leave space for the seal even in a truncated file.
             capacity: end.len.max(end.offset + record_len(0)),
             end: end.offset,
             durable: end.offset,
@@ -153,13 +153,12 @@ impl Writer {
         }
     }
 
-    /// How this writer lays out segments.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// Whether entries whose records take at most `len` bytes fit now. If not, the segment is being closed:
-    /// ask again after the next [`written`](Self::written).
+    /// Whether records of at most `len` bytes fit now. If not, the segment is being sealed: retry
+    /// after the next [`written`](Self::written).
     pub fn make_room(&mut self, len: u64, out: &mut Vec<DiskEffect>) -> bool {
         if self.sealed {
             return self.in_flight.is_empty();
@@ -172,8 +171,8 @@ impl Writer {
         false
     }
 
-    /// Ends this segment, also when there is room. Whether the next one can begin; if not, ask again after
-    /// the next [`written`](Self::written).
+    /// Seals the segment even if it has free space. Returns whether the next one can start; if not,
+    /// retry after the next [`written`](Self::written).
     pub fn end_segment(&mut self, out: &mut Vec<DiskEffect>) -> bool {
         if !self.sealed {
             self.seal(out);
@@ -192,8 +191,8 @@ impl Writer {
         self.write(batch, true, out);
     }
 
-    /// Begins the next segment, if the last one is sealed (or there is none), in a log that begins at
-    /// segment `first` with `base`.
+    /// Starts the next segment if the last one is sealed or there is none. The log starts at
+    /// segment `first` with state `base`.
     pub fn begin_segment(
         &mut self,
         start: SegmentStart,
@@ -260,7 +259,8 @@ impl Writer {
         self.write(batch, true, out);
     }
 
-    /// Writes a hard state, when it changed, and entries. Returns where the entries' bodies lie.
+    /// Writes the hard state, if it changed, and the entries. Returns the spans of the entries'
+    /// bodies.
     pub fn append(
         &mut self,
         hard: Option<HardState>,
@@ -275,7 +275,8 @@ impl Writer {
             len: 0,
         };
         if let Some(hard) = hard {
-            // The entries behind it may replace others: what it says is true of the log before them.
+            // The following entries may overwrite others, so its commit index must hold for the log
+            // before them.
             let before = entries
                 .first()
                 .map_or(commit.0, |entry| commit.0.min(entry.index - 1));
@@ -310,7 +311,7 @@ impl Writer {
         spans
     }
 
-    /// Adds padding, unless a block begins so many bytes from here anyway.
+    /// Adds padding so that a block starts `before_block` bytes later, unless one already does.
     fn pad(&mut self, batch: &mut Batch, before_block: u64) {
         let at = self.end + batch.len + before_block;
         let mut len = at.next_multiple_of(BLOCK_BYTES) - at;
@@ -389,7 +390,7 @@ impl Writer {
         });
     }
 
-    /// All writes up to `seq` are durable.
+    /// Records that all writes up to `seq` are durable.
     pub fn written(&mut self, seq: u64) {
         while let Some(&(first, end)) = self.in_flight.front() {
             if first > seq {
@@ -401,63 +402,63 @@ impl Writer {
         }
     }
 
-    /// The disk that the log is on; None: nothing of it is durable, so it promised nothing.
+    /// Returns the disk ID; None while nothing is durable, in which case the node has no Raft
+    /// state.
     pub fn disk(&self) -> Option<DiskId> {
         Some(self.disk).filter(|_| self.disk_is_kept)
     }
 
-    /// Whether nothing can be written before a segment is begun.
+    /// Whether a new segment must be started before writing.
     pub fn sealed(&self) -> bool {
         self.sealed
     }
 
-    /// Number of the last write.
+    /// Returns the sequence number of the last write.
     pub fn last_seq(&self) -> u64 {
         self.last_seq
     }
 
-    /// Writes that asked for an answer and have none.
+    /// Returns the number of synced writes that are not yet confirmed.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// Whether every write that asked for it was answered.
+    /// Whether every synced write has been confirmed.
     pub fn all_durable(&self) -> bool {
         self.in_flight.is_empty()
     }
 
-    /// Whether that is so of the writes up to this one.
+    /// Whether every synced write up to `seq` has been confirmed.
     pub fn is_durable(&self, seq: u64) -> bool {
         self.in_flight.front().is_none_or(|(first, _)| *first > seq)
     }
 
-    /// The end of what is durable.
+    /// Returns the end of the durable log.
     pub fn durable(&self) -> (SegmentId, u64) {
         (self.segment, self.durable)
     }
 
-    /// The first entry of the log, as the newest segment says.
+    /// Returns the first entry of the log, according to the newest segment.
     pub fn begins(&self) -> Index {
         self.begins
     }
 
-    /// The segment after this one.
     pub fn next_segment(&self) -> SegmentId {
         SegmentId(self.segment.0 + 1)
     }
 
-    /// The first segment of the log; 0 or 1 when none was ever given up.
+    /// Returns the first segment of the log; 0 or 1 if none was ever purged.
     pub fn first_segment(&self) -> SegmentId {
         self.first
     }
 
-    /// Segments so far.
+    /// Returns the current segment.
     pub fn segment(&self) -> SegmentId {
         self.segment
     }
 }
 
-/// The CRC32C of an entry's payload, which is here.
+/// Returns the CRC32C of an inline payload.
 pub fn entry_crc(entry: &Entry) -> u32 {
     match <[u8; 4]>::try_from(&entry.context[..]) {
         Ok(crc) => u32::from_le_bytes(crc),

@@ -1,4 +1,5 @@
-//! Accounts that the log has: changes of them, and news for those who let clients in.
+//! Handles changes to the accounts stored in the Raft log, and passes them to the shell, which
+//! authenticates clients.
 
 use std::sync::Arc;
 
@@ -21,13 +22,14 @@ impl Node {
         self.request_command(token, number, &Command::Account { by, number, change });
     }
 
-    /// Answers whoever asked for a change that has its place in the log now.
+    /// Answers the request for an account change once the change has been applied.
     pub(super) fn account_changed(&mut self, by: u64, number: u64, change: &AccountChange) {
         let failed = self.applied.catalog.accounts.failed == Some((by, number));
         let Some(token) = self.take_request(by, number) else {
             return;
         };
-        // Who was answered may log in with it at once.
+        // Update the shell first, so that the account can be used as soon as the request is
+        // answered.
         self.tell_accounts();
         if !failed {
             return self.answer_done(token);
@@ -38,7 +40,7 @@ impl Node {
         self.out.push_back(Effect::Admin(refused));
     }
 
-    /// Tells the shell of the accounts, if they are others than those it knows.
+    /// Sends the accounts to the shell if they have changed since they were last sent.
     pub(super) fn tell_accounts(&mut self) {
         let all = &self.applied.catalog.accounts.all;
         if !Arc::ptr_eq(all, &self.accounts_told) {

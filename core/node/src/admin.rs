@@ -1,4 +1,4 @@
-//! What operators ask of a node.
+//! Handles admin requests and builds the node's status.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,11 @@ use super::ingest::State;
 use super::port::{AdminEffect, AdminInput, Effect};
 use super::words::ForLeader;
 
-/// The role of a node that belongs to no cluster, not yet or no more.
+/// The role of a node that has not joined a cluster yet, or has been removed from it.
 pub(super) const OUTSIDE: &str = "outside";
 
-/// Requests that wait for their entry: by number, the shell's token and when to give up.
+/// Admin requests waiting for their entry to be applied: the shell's token and the deadline, by
+/// request number.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Requests {
     last: u64,
@@ -30,7 +31,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// How many wait.
+    /// Returns the number of pending requests.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -55,7 +56,8 @@ impl Node {
             AdminInput::Purge { token, to } => self.for_leader(token, ForLeader::Purge(to)),
             AdminInput::HandOver { token } => self.for_leader(token, ForLeader::HandOver),
             AdminInput::StepDown { token } => {
-                // The next start passes over damage before a checkpoint and a hard state.
+                // Recovery at the next start tolerates corruption that precedes a checkpoint and a
+                // hard state.
                 self.checkpoint_now();
                 self.note_commit_when_idle();
                 self.hand_over_asked(token);
@@ -82,7 +84,7 @@ impl Node {
         }
     }
 
-    /// Does what only the leader can, or says why not.
+    /// Executes a leader-only request, or refuses it with a reason.
     pub(super) fn lead_request(&mut self, token: u64, request: ForLeader) {
         match request {
             ForLeader::ChangeMembers(changes) => self.change_members(token, &changes),
@@ -98,7 +100,7 @@ impl Node {
             && self.applied.speaks == Version::FIRST
             && definition.encryption == Encryption::default()
         {
-            // Nothing else can be written yet.
+            // The first cluster version cannot store any other setting.
             definition.encryption = Encryption::of_first();
         }
         if definition.as_ref().map(SourceDefinition::version) > Some(self.applied.speaks) {
@@ -175,7 +177,7 @@ impl Node {
         status.collect()
     }
 
-    /// Has a command carried out for an operator, who is answered then.
+    /// Proposes a command for an admin request, which is answered when the command is applied.
     pub(super) fn request_command(&mut self, token: u64, number: u64, command: &Command) {
         if self.requests.waiting.len() >= REQUESTS_MAX {
             return self.refuse_request(token, "too many requests are waiting; try again later");
@@ -194,14 +196,14 @@ impl Node {
         }
     }
 
-    /// A number for a request. Those of an earlier life of this node do not come again: what it drew at
-    /// random when it was opened is part of them.
+    /// Returns a new request number. It includes the random value drawn at startup, so numbers from
+    /// before a restart are not reused.
     pub(super) fn next_request(&mut self) -> u64 {
         self.requests.last += 1;
         (u64::from(self.config.opening) << 32) | self.requests.last
     }
 
-    /// The request is answered when its entry is applied, or not in time.
+    /// Registers a request, which is answered when its entry is applied or when it times out.
     pub(super) fn await_request(&mut self, number: u64, token: u64) {
         let deadline = self.now.after_ms(REQUEST_MS_MAX);
         self.requests.waiting.insert(number, (token, deadline));
@@ -217,7 +219,7 @@ impl Node {
         }
     }
 
-    /// The operator's question, if this node was asked and it still waits.
+    /// Removes a request and returns its token, if it was made on this node and is still pending.
     pub(super) fn take_request(&mut self, by: u64, number: u64) -> Option<u64> {
         let asked = (by == self.config.id.0).then(|| self.requests.waiting.remove(&number));
         asked.flatten().map(|(token, _)| token)
@@ -243,7 +245,7 @@ impl Node {
 
     pub(super) fn role(&self) -> &'static str {
         match self.raft.raft.state {
-            // It neither votes nor leads, whatever it was before.
+            // A corrupt node neither votes nor leads, whatever its Raft role was.
             _ if self.disk.damaged.is_some() => "damaged",
             _ if self.reconfiguring.gone => OUTSIDE,
             raft::StateRole::Leader => "leader",
@@ -362,7 +364,7 @@ impl Node {
         }
     }
 
-    /// What is waited for while a source that was asked for its binlog does not begin to send.
+    /// Explains the delay if the source has been asked for its binlog but has not started sending.
     fn waits_for_source(&self) -> Option<String> {
         let State::Streaming(since) = self.ingest.state else {
             return None;

@@ -1,8 +1,10 @@
-//! A leader whose disk is slower than those of a majority acknowledges to the source without it.
+//! Acknowledges committed chunks to the source before the leader's own disk has them, if that disk
+//! is slower than a quorum's.
 //!
-//! A node applies only what its own disk has, since index and readers name places in its log. The source
-//! needs less: that an entry is committed, and that its chunk counts. The second is found out on a copy of
-//! the state, which runs ahead of the applied one.
+//! A node applies only entries that are on its own disk, because the index and the readers refer to
+//! positions in its log. An acknowledgement requires less: the entry must be committed, and the
+//! state machine must accept its chunk. The latter is checked on a copy of the state that runs
+//! ahead of the applied state.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, SegmentId, Span};
@@ -15,7 +17,8 @@ use super::config::AHEAD_BYTES_MAX;
 use super::port::{Effect, SourceEffect};
 
 impl Node {
-    /// Acknowledges the chunks that are committed and not applied, up to the first entry that needs more.
+    /// Acknowledges chunks that are committed but not yet applied, up to the first entry that has
+    /// to be applied first.
     pub(super) fn acknowledge_ahead(&mut self) {
         let applied = self.applied.index;
         self.ingest.ahead.take_if(|ahead| ahead.index <= applied);
@@ -23,7 +26,8 @@ impl Node {
             true => Index(u64::MAX),
             false => self.commit(),
         };
-        // The steps to another source wait until all is applied, so the source must wait for that, too.
+        // The steps of a source switch wait until everything is applied, so acknowledgements must
+        // wait too.
         if self.applied.catalog.succession.switch.is_some() || planted(Bug::OwnDiskAwaited) {
             return;
         }
@@ -39,7 +43,8 @@ impl Node {
         }
     }
 
-    /// Bytes of the entries that were counted ahead, and wait for the disk.
+    /// Returns the size in bytes of the entries that were applied to the copy and are still waiting
+    /// for the disk.
     pub(super) fn ahead_bytes(&self) -> u64 {
         let ahead = self.ingest.ahead.as_ref();
         ahead.map_or(0, |ahead| {
@@ -47,7 +52,7 @@ impl Node {
         })
     }
 
-    /// Whether the copy gets up to this entry.
+    /// Advances the copy of the state to `last`, and returns whether it got there.
     fn count_ahead(&mut self, last: Index) -> bool {
         loop {
             let ahead = self.ingest.ahead.as_ref();
@@ -72,7 +77,8 @@ impl Node {
         }
     }
 
-    /// An entry that has no place in a segment yet gets a span that says only its length.
+    /// Returns the metadata of an unapplied entry. If the entry is not in a segment yet, only the
+    /// length of its span is valid.
     fn unapplied_meta(&self, index: Index) -> Meta {
         let unstable = &self.raft.raft.raft_log.unstable;
         let Some(at) = index.0.checked_sub(unstable.offset) else {
@@ -89,7 +95,7 @@ impl Node {
     }
 }
 
-/// Whether a command may end the connection, or change which chunks count.
+/// Whether a command can close the source connection or change which chunks are accepted.
 fn concerns_the_source(command: &Command) -> bool {
     match command {
         Command::SetSource { .. }

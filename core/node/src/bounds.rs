@@ -1,5 +1,6 @@
-//! How full the queues and buffers of a node are (promise 7: nothing in memory grows with a transaction, the
-//! backlog or the log). Every collection that outlives an input is here, with the limit that binds it.
+//! Reports the usage of a node's queues and buffers (promise 7: nothing in memory grows with a
+//! transaction, the backlog or the log). Every collection that outlives an input is listed here
+//! with its limit.
 
 use kingbus_binlog::event::HEADER_LEN;
 use kingbus_log::chunk::{BODY_BYTES_MAX, HEAD_LEN};
@@ -19,33 +20,31 @@ use super::raft::peer::MESSAGE_ENTRIES_MAX;
 use super::raft::raft_log::{FETCH_ROWS_MAX, MESSAGE_BYTES_MAX};
 use super::upkeep::{FLAWS_MAX, SUSPECTS_MAX};
 
-/// What a source's session may have under way: it stops reading when it is above its bound, with a chunk
-/// being filled and one that a single event may add.
+/// Maximum bytes a source session can have in flight. It stops reading once it exceeds its limit,
+/// at which point one chunk may be partly filled and a single event may add another.
 const INGEST_BYTES_MAX: usize = UNCOMMITTED_BYTES_MAX + 2 * BODY_BYTES_MAX;
 
-/// What one input adds to a queue at most whose limit is looked at before the input.
+/// The most that one input can add to a queue whose limit is checked before the input.
 const SLACK: usize = 64;
 
-/// How full a queue or buffer is.
+/// The usage and the limit of a queue or buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bound {
-    /// Which.
     pub name: &'static str,
-    /// How much is in it.
     pub used: usize,
-    /// How much may be.
     pub limit: usize,
 }
 
 impl Bound {
-    /// Whether there is more in it than may be.
+    /// Whether the limit is exceeded.
     pub fn is_passed(&self) -> bool {
         self.used > self.limit
     }
 }
 
 impl Node {
-    /// All queues and buffers. To be asked right after an input, before its effects are taken.
+    /// Returns the usage of all queues and buffers. Call it right after an input, before polling
+    /// the effects.
     pub fn bounds(&self) -> [Bound; 30] {
         let raft = &self.raft.raft;
         let log = self.log();
@@ -131,7 +130,7 @@ impl Node {
                 self.failover.known(),
                 (CANDIDATES_MAX + 1) * (1 + ORDERS_MAX),
             ),
-            // What is in the log already is still applied.
+            // Entries that are already in the log are still applied after the limit is reached.
             (
                 "bytes that wait for the index",
                 self.upkeep.unindexed,
@@ -165,26 +164,26 @@ impl Node {
         list.map(|(name, used, limit)| Bound { name, used, limit })
     }
 
-    /// Whether so much waits for the disk that nothing more is taken from other nodes, as if it were lost
-    /// on its way.
+    /// Whether the disk backlog is so large that messages from other nodes are dropped, as if the
+    /// network had lost them.
     pub(super) fn waits_for_disk(&self) -> bool {
         let waiting = self.pending.len().max(self.raft.raft.msgs.len());
         waiting >= PENDING_MAX
     }
 
-    /// Whether the log takes nothing new until more of it is applied.
+    /// Whether the log rejects new entries until more of it is applied.
     pub(super) fn log_is_full(&self) -> bool {
         let written = (self.log().last().0 - self.applied.index.0) as usize;
         let unwritten = self.raft.raft.raft_log.unstable_entries().len();
         written + unwritten >= UNAPPLIED_ENTRIES_MAX || self.waits_for_index()
     }
 
-    /// Whether the log takes nothing new until the index has caught up.
+    /// Whether the log rejects new entries until the index has caught up.
     pub(super) fn waits_for_index(&self) -> bool {
         self.upkeep.unindexed >= UNINDEXED_BYTES_MAX
     }
 
-    /// Whether a message of another node is left out.
+    /// Whether a message from another node must be dropped.
     pub(super) fn leaves_out(&self, message: &Message) -> bool {
         let proposal = message.msg_type == MessageType::MsgPropose;
         let stand = message.msg_type == MessageType::MsgTimeoutNow;

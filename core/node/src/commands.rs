@@ -1,4 +1,5 @@
-//! Commands of the catalog: proposed on any node, carried out on every one that applies them.
+//! Proposes catalog commands, which any node can do, and performs their side effects on each node
+//! that applies them.
 
 use bytes::Bytes;
 use kingbus_log::state::catalog::Command;
@@ -10,7 +11,7 @@ use super::ingest::State;
 use super::raft::peer::set_entry_crc;
 
 impl Node {
-    /// Proposes a command, on any node; false when it is not taken now.
+    /// Proposes a command, on any node. Returns false if the proposal cannot be accepted now.
     pub(super) fn propose_command(&mut self, command: &Command) -> bool {
         if self.log_is_full() {
             return false;
@@ -20,7 +21,7 @@ impl Node {
         self.raft.raft.step(message).is_ok()
     }
 
-    /// What a command changes beside the state.
+    /// Performs the side effects that an applied command has outside the replicated state.
     pub(super) fn command_applied(&mut self, command: &Command) {
         match command {
             Command::SetSource { by, number, .. } => {
@@ -61,7 +62,7 @@ impl Node {
     }
 }
 
-/// A message that asks Raft to take this into the log.
+/// Builds the Raft message that proposes `data`.
 pub(super) fn proposal(from: u64, data: Bytes) -> Message {
     let mut message = Message {
         msg_type: MessageType::MsgPropose,

@@ -1,4 +1,4 @@
-//! What a node is told at its start, and the bounds it keeps.
+//! Defines a node's configuration, timeouts and limits.
 
 use kingbus_api::limits::Limits;
 use kingbus_base::types::NodeId;
@@ -13,39 +13,41 @@ use super::members::rejoin::REJOIN_STEP;
 /// Settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
-    /// This node.
+    /// This node's ID.
     pub id: NodeId,
-    /// The members while the log has said nothing of them, the same on all of them. Empty on a node that
-    /// joins a cluster: it learns from the log who belongs to it.
+    /// The initial membership, used until the log contains one. It must be the same on all initial
+    /// members. Empty on a node that joins an existing cluster, which learns the membership from
+    /// the log.
     pub members: Members,
     /// The cluster's UUID, which is also the server UUID that replicas see.
     pub cluster: Uuid,
     /// The server id that replicas see.
     pub server_id: u32,
-    /// Feeds the election time-outs.
+    /// Seed for the randomized election timeouts.
     pub seed: u64,
-    /// Drawn at random at each start: the mark of what is written from then on, and the number of the disk if
-    /// the log on it is still to be begun.
+    /// A random value drawn at each start. It marks everything written from then on, and becomes
+    /// the disk ID if the disk has no log yet.
     pub opening: u32,
     /// Length of a new segment file, in bytes.
     pub segment_bytes: u64,
-    /// Bodies of so many bytes begin at a block of the segment's file, so that they can be written from where
-    /// they are.
+    /// Bodies of at least this many bytes start on a block boundary of the segment file, so that
+    /// they can be written without being copied.
     pub long_body_bytes: usize,
     /// Bytes of log between two checkpoints of the index.
     pub checkpoint_bytes: u64,
-    /// Applied entries whose metas stay in memory, for followers and replicas that are nearly current.
+    /// Number of applied entries whose metadata stays in memory, for followers and replicas with
+    /// little lag.
     pub recent_rows_max: usize,
-    /// What is purged by itself, unless the cluster has agreed on something.
+    /// Retention limits for automatic purging, used unless cluster-wide limits are set.
     pub limits: Limits,
-    /// What operators chose for this node.
+    /// Operator-configured options of this node.
     pub conduct: Conduct,
-    /// The newest version that is written and understood: the program's last, but in tests of upgrades.
+    /// The highest supported version. This is the binary's latest version, except in upgrade tests.
     pub knows: Version,
 }
 
 impl Config {
-    /// How its segments are laid out.
+    /// Returns the segment layout.
     pub(super) fn layout(&self) -> Layout {
         Layout {
             cluster: self.cluster,
@@ -55,20 +57,20 @@ impl Config {
     }
 }
 
-/// What operators choose for one node.
+/// Per-node options that operators can configure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conduct {
-    /// Whether replicas are served what is there while no leader is known.
+    /// Whether the node keeps serving the binlog it has to replicas while no leader is known.
     pub serves_alone: bool,
-    /// Bytes a second that learners are sent together while they lack much.
+    /// Total rate limit, in bytes per second, for learners that are far behind.
     pub learner_bytes_s: u64,
-    /// Whether binlog stays until it is archived, whatever the limits say.
+    /// Whether binlog is retained until it is archived, regardless of the retention limits.
     pub requires_archive: bool,
-    /// Seconds in which the scrub finds any damage.
+    /// Scrub period in seconds: any corruption is detected within this time.
     pub scrub_s: u64,
-    /// Whether this node comes back by itself when its disk was replaced.
+    /// Whether this node rejoins automatically after its disk is replaced.
     pub rejoins: bool,
-    /// What its number then grows by: [`REJOIN_STEP`], but in the simulator.
+    /// The amount added to the node ID on rejoining: [`REJOIN_STEP`], except in the simulator.
     pub rejoin_step: u64,
 }
 
@@ -85,157 +87,164 @@ impl Default for Conduct {
     }
 }
 
-/// Bytes a second that learners are sent while they lack much, unless configured: a disk or a network that is
-/// made for binlog has as much left.
+/// Default rate limit, in bytes per second, for learners that are far behind. A disk or network
+/// sized for binlog has this much headroom.
 pub const LEARNER_BYTES_S_DEFAULT: u64 = 100 << 20;
 
-/// Seconds in which the scrub finds any damage, unless configured.
+/// Default scrub period in seconds.
 pub const SCRUB_S_DEFAULT: u64 = 14 * 86_400;
 
-/// Bytes of log between two checkpoints of the index, unless configured.
+/// Default number of log bytes between two index checkpoints.
 pub const CHECKPOINT_BYTES_DEFAULT: u64 = 16 << 20;
 
-/// Bodies of so many bytes begin at a block, unless configured: with padding of at most two blocks, which is
-/// less than a fiftieth.
+/// Default size from which bodies are block-aligned. The padding is at most two blocks, which is
+/// less than 2%.
 pub const LONG_BODY_BYTES_DEFAULT: usize = 512 << 10;
 
-/// Applied entries whose metas stay in memory, unless configured.
+/// Default number of applied entries whose metadata stays in memory.
 pub const RECENT_ROWS_MAX_DEFAULT: usize = 4096;
 
-/// Length of a segment file, unless configured.
+/// Default size of a segment file.
 pub const SEGMENT_BYTES_DEFAULT: u64 = 256 << 20;
 
-/// With room for fewer further segments a disk is nearly full: a purge takes one or two before it gives any
-/// back.
+/// A disk with free space for fewer segments than this is nearly full: a purge uses one or two
+/// segments before it frees any.
 pub const SEGMENTS_FREE_MIN: u64 = 4;
 
-/// With room for fewer, a follower takes no entries that the others can do without: what is left is for the
-/// snapshot that frees it.
+/// With free space for fewer segments than this, a follower rejects entries that can be committed
+/// without it. The remaining space is reserved for the snapshot that frees its disk.
 pub const SEGMENTS_RESERVED: u64 = 2;
 
-/// A leader looks so often whether something is to be purged.
+/// Interval at which the leader checks whether anything should be purged.
 pub const RETENTION_TICKS: u64 = 50;
 
-/// Binlog files of the index that are read at once.
+/// Maximum number of binlog file records in one index read.
 pub const FILES_READ_MAX: usize = 64;
 
-/// Reads for purges under way at once, with those of an earlier time as leader.
+/// Maximum number of purge reads in flight, including those from an earlier term as leader.
 pub const PURGE_READS_MAX: usize = 4;
 
-/// A snapshot that was not answered by then is sent again.
+/// A snapshot that is not acknowledged within this time is sent again.
 pub const SNAPSHOT_MS_MAX: u64 = 2_000;
 
-/// A leader says that it is alive so often.
+/// Raft heartbeat interval.
 pub const HEARTBEAT_TICKS: usize = 10;
 
-/// Shortest silence of the leader after which a follower stands for election. The longest is just
-/// below twice that.
+/// Minimum election timeout. The maximum is just under twice this value.
 pub const ELECTION_TICKS: usize = 50;
 
-/// Append messages on their way to one follower at most.
+/// Maximum number of append messages in flight to one follower.
 pub const INFLIGHT_MESSAGES_MAX: usize = 16;
 
-/// Metas handed out as committed at once, in bytes of their entries without payload.
+/// Maximum size in bytes, excluding payload, of one batch of committed entries.
 pub const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 
-/// Without a word from a leader for so long, a node sends its replicas away.
+/// A node disconnects its replicas after this long without contact with a leader.
 pub const CONTACT_LOST_MS: u64 = 2_000;
 
-/// Being behind the leader for longer than this, a node sends its replicas away.
+/// A node disconnects its replicas after lagging behind the leader for longer than this.
 pub const LAG_MS_MAX: u64 = 10_000;
 
-/// A leader whose disk does not answer for so long hands over.
+/// A leader transfers leadership if its disk is unresponsive for this long.
 pub const DISK_STUCK_MS: u64 = 3_000;
 
-/// The others are asked again after this time whether a node leads.
+/// Retry interval for confirming leadership with the other nodes.
 pub const CONFIRM_MS: u64 = 200;
 
-/// First pause before the source is tried again.
+/// Initial delay before reconnecting to the source.
 pub const RETRY_MS_MIN: u64 = 100;
-/// Longest pause before the source is tried again: commits wait for that after its restart.
+/// Maximum delay before reconnecting to the source. After the source restarts, its commits can
+/// block for this long.
 pub const RETRY_MS_MAX: u64 = 500;
-/// Longest pause where connections end inside of one transaction: each brings its parts again, which stay in
-/// the log.
+/// Maximum delay if connections keep failing inside the same transaction. Each attempt fetches its
+/// parts again, and they stay in the log.
 pub const RETRY_INSIDE_MS_MAX: u64 = 600_000;
-/// First pause after a source refused the account: it may delay its answers by a second more for each
-/// refusal.
+/// Initial delay after the source rejects the credentials. The source may delay its responses by
+/// one more second for each failed login.
 pub const RETRY_REFUSED_MS_MIN: u64 = 5_000;
-/// Longest pause after that.
+/// Maximum delay after the source rejects the credentials.
 pub const RETRY_REFUSED_MS_MAX: u64 = 300_000;
-/// Pause after another replica with our server UUID took our place: it gets it back with the next try.
+/// Delay after another replica with our server UUID displaced our connection. Our next attempt
+/// displaces that replica in turn.
 pub const RETRY_DOUBLED_MS: u64 = 300_000;
-/// A source that streams for so long, and is not inside of a transaction, is all right.
+/// A source is considered healthy once it has streamed for this long and is not inside a
+/// transaction.
 pub const STEADY_MS: u64 = 1_000;
 
-/// So often the source is asked what it says of itself, while it streams.
+/// Interval at which the source's state is queried while it streams.
 pub const LOOK_MS: u64 = 5_000;
-/// What it has purged, and is still not in the store after so long, is looked into.
+/// GTIDs that the source has purged are investigated if they are still missing from the cluster
+/// after this long.
 pub const LOOK_DOUBT_MS: u64 = 1_000;
 
-/// An operator's request that was not carried out by then is answered with an error.
+/// Timeout for an admin request.
 pub const REQUEST_MS_MAX: u64 = 10_000;
 
-/// A leader that is asked to hand over has done so in this time, or says that it could not.
+/// Timeout for a requested leadership transfer.
 pub const HAND_OVER_MS_MAX: u64 = 2_000;
 
-/// A learner that lacks more entries than this is not made a voter.
+/// A learner that lags by more entries than this is not promoted to voter.
 pub const PROMOTED_BEHIND_MAX: u64 = 1_000;
 
-/// Nor is one that lacks more bytes than a segment has, divided by this.
+/// A learner is also not promoted if it lags by more bytes than the segment size divided by this
+/// value.
 pub const PROMOTED_BEHIND_SEGMENT_PARTS: u64 = 4;
 
-/// Operator's requests waiting at once.
+/// Maximum number of pending admin requests.
 pub const REQUESTS_MAX: usize = 64;
 
-/// Bytes of events on their way to one replica's socket at most.
+/// Maximum bytes of events in flight to one replica's socket.
 pub const REPLICA_CREDIT_BYTES: u64 = 4 << 20;
 
-/// The node is told what has left for a replica's socket whenever it is so much. What it was not told of is
-/// missing in the replica's credit, which must not be used up by that alone.
+/// The shell reports the bytes written to a replica's socket whenever this many have accumulated.
+/// Unreported bytes count against the replica's credit, and must not be able to exhaust it on their
+/// own.
 pub const REPLICA_DRAINED_BYTES: u64 = 512 << 10;
 const _: () = assert!(REPLICA_DRAINED_BYTES <= REPLICA_CREDIT_BYTES / 2);
 
-/// Rows of the index that one replica's cursor reads at once.
+/// Maximum number of index rows in one read by a replica's cursor.
 pub const CURSOR_ROWS_MAX: usize = 256;
 
-/// Rows that a replica's cursor passes over one by one, with nothing sent, before it asks how far it can
-/// jump: of full chunks, those between two checkpoints.
+/// Number of rows a cursor skips one by one, without sending anything, before it searches for a
+/// position to jump to. With full chunks, this is the distance between two checkpoints.
 pub const CURSOR_PASSED_ROWS_MAX: usize = 64;
 
-/// A client that names a place which is not there is told so after this time: it may have been further at
-/// another node, or at the source.
+/// How long to wait before telling a client that the position it requested does not exist. The
+/// client may have read further on another node or on the source.
 pub const PLACE_AWAITED_MS: u64 = 5_000;
-/// Until then the place is looked for so often.
+/// Interval at which the position is looked up again during that wait.
 pub const PLACE_RETRY_MS: u64 = 200;
 
-/// Client connections with a dump at once; the shell takes fewer.
+/// Maximum number of concurrent binlog dumps. The shell's limit is lower.
 pub const DUMPS_MAX: usize = 16_384;
 
-/// States that wait for the disk. With more, the node takes nothing from others, and no time passes for
-/// Raft, until the disk answers.
+/// Maximum number of Raft ready states waiting for the disk. Beyond this, the node drops messages
+/// from peers and stops ticking Raft until the disk responds.
 pub const PENDING_MAX: usize = 1_024;
 
-/// With so many of them a leader collects new entries for one write, and goes on sending.
+/// With this many pending states, a leader batches new entries into one write but keeps sending.
 pub const LEADER_PENDING_MAX: usize = PENDING_MAX / 4;
 
-/// Entries that a leader has acknowledged before its own disk has them, in bytes. With more, the source waits
-/// for that disk.
+/// Maximum bytes of entries that a leader acknowledges before its own disk has them. Beyond this,
+/// the source waits for that disk.
 pub const AHEAD_BYTES_MAX: u64 = 8 << 20;
 
-/// Entries that are in the log and not applied. With more, a leader takes nothing new.
+/// Maximum number of unapplied entries in the log. Beyond this, a leader accepts no new entries.
 pub const UNAPPLIED_ENTRIES_MAX: usize = 16_384;
 
-/// Memory of the changes that wait for the index. With more, the log takes nothing new.
+/// Maximum memory used by changes waiting for the index. Beyond this, the log accepts no new
+/// entries.
 pub const UNINDEXED_BYTES_MAX: usize = 64 << 20;
 
-/// Questions to the disk on behalf of Raft at once. What it wants beyond them it wants again later.
+/// Maximum number of concurrent disk reads on behalf of Raft. Raft retries any further ones later.
 pub const FETCHES_MAX: usize = 64;
 
-/// Effects of one input, besides what each dump adds.
+/// Maximum number of effects per input, not counting those that each dump adds.
 pub const EFFECTS_MAX: usize = 1 << 17;
 
-/// Terms with entries: each election with an outcome adds one, of 16 bytes.
+/// Maximum number of terms that have entries. Each successful election adds one, which takes 16
+/// bytes.
 pub const TERMS_MAX: usize = 1 << 20;
 
-/// The commit index is written to an idle log after so long.
+/// An idle log gets the commit index written to it after this long.
 pub const COMMIT_NOTE_TICKS: u64 = 20;

@@ -1,7 +1,8 @@
-//! The state of a node as one number, the same wherever the same inputs were stepped: a recording says
-//! what it was, its replay has to come to it.
+//! Hashes a node's state into a fingerprint, which is identical for identical inputs. A recording
+//! stores the fingerprint, and its replay must reproduce it.
 //!
-//! What is ours is hashed field by field as it is derived; of Raft, what it shows.
+//! Our own types are hashed field by field through derived `Serialize`. For raft-rs, only the state
+//! it exposes is hashed.
 
 use kingbus_base::fingerprint::Fingerprint;
 use protobuf::Message as _;
@@ -12,7 +13,7 @@ use serde::{Serialize, Serializer};
 use super::Node;
 use super::raft::raft_log::RaftLog;
 
-/// What Raft shows of itself.
+/// The state that raft-rs exposes.
 #[derive(Serialize)]
 struct Raft<'a> {
     term: u64,
@@ -36,7 +37,7 @@ struct Raft<'a> {
     votes: (usize, usize),
 }
 
-/// What Raft knows of a node.
+/// Raft's replication progress for one node.
 #[derive(Serialize)]
 struct Peer {
     id: u64,
@@ -50,13 +51,13 @@ struct Peer {
 }
 
 impl Node {
-    /// The state as one number.
+    /// Returns a hash of the node's state.
     pub fn fingerprint(&self) -> u64 {
         Fingerprint::of(self)
     }
 }
 
-/// Raft, as far as it shows itself.
+/// Serializes the state that raft-rs exposes.
 pub(super) fn raft<S: Serializer>(node: &RawNode<RaftLog>, to: S) -> Result<S::Ok, S::Error> {
     let raft = &node.raft;
     let log = &raft.raft_log;
@@ -115,7 +116,7 @@ fn peers(tracker: &ProgressTracker) -> Vec<Peer> {
     peers
 }
 
-/// A message of Raft in its own form.
+/// Serializes a Raft message as protobuf.
 pub(super) fn message<S: Serializer>(
     message: &impl protobuf::Message,
     to: S,
@@ -124,7 +125,7 @@ pub(super) fn message<S: Serializer>(
     to.serialize_bytes(&bytes.expect("a Raft message is always encodable"))
 }
 
-/// Messages of Raft in its own form.
+/// Serializes Raft messages as protobuf.
 pub(super) fn messages<S: Serializer>(messages: &[Message], to: S) -> Result<S::Ok, S::Error> {
     let encoded = messages.iter().map(Message::write_to_bytes);
     let bytes: Result<Vec<Vec<u8>>, _> = encoded.collect();
@@ -133,7 +134,7 @@ pub(super) fn messages<S: Serializer>(messages: &[Message], to: S) -> Result<S::
         .serialize(to)
 }
 
-/// Why Raft asked for entries: it says so for debugging alone.
+/// Serializes the reason why Raft requested entries, which raft-rs exposes only through `Debug`.
 pub(super) fn context<S: Serializer>(
     context: &GetEntriesContext,
     to: S,

@@ -1,5 +1,6 @@
-//! Following the source: only the leader does, and only after it has counted everything that was
-//! committed before. Chunks are proposed in order and reported back when they are committed.
+//! Replicates from the source. Only the leader does this, and only after it has applied everything
+//! committed earlier. Chunks are proposed in order and acknowledged to the session when they are
+//! committed.
 
 use std::collections::VecDeque;
 
@@ -25,100 +26,107 @@ use super::config::{
 use super::port::{Effect, SourceEffect, SourceInput, StoredFile};
 use super::reach::PROBE;
 
-/// The leader's side of the connection to the source.
+/// The leader's state for the source connection.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Ingest {
     pub(super) state: State,
-    /// The connection, of the last one there was.
+    /// Identifies the current or most recent connection.
     pub(super) epoch: Epoch,
     /// Chunks not yet proposed, in order; bounded by the session's credit.
     queue: VecDeque<(u64, Bytes)>,
-    /// Chunks proposed and not yet acknowledged: index, term, number in the session.
+    /// Chunks proposed but not yet acknowledged: index, term and sequence number within the
+    /// session.
     pub(super) proposed: VecDeque<(Index, Term, u64)>,
-    /// The state behind committed entries that this node's disk does not have yet.
+    /// The state after the committed entries that are not on this node's disk yet.
     pub(super) ahead: Option<Applied>,
-    /// Pause before the next try.
+    /// Delay before the next connection attempt.
     pub(super) retry_ms: u64,
-    /// Why the last connection ended; kept until one brings a transaction, or streams for a while.
+    /// Why the last connection ended. Cleared when a connection delivers a transaction or has
+    /// streamed for a while.
     pub(super) error: Option<String>,
-    /// What the source says is its UUID.
+    /// The source's server UUID.
     pub(super) server_uuid: Option<Uuid>,
-    /// What it has purged, as it said when the connection was made.
+    /// The source's `gtid_purged` at connection time.
     source_purged: GtidSet,
-    /// When the source was asked last what it says of itself.
+    /// When the source's state was last queried.
     pub(super) looked: Tick,
-    /// What the store had then.
+    /// The cluster's executed GTIDs at the time of that query.
     pub(super) had: GtidSet,
-    /// What it said then that it has purged, and the store lacked.
+    /// GTIDs that the source reported as purged and the cluster was missing, and when.
     pub(super) purged: Option<(Tick, GtidSet)>,
-    /// Why it is not to be followed any more; to be written into the log.
+    /// Why the source is refused, until the refusal has been written to the log.
     pub(super) refusal: Option<Refusal>,
-    /// What the source has of its own transactions, and when it was asked.
+    /// The transactions of its own that the source has, and when it was queried.
     pub(super) source_has: Option<(GtidSet, Tick)>,
-    /// Whether the source waits for our acknowledgement.
+    /// Whether the connection uses semi-sync.
     pub(super) semi_sync: bool,
-    /// Whether it waited for us with the last transaction that it sent.
+    /// Whether the source requested an acknowledgement for its most recent transaction.
     pub(super) waits: Option<bool>,
-    /// When it was asked what it has, and had more than the store still has.
+    /// The time and the result of a query for the source's executed GTIDs, as long as the cluster
+    /// is missing some of them.
     pub(super) behind: Option<(Tick, GtidSet)>,
-    /// Since when the store has all that the source had when it was asked.
+    /// Since when the cluster has been caught up with the source.
     pub(super) current: Option<Tick>,
-    /// Since when it does not wait for us, though the store has all.
+    /// Since when the source has not been waiting for acknowledgements although the cluster is
+    /// caught up.
     pub(super) unawaited: Option<Tick>,
     /// Whether the connection is encrypted.
     pub(super) encrypted: bool,
-    /// When the source committed what came last, in microseconds since 1970, and when it came.
+    /// The source's commit timestamp of the latest transaction, in Unix microseconds, and when it
+    /// arrived.
     pub(super) last_commit: Option<(u64, Tick)>,
-    /// Whether the source has begun to send.
+    /// Whether the source has started sending.
     pub(super) begun: bool,
-    /// The source could not send the store's last transaction once more; the next dump goes without.
+    /// The source could not resend the cluster's last transaction, so the next dump does not
+    /// request it.
     pub(super) last_is_gone: bool,
-    /// Since when it is being connected to without success.
+    /// Since when connection attempts have been failing.
     pub(super) away: Option<Tick>,
-    /// Whether the source lets nobody write, as it said last.
+    /// Whether the source was read-only when last queried.
     pub(super) read_only: bool,
-    /// Whether the store had all that the source had, when the last connection that knew it ended.
+    /// Whether the cluster was caught up at the end of the last connection for which that was
+    /// known.
     pub(super) was_current: Option<bool>,
-    /// Whether the last source that was followed could be semi-synchronous.
+    /// Whether the most recent source supported semi-sync.
     pub(super) was_semi_sync: Option<bool>,
 }
 
-/// Where the connection is.
+/// The state of the source connection.
 #[derive(Debug, Default, Serialize)]
 pub(super) enum State {
-    /// Not the leader, or no source is named.
+    /// This node is not the leader, or no source is configured.
     #[default]
     None,
-    /// The last connection failed; tried again then.
+    /// The last connection failed; the next attempt is at this tick.
     Waiting(Tick),
-    /// It is not to be followed before an operator names a source.
+    /// The source is refused until an operator configures a source again.
     Refused,
-    /// The others are asked, since then, whether this node still leads.
+    /// Waiting, since this tick, for a quorum to confirm that this node is still the leader.
     Confirming(Tick),
-    /// They said so then. A node that was frozen finds old answers first, and then what happened since: so it
-    /// connects a moment later.
+    /// Leadership was confirmed at this tick. A node that was suspended reads stale responses
+    /// before it learns what has happened since, so it waits a moment before connecting.
     Confirmed(Tick),
-    /// The session logs in.
+    /// The session is logging in.
     Connecting,
-    /// Logged in. What an earlier connection brought is counted first: it may be from another source,
-    /// which has more, and would be asked for again.
+    /// Logged in, and waiting until the entries from earlier connections are applied. They may come
+    /// from another source that has more transactions, and would otherwise be requested again.
     Settling(Box<SourceFacts>),
-    /// The catalog is being brought in line with the source's facts.
+    /// The catalog is being updated to match the source's facts.
     Agreeing {
-        /// What must be in the catalog first.
+        /// The identity that the catalog must contain before the dump starts.
         identity: Identity,
     },
-    /// Binlog comes in, since then.
+    /// Binlog has been streaming since this tick.
     Streaming(Tick),
 }
 
 impl Ingest {
-    /// Bytes of chunks that are not proposed.
+    /// Returns the size in bytes of the chunks that have not been proposed yet.
     pub(super) fn queued_bytes(&self) -> usize {
         self.queue.iter().map(|(_, body)| body.len()).sum()
     }
 
-    /// Chunks that are proposed and not acknowledged.
+    /// Returns the number of chunks that are proposed but not yet acknowledged.
     pub(super) fn proposed(&self) -> usize {
         self.proposed.len()
     }
@@ -177,7 +185,7 @@ impl Node {
         matches!(self.ingest.state, State::Streaming(_)) && epoch == self.ingest.epoch
     }
 
-    /// Brings the connection in line with the role of this node, and proposes what came in.
+    /// Connects or disconnects according to this node's role, and proposes the chunks received.
     pub(super) fn follow_source(&mut self) {
         let wanted = self.leads_with_all_applied()
             && self.disk.damaged.is_none()
@@ -226,19 +234,20 @@ impl Node {
         self.propose_chunks();
     }
 
-    /// A source has one stream for this cluster. A node that was frozen believes that it leads, and would
-    /// take it from the new leader: so a majority has to confirm the lead first.
+    /// A source allows only one dump for this cluster. A node that was suspended may still believe
+    /// that it is the leader, and would displace the new leader's connection, so a quorum must
+    /// confirm leadership first.
     fn confirm_lead(&mut self) {
         if planted(Bug::LeadNotConfirmed) {
             return self.connect();
         }
         self.ingest.state = State::Confirming(self.now);
-        // Answers to earlier questions do not count, and would pile up while no `Ready` is taken.
+        // Responses to earlier requests are stale, and would accumulate while no `Ready` is taken.
         self.raft.raft.read_states.clear();
         self.raft.read_index(self.now.0.to_le_bytes().to_vec());
     }
 
-    /// A majority took this node for the leader when it was asked so.
+    /// Handles a quorum's confirmation that this node was the leader at the time of the request.
     pub(super) fn lead_confirmed(&mut self, asked: &[u8]) {
         if let State::Confirming(since) = self.ingest.state
             && asked == since.0.to_le_bytes()
@@ -247,19 +256,20 @@ impl Node {
         }
     }
 
-    /// Answers that were given before the process stood still say nothing of the present.
+    /// Discards leadership confirmations from before the process was suspended.
     pub(super) fn doubt_lead(&mut self) {
         let has_asked = matches!(
             self.ingest.state,
             State::Confirming(_) | State::Confirmed(_)
         );
         if has_asked && !planted(Bug::OldConfirmationCounts) {
-            // Nobody was asked at that tick, so no answer counts until the question is repeated.
+            // No request was sent at that tick, so no response matches until the request is
+            // repeated.
             self.ingest.state = State::Confirming(self.now.after_ms(1));
         }
     }
 
-    /// Whether everything that was ever proposed counts or is gone.
+    /// Whether every entry ever proposed has been applied or discarded.
     pub(super) fn settled(&self) -> bool {
         self.applied.index.0 == self.raft.raft.raft_log.last_index()
             || planted(Bug::RepeatedGtidCounted)
@@ -285,8 +295,8 @@ impl Node {
             .push_back(Effect::Source(SourceEffect::Connect { epoch, definition }));
     }
 
-    /// Ends the connection, if there is one. What it brought and is not proposed is dropped: the source
-    /// has it still.
+    /// Closes the connection, if any. Chunks that have not been proposed are dropped, since the
+    /// source still has them.
     pub(super) fn let_go(&mut self, next: State) {
         let epoch = self.ingest.epoch;
         if self.is_current(epoch) {
@@ -312,7 +322,7 @@ impl Node {
         self.ingest.looked = Tick(0);
     }
 
-    /// Does not wait any longer before it tries the source again.
+    /// Skips the remaining delay before the next connection attempt.
     pub(super) fn try_source_now(&mut self) {
         if let State::Waiting(until) = &mut self.ingest.state {
             *until = self.now;
@@ -322,7 +332,7 @@ impl Node {
     fn source_failed(&mut self, failure: Failure) {
         match (&self.ingest.state, failure.retry) {
             (State::Connecting, Retry::Soon) => self.source_not_reached(),
-            // It is there.
+            // The source is reachable.
             (_, Retry::Seldom | Retry::Late) => self.ingest.away = None,
             (_, Retry::Soon) => {}
         }
@@ -337,7 +347,8 @@ impl Node {
             Retry::Seldom => (RETRY_REFUSED_MS_MIN, RETRY_REFUSED_MS_MAX),
             Retry::Late => (RETRY_DOUBLED_MS, RETRY_DOUBLED_MS),
         };
-        // It may be there again at any time, whatever was inside of a transaction before.
+        // Clamp the delay: the source may come back at any time, however long the backoff inside a
+        // transaction had become.
         let pause = self.ingest.retry_ms.clamp(shortest, longest);
         self.ingest.retry_ms = (pause * 2).min(longest);
         self.let_go(State::Waiting(self.now.after_ms(pause)));
@@ -379,7 +390,7 @@ impl Node {
                             set is in too many pieces";
                 return self.source_failed(text.into());
             }
-            // Without it the dump would begin elsewhere, or never.
+            // Without the command, the dump would start at the wrong position or not at all.
             if !self.propose_command(&command) {
                 let text =
                     "nothing new is taken now: the lead is being handed over, or the log is full";
@@ -394,7 +405,7 @@ impl Node {
         let applied = &self.applied;
         let identity = applied.catalog.identity.as_ref().expect("agreed on");
         let stored = applied.file.as_ref().map(|file| {
-            // A file of another source is another file, also under the same name.
+            // A file from a different source is a different file, even if it has the same name.
             let of_source = applied.file_source == Some(identity.server_uuid);
             let last = applied.last.filter(|last| {
                 let is_own = last.gtid.tsid.uuid == identity.server_uuid;
@@ -437,7 +448,7 @@ impl Node {
         self.ingest.state = State::Streaming(self.now);
     }
 
-    /// Asks the source now and then what it says of itself.
+    /// Periodically queries the source's state.
     fn look(&mut self) {
         let is_first = self.ingest.looked == Tick(0);
         let due = is_first || self.ingest.looked.after_ms(LOOK_MS) <= self.now;
@@ -453,7 +464,8 @@ impl Node {
         }
     }
 
-    /// The connection works, unless it is inside of a transaction, where earlier ones may have ended.
+    /// Clears the error and the backoff, unless a transaction is open: earlier connections may have
+    /// failed inside it.
     fn steady(&mut self) {
         if self.applied.open.is_none() {
             self.ingest.error = None;
@@ -481,8 +493,8 @@ impl Node {
         }
     }
 
-    /// Proposes an entry on the leader. None: not now (a transfer of the leadership is under way, too much is
-    /// not applied yet, or the disks are nearly full).
+    /// Proposes an entry on the leader. Returns `None` if that is not possible now: a leadership
+    /// transfer is in progress, too many entries are unapplied, or the disks are nearly full.
     fn propose(&mut self, body: Bytes) -> Option<Index> {
         assert!(self.is_leader(), "only the leader proposes binlog");
         if self.log_is_full() || self.is_short_of_space() {
@@ -492,7 +504,8 @@ impl Node {
         Some(Index(self.raft.raft.raft_log.last_index()))
     }
 
-    /// Counts a committed entry towards the connection, and answers operators.
+    /// Updates the connection state for an applied entry, and answers the admin request that was
+    /// waiting for it.
     pub(super) fn entry_applied(&mut self, meta: &Meta) {
         match &meta.change {
             Change::Command(command) => self.command_applied(command),

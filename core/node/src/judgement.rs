@@ -1,9 +1,9 @@
-//! Whether a source can be followed: without a gap, without an errant transaction, and with the history that
-//! the store has from it.
+//! Validates that the cluster can replicate from a source: there must be no gap, no errant
+//! transaction, and the same history that the cluster already has from it.
 //!
-//! A source that lacks transactions of its own has lost them, and will give their numbers to others. GTIDs do
-//! not tell the two histories apart then. So it stays refused, on every node, until an operator names a
-//! source.
+//! A source that is missing its own transactions has lost them, and will reuse their GTIDs for
+//! other transactions. GTIDs can then no longer distinguish the two histories, so the source stays
+//! refused on every node until an operator configures a source again.
 
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::planted::{Bug, planted};
@@ -24,8 +24,9 @@ impl Node {
         source.map_or(Start::Earliest, |source| source.start.clone())
     }
 
-    /// What the store will never have, where that is still to be said: as long as nothing is stored,
-    /// it may begin elsewhere (the source purges, or is another one).
+    /// Returns the GTIDs that precede the start of the stored binlog, if they still have to be
+    /// recorded. As long as nothing is stored, the starting point can move, because the source
+    /// purges or is replaced.
     pub(super) fn beginning(&self, facts: &SourceFacts) -> Option<GtidSet> {
         let Applied { executed, file, .. } = &self.applied;
         if file.is_some() {
@@ -43,8 +44,8 @@ impl Node {
         (!said).then_some(purged)
     }
 
-    /// What the source has purged and the store lacks, where the operator has named the source with a place
-    /// behind it: the store does without it.
+    /// Returns the GTIDs that the source has purged and the cluster is missing, but that the
+    /// operator chose to skip by configuring a start position after them.
     pub(super) fn given_up(&self, facts: &SourceFacts) -> GtidSet {
         match self.source_start() {
             Start::After(set)
@@ -57,8 +58,9 @@ impl Node {
         }
     }
 
-    /// Whether the store can go on from this source. What it has purged and the store lacks may never have
-    /// been in its binlog; the files say whether it was.
+    /// Checks that the cluster can resume replication from this source. GTIDs that the source has
+    /// purged and the cluster is missing may never have been in its binlog; the binlog files show
+    /// whether they were.
     pub(super) fn judge(&self, facts: &SourceFacts) -> Result<(), Failure> {
         match (self.source_start(), &self.applied.file) {
             (_, Some(_)) if self.applied.speaks >= Version::SECOND => {
@@ -70,13 +72,14 @@ impl Node {
         }
     }
 
-    /// What the source says in the middle of the stream. GTIDs that were put into its `gtid_purged` show in
-    /// no event; a new connection finds out what they are.
+    /// Handles the result of a query to the source during streaming. GTIDs added to its
+    /// `gtid_purged` appear in no event, so a new connection has to determine what they are.
     pub(super) fn looked(&mut self, facts: &SourceFacts) {
         let mut lost = std::mem::take(&mut self.ingest.had).minus(&facts.executed);
         lost.subtract(&facts.owned);
         if !lost.of_uuid(facts.server_uuid).is_empty() {
-            // Its binlog was reset under the connection. The next one finds out what that means.
+            // The source's binlog was reset while connected. The next connection determines the
+            // consequences.
             return self.let_go(State::None);
         }
         let lacking = facts.purged.minus(&self.applied.executed);
@@ -94,8 +97,8 @@ impl Node {
         self.identify_again(facts);
     }
 
-    /// The source may write its binlog in another way than when the connection was made. Its version cannot
-    /// change under way, and its checksums are those of the file that came last.
+    /// Records changes to the source's binlog settings since the connection was made. Its version
+    /// cannot change while connected, and the checksum setting is taken from the most recent file.
     fn identify_again(&mut self, facts: &SourceFacts) {
         let known = self.applied.catalog.identity.as_ref();
         let known = known.filter(|known| known.variables != facts.variables);
@@ -104,19 +107,19 @@ impl Node {
                 variables: facts.variables.clone(),
                 ..known.clone()
             });
-            // If it is not taken, the next look finds the same.
+            // If the proposal is dropped, the next query detects the same change.
             self.propose_command(&command);
         }
     }
 
-    /// Whether an entry that is not applied yet begins a binlog file, which may have other checksums.
+    /// Whether an unapplied entry starts a binlog file, which may use a different checksum setting.
     fn file_is_coming(&self) -> bool {
         self.unapplied()
             .any(|meta| matches!(meta.change, Change::File { .. }))
     }
 
-    /// Whether the source has purged for a while what the store still lacks. What is under way is there by
-    /// then.
+    /// Whether the cluster is still missing GTIDs that the source purged a while ago. Anything that
+    /// was in flight has arrived by then.
     pub(super) fn lacks_purged(&mut self) -> bool {
         let Some((since, gtids)) = &self.ingest.purged else {
             return false;
@@ -130,7 +133,7 @@ impl Node {
         lacks
     }
 
-    /// Draws the consequences of what a connection found out.
+    /// Acts on a problem that a source connection detected.
     pub(super) fn found_out(&mut self, finding: Finding) {
         match finding {
             Finding::Lost(_) if planted(Bug::RefusalForgotten) => {}
@@ -143,26 +146,26 @@ impl Node {
             Finding::NeverSent(gtids) => {
                 let command = Command::Skip(gtids);
                 if self.applied.speaks >= Version::SECOND && command.fits() {
-                    // If it is not taken, the next connection finds out the same.
+                    // If the proposal is dropped, the next connection detects the same GTIDs.
                     self.propose_command(&command);
                 }
             }
         }
     }
 
-    /// Why no source is followed until an operator names one.
+    /// Returns the refusal that stops replication until an operator configures a source again.
     pub(super) fn refused(&self) -> Option<&Refusal> {
         let logged = self.applied.catalog.refusal.as_ref();
         logged.or(self.ingest.refusal.as_ref())
     }
 
-    /// The same for people.
+    /// Describes that refusal for operators.
     pub(super) fn refused_text(&self) -> Option<String> {
         let refusal = self.refused()?;
         Some(self.with_place(&lost_text(&refusal.lost)))
     }
 
-    /// A text that begins with where the source is.
+    /// Prefixes `text` with the source's address.
     pub(super) fn with_place(&self, text: &str) -> String {
         match &self.applied.catalog.source {
             Some(source) => format!("{}:{}: {text}", source.host, source.port),
@@ -170,12 +173,12 @@ impl Node {
         }
     }
 
-    /// Has the other nodes refuse the source, too.
+    /// Writes the refusal to the log, so that the other nodes refuse the source too.
     pub(super) fn log_refusal(&mut self) {
         let Some(refusal) = self.ingest.refusal.clone() else {
             return;
         };
-        // What an operator said before this counts first.
+        // Earlier admin commands must be applied first.
         if self.applied.speaks < Version::SECOND || !self.settled() {
             return;
         }
@@ -188,7 +191,8 @@ impl Node {
     }
 }
 
-/// Whether a store that has these can go on from the source, and needs nothing that was purged.
+/// Checks that a cluster with the GTIDs `have` can resume from the source and needs nothing that
+/// the source has purged.
 fn goes_on(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
     let missing = facts.purged.minus(have);
     if !missing.is_empty() && !planted(Bug::PurgedSourceAccepted) {
@@ -197,7 +201,7 @@ fn goes_on(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
     lacks_nothing(have, facts)
 }
 
-/// Whether the source has all that a store has.
+/// Checks that the source has all GTIDs in `have`.
 fn lacks_nothing(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
     let mut errant = have.minus(&facts.executed);
     if !planted(Bug::OwnedIgnored) {

@@ -1,8 +1,9 @@
-//! A node of the cluster, for one stream: Raft, the log's layout, ingest, the cursors of replicas.
+//! Implements a cluster node for one stream: Raft, the log layout, ingest and the replicas'
+//! cursors.
 //!
-//! One thread drives it: [`Node::step`] with an input, then [`Node::poll`] until it has no more to say.
-//! It never blocks and never looks at a clock; payloads pass through it as [`bytes::Bytes`] on their way
-//! in, and as spans of the log on their way out.
+//! One thread drives it by calling [`Node::step`] with an input, then [`Node::poll`] until it
+//! returns `None`. It never blocks and never reads a clock. Payloads enter as [`bytes::Bytes`] and
+//! leave as spans of the log.
 
 #![forbid(unsafe_code)]
 
@@ -70,7 +71,8 @@ use self::retention::space::NearlyFull;
 use self::upkeep::Upkeep;
 use self::words::Errands;
 
-/// The state machine of one node. It is serialised for its [`fingerprint`](Node::fingerprint) alone.
+/// The state machine of one node. It is serialized only to compute its
+/// [`fingerprint`](Node::fingerprint).
 #[derive(Serialize)]
 pub struct Node {
     config: Config,
@@ -79,30 +81,30 @@ pub struct Node {
     #[serde(serialize_with = "fingerprint::raft")]
     raft: RawNode<RaftLog>,
     writer: Writer,
-    /// Writes that were not answered, with what may only be said when they are durable.
+    /// Writes in flight, with the messages that may be sent only once they are durable.
     pending: VecDeque<Pending>,
-    /// Term and vote, as Raft had them written last.
+    /// The term and vote that Raft last asked to persist.
     hard: HardState,
     stall: Option<Stall>,
     is_asked_to_rejoin: bool,
     disks: Disks,
     stranger: Option<Stranger>,
-    /// What members said last of their logs, where a log had more than one founder.
+    /// The founder that each member last reported, if the log has had more than one.
     founders_heard: BTreeMap<NodeId, Option<DiskId>>,
-    /// Who said last to be another node than it is, and when.
+    /// The most recent identity mismatch, and when it occurred.
     impostor: Option<(String, Tick)>,
-    /// Why binlog does not get into the archive, if this node leads.
+    /// Why archiving is failing, if this node is the leader.
     archive_trouble: Option<String>,
     versions: Versions,
-    /// What the shell was told.
+    /// The accounts last sent to the shell.
     accounts_told: AllAccounts,
-    /// The commit index that the log on disk knows.
+    /// The commit index recorded in the log on disk.
     commit_noted: u64,
-    /// What a leader was told last to be in its log: the term, and the last entry.
+    /// The term and last index most recently acknowledged to a leader.
     acknowledged: (Term, Index),
     majority: Majority,
     pace: Pace,
-    /// Over how many ticks the time-outs of an election are spread.
+    /// Range of the randomized election timeout, in ticks.
     election_spread: usize,
     applied: Applied,
     ingest: Ingest,
@@ -125,18 +127,18 @@ pub struct Node {
     health: Health,
 }
 
-/// What the node knows of its disk.
+/// The state of the node's disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 struct Disk {
     full: bool,
-    /// Bytes that are left, as it said last.
+    /// Free space as last reported.
     free_bytes: Option<u64>,
     nearly_full: NearlyFull,
     damaged: Option<String>,
 }
 
 impl Node {
-    /// A node that goes on where the log on its disk ends.
+    /// Creates a node that resumes from the log recovered from its disk.
     pub fn new(config: Config, recovered: Recovered) -> Node {
         let commit_noted = recovered.commit.0;
         let applied = recovered.applied.clone();
@@ -191,9 +193,9 @@ impl Node {
         node
     }
 
-    /// Takes one input.
+    /// Processes one input.
     pub fn step(&mut self, input: Input) {
-        // Nothing follows from it, and each replica may say so for each commit.
+        // A replica's acknowledgement triggers nothing, and every replica may send one per commit.
         let only_noted = matches!(input, Input::Replica(ReplicaInput::Acknowledged { .. }));
         match input {
             Input::Tick => self.tick(),
@@ -215,12 +217,12 @@ impl Node {
         }
     }
 
-    /// The next thing to do; None until the next input.
+    /// Returns the next effect, or `None` if there are none until the next input.
     pub fn poll(&mut self) -> Option<Effect> {
         self.out.pop_front()
     }
 
-    /// The last entry that this node knows to be committed; it may not be applied yet.
+    /// Returns the commit index. The entry may not be applied yet.
     pub fn commit(&self) -> Index {
         Index(self.raft.raft.raft_log.committed)
     }
@@ -247,8 +249,8 @@ impl Node {
         self.health_tick();
     }
 
-    /// A node that cannot trust its disk takes no part in the cluster, not even by what it had to say
-    /// before it found out.
+    /// Whether the node has withdrawn from the cluster because its disk is corrupt. It does not
+    /// even send the messages it prepared before the corruption was detected.
     fn out_of_cluster(&self) -> bool {
         self.disk.damaged.is_some() && !planted(Bug::DamagedNodeVotes)
     }
@@ -276,7 +278,7 @@ impl Node {
         }
     }
 
-    /// Does all that can be done after an input.
+    /// Makes all possible progress after an input.
     fn drive(&mut self) {
         self.replicate();
         self.follow_source();

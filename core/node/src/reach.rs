@@ -1,15 +1,15 @@
-//! Who leads is who reaches the source.
+//! Transfers leadership to a voter that can reach the source.
 //!
 //! ```text
-//! leader   gets no connection to the source for a while   ──TryReach──> the other voters
-//! voter    asks the source what it says of itself         ──Reached───> leader
-//! leader   tries once more, and hands over to that voter if this fails, too
+//! leader   cannot connect to the source for a while   ──TryReach──> the other voters
+//! voter    queries the source successfully            ──Reached───> leader
+//! leader   retries once, and transfers leadership to that voter if it fails again
 //! ```
 //!
-//! While nobody reaches the source, as when it is being started again, the lead stays where it is.
+//! If no node can reach the source, for example while it restarts, leadership does not move.
 //!
-//! A leader that is far from the source asks the others how long the source takes to answer them, and hands
-//! over to one that is much nearer: every commit that is to be acknowledged takes that way.
+//! A leader with high latency to the source asks the other voters to measure theirs, and transfers
+//! leadership to one that is much closer, because every semi-sync commit pays that latency.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Epoch, NodeId, TICK_MS, Tick};
@@ -20,57 +20,59 @@ use super::Node;
 use super::port::{Effect, SourceEffect};
 use super::words::Word;
 
-/// The others are asked when there was no connection for so long, and again after the same time.
+/// The other voters are asked after this long without a connection, and again at the same interval.
 const LOST_MS: u64 = 1_000;
 
-/// A voter that reaches the source has said so in this time.
+/// A voter that can reach the source reports so within this time.
 const ANSWER_MS: u64 = 500;
 
-/// A voter that reached the source so lately is about to lead.
+/// A voter that reached the source this recently is about to become the leader.
 const REACHED_MS: u64 = 3_000;
 
-/// A source that takes so long to log in and answer a few questions is far.
+/// A source that takes at least this long for a login and a few queries has high latency.
 const FAR_MS: u64 = 60;
 
-/// So often one after the other it must be far, and then the others are asked no more often than that.
+/// Number of consecutive slow probes before the other voters are asked, and the minimum interval
+/// between such requests.
 const FAR_TIMES: u32 = 3;
 const FAR_AGAIN_MS: u64 = 60_000;
 
-/// Whoever needs so many times less is much nearer.
+/// Leadership moves to a voter only if its latency is lower by this factor.
 const NEARER: u64 = 3;
 
-/// No connection of a leader has this number.
+/// The epoch for a follower's probe. No leader's connection uses it.
 pub(super) const PROBE: Epoch = Epoch(0);
 
-/// What is known of the ways to the source.
+/// Reachability and latency of the source from this node and the other voters.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Reach {
-    /// When this node, which leads and gets no connection, asked the others first.
+    /// When this leader first asked the other voters after failing to connect.
     asked_first: Option<Tick>,
-    /// When it asked them last.
+    /// When it last asked them.
     asked: Tick,
-    /// When a voter said last that it reaches the source.
+    /// When a voter last reported that it can reach the source.
     reached: Option<Tick>,
-    /// A voter that reaches the source.
+    /// A voter that can reach the source.
     elsewhere: Option<NodeId>,
-    /// The leader that asked this node, whether it wants to know how far the source is, and when.
+    /// The leader that asked this node to probe, whether it wants the latency, and when it asked.
     asked_by: Option<(NodeId, bool, Tick)>,
-    /// How long the source took to answer this leader, and how often that was long.
+    /// This leader's latest latency to the source, and the number of consecutive slow probes.
     own_ms: u64,
     far_times: u32,
-    /// When the others were asked how far it is.
+    /// When the other voters were last asked to measure their latency.
     far_asked: Option<Tick>,
 }
 
 impl Node {
-    /// A connection to the source came to be, or none is wanted.
+    /// Clears the state after a connection to the source succeeded, or when none is needed.
     pub(super) fn source_reached(&mut self) {
         self.ingest.away = None;
         self.reach.asked_first = None;
         self.reach.elsewhere = None;
     }
 
-    /// No connection came to be.
+    /// Handles a failed connection attempt by transferring leadership, if another voter can reach
+    /// the source.
     pub(super) fn source_not_reached(&mut self) {
         if let Some(elsewhere) = self.reach.elsewhere.take()
             && self.raft.raft.lead_transferee.is_none()
@@ -80,7 +82,7 @@ impl Node {
         }
     }
 
-    /// Asks the other voters whether they reach the source.
+    /// Asks the other voters whether they can reach the source.
     pub(super) fn seek_way_to_source(&mut self) {
         let due = |at: Tick| at.after_ms(LOST_MS) <= self.now;
         let is_lost = self.ingest.away.is_some_and(due);
@@ -95,7 +97,7 @@ impl Node {
         self.say(&Word::TryReach, voters);
     }
 
-    /// Whether no voter gets a connection to the source, as far as they have said so.
+    /// Whether no voter has reported that it can reach the source, although they have had time to.
     pub(super) fn is_reached_by_nobody(&self) -> bool {
         let had_time = |asked: Tick| asked.after_ms(ANSWER_MS) <= self.now;
         let reached = self.reach.reached;
@@ -103,7 +105,7 @@ impl Node {
             && reached.is_none_or(|at| at.after_ms(REACHED_MS) <= self.now)
     }
 
-    /// The source took so long to answer this leader.
+    /// Records this leader's latency to the source.
     pub(super) fn source_answered_in(&mut self, ms: u64) {
         let reach = &mut self.reach;
         let is_far = ms >= FAR_MS;
@@ -120,7 +122,7 @@ impl Node {
         self.say(&Word::Measure, voters);
     }
 
-    /// The source took so long to answer another voter.
+    /// Handles another voter's report of its latency to the source.
     pub(super) fn source_answered_voter(&mut self, voter: NodeId, ms: u64) {
         let is_nearer = ms * NEARER < self.reach.own_ms && self.reach.far_times >= FAR_TIMES;
         let is_free = self.raft.raft.lead_transferee.is_none() && !self.does_without(voter);
@@ -129,7 +131,7 @@ impl Node {
         }
     }
 
-    /// The leader gets no connection to the source, or wants to know how far it is from here.
+    /// Probes the source for a leader that cannot connect to it or wants this node's latency.
     pub(super) fn try_reach(&mut self, leader: NodeId, measures: bool) {
         let source = self.applied.catalog.source.clone();
         if let Some(definition) = source.filter(|_| !self.is_leader()) {
@@ -140,7 +142,7 @@ impl Node {
         }
     }
 
-    /// The source answers this node, which does not lead.
+    /// Reports a successful probe to the leader.
     pub(super) fn probe_answered(&mut self) {
         match self.reach.asked_by.take() {
             Some((leader, false, _)) => self.say(&Word::Reached, [leader]),
@@ -152,7 +154,8 @@ impl Node {
         }
     }
 
-    /// A voter reaches the source. It may be there again for this node, too.
+    /// Handles a voter's report that it can reach the source. This node retries first, since the
+    /// source may be reachable again.
     pub(super) fn reached_by(&mut self, voter: NodeId) {
         if self.is_leader() && self.ingest.away.is_some() && self.members().is_voter(voter) {
             self.reach.reached = Some(self.now);

@@ -1,4 +1,4 @@
-//! Requests about the history of the source's tables.
+//! Handles admin requests for the schema history.
 
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;

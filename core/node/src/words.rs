@@ -1,14 +1,15 @@
-//! What nodes say to each other beside Raft: how they are, and what only the leader can do for an operator.
+//! Defines the control messages that nodes exchange outside Raft, such as health reports and admin
+//! requests forwarded to the leader.
 //!
 //! ```text
-//! each second     every node ──Report──> all others              health/
-//! asked of any    node 2     ──Ask─────> the leader              as if it had been asked itself
+//! every second    every node ──Report──> all others
+//! admin request   node 2     ──Ask─────> the leader    handled as if it had received the request itself
 //!                 node 2     <─Told───── the leader
 //! ```
 //!
-//! A word goes in the context of a message of which Raft knows nothing, also from a node that takes no part
-//! in the cluster since it cannot trust its disk. It may be lost: a question is answered in time all the
-//! same.
+//! A control message travels in the context of a message that Raft never sees. Even a node that has
+//! withdrawn from the cluster because its disk is corrupt sends them. They can be lost, in which
+//! case a forwarded request times out.
 
 use std::collections::BTreeMap;
 
@@ -28,89 +29,89 @@ use super::health::pulse::Pulse;
 use super::port::{AdminEffect, Effect};
 use super::raft::peer::{Envelope, NOTE};
 
-/// Tokens from here on stand for requests of other nodes. Those of a shell are below.
+/// Tokens from this value on identify forwarded requests. The shell's tokens are lower.
 const OF_OTHERS: u64 = 1 << 63;
 
-/// What a node says to another one.
+/// A control message between two nodes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Word {
-    /// How it is.
+    /// The sender's health report.
     Report(Box<Report>, Pulse),
-    /// An operator wants this of the leader.
+    /// An admin request forwarded to the leader.
     Ask {
-        /// For the answer.
+        /// Echoed in the response.
         number: u64,
-        /// What.
         request: ForLeader,
     },
-    /// The leader gets no connection to the source: does the other node?
+    /// The leader cannot connect to the source, and asks the receiver to try.
     TryReach,
-    /// Answer to `TryReach`: yes.
+    /// Reply to `TryReach`: the source is reachable.
     Reached,
-    /// The source is far from the leader: how long does it take to answer the other node?
+    /// The leader's latency to the source is high, and it asks the receiver to measure its own.
     Measure,
-    /// Answer to `Measure`, in milliseconds.
+    /// Reply to `Measure`, in milliseconds.
     Measured(u64),
-    /// Answer to `Ask`.
+    /// The result of a forwarded request.
     Told {
-        /// Of the question.
+        /// Copied from the request.
         number: u64,
-        /// Why it was not done; None: it is done.
+        /// The reason for the failure, or `None` on success.
         refused: Option<String>,
     },
-    /// It cannot read these entries.
+    /// The sender cannot read these entries, and requests repair copies.
     Want { first: Index, last: Index },
-    /// Answer to `Want`: all that it has of them.
+    /// Reply to `Want`: all the copies that the sender has.
     Spares { first: Index, spares: Vec<Spare> },
-    /// The leader hears nothing of a member, which it knows by this disk.
+    /// The leader cannot reach a member, which it knows by this disk ID.
     Missed {
         member: NodeId,
         disk: Option<DiskId>,
     },
-    /// Answer to `Missed`: that member's disk was replaced.
+    /// Reply to `Missed`: that member's disk was replaced.
     Emptied(NodeId),
 }
 
-/// What only the leader carries out.
+/// A request that only the leader can execute.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ForLeader {
-    /// Change the members.
+    /// Change the membership.
     ChangeMembers(Vec<MemberChange>),
-    /// Forget everything before this binlog file.
+    /// Purge everything before this binlog file.
     Purge(String),
-    /// Have another voter lead.
+    /// Transfer leadership to another voter.
     HandOver,
-    /// Forget the binlog files that were ended by then, in seconds since 1970.
+    /// Purge the binlog files that were closed by this time, in Unix seconds.
     PurgeBefore(u64),
-    /// Have this server, or the best one, take the source's place.
+    /// Switch over to this server, or to the best candidate.
     SwitchSource(Option<Server>),
 }
 
-/// Requests that operators made of other nodes, and that this one carries out.
+/// Admin requests that other nodes have forwarded to this one.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Errands {
     last: u64,
-    /// By token: who asked, and by which number.
+    /// The requesting node and its request number, by token.
     waiting: BTreeMap<u64, (NodeId, u64)>,
-    /// The last one of each member: a message may come twice.
+    /// The last request number from each member, to detect duplicate messages.
     heard: BTreeMap<NodeId, u64>,
 }
 
 impl Errands {
-    /// How many there are.
+    /// Returns the number of pending requests.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 }
 
 impl Envelope {
-    /// Whether it carries a word of one node to another, and nothing for Raft.
+    /// Whether the envelope carries a control message instead of a Raft message.
     pub fn is_word(&self) -> bool {
         self.message.msg_type == NOTE && !self.message.context.is_empty()
     }
 }
 
-/// What a node that cannot open its log says to the others, again and again: it is damaged.
+/// Builds the health reports that a node repeatedly sends when it cannot open its log, to report
+/// the corruption.
 pub fn of_damaged(node: NodeId, text: &str, to: impl Iterator<Item = NodeId>) -> Vec<Envelope> {
     let word = Word::Report(Box::new(Report::of_damaged(node, text)), Pulse::default());
     let context = Bytes::from(postcard::to_stdvec(&word).expect("a word can be encoded"));
@@ -131,7 +132,7 @@ pub fn of_damaged(node: NodeId, text: &str, to: impl Iterator<Item = NodeId>) ->
     each.collect()
 }
 
-/// A message that carries this beside Raft.
+/// Builds a message that carries `context` and is not passed to Raft.
 fn message(from: NodeId, to: NodeId, context: &Bytes) -> Message {
     Message {
         msg_type: NOTE,
@@ -143,7 +144,7 @@ fn message(from: NodeId, to: NodeId, context: &Bytes) -> Message {
 }
 
 impl Node {
-    /// Says this to these nodes.
+    /// Sends a control message to these nodes.
     pub(super) fn say(&mut self, word: &Word, to: impl IntoIterator<Item = NodeId>) {
         let context = postcard::to_stdvec(word).expect("a word can be encoded");
         let context = Bytes::from(context);
@@ -153,7 +154,8 @@ impl Node {
         }
     }
 
-    /// Hears what another node says. What cannot be read is of a later program, or of nobody.
+    /// Handles a control message. One that cannot be decoded is from a newer binary or is garbage,
+    /// and is ignored.
     pub(super) fn hear_word(&mut self, envelope: &Envelope) {
         if self.is_apart(envelope) {
             return;
@@ -189,7 +191,8 @@ impl Node {
                 | Word::Measure
                 | Word::Measured(_),
             ) => {}
-            // A leader that was removed says that this is done.
+            // Accepted from non-members, because a leader that removed itself still reports the
+            // result.
             Ok(Word::Told { number, refused }) => {
                 if let Some(token) = self.take_request(self.config.id.0, number) {
                     self.answer(token, refused);
@@ -199,7 +202,7 @@ impl Node {
         }
     }
 
-    /// Carries out a request, or has the leader do so.
+    /// Executes a leader-only request, or forwards it to the leader.
     pub(super) fn for_leader(&mut self, token: u64, request: ForLeader) {
         let leader = NodeId(self.raft.raft.leader_id);
         let is_other = leader != self.config.id && self.members().get(leader).is_some();
@@ -215,7 +218,7 @@ impl Node {
         self.say(&Word::Ask { number, request }, [leader]);
     }
 
-    /// Carries out what an operator of another node wants.
+    /// Executes an admin request forwarded by another node.
     fn asked_by(&mut self, from: NodeId, number: u64, request: ForLeader) {
         let members: Vec<NodeId> = self.members().iter().map(|member| member.id).collect();
         let errands = &mut self.errands;
@@ -233,7 +236,7 @@ impl Node {
         self.lead_request(token, request);
     }
 
-    /// Answers an operator, here or at the node that passed the request on.
+    /// Answers an admin request, locally or through the node that forwarded it.
     pub(super) fn answer(&mut self, token: u64, refused: Option<String>) {
         if let Some((node, number)) = self.errands.waiting.remove(&token) {
             return self.say(&Word::Told { number, refused }, [node]);

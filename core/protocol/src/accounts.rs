@@ -1,5 +1,6 @@
-//! Accounts that the log has: who may log in on the port for clients, on every node alike. Of a password
-//! there is only what MySQL itself would keep, so that an account can be copied from there.
+//! Defines the MySQL accounts that are replicated through the Raft log, so that every node accepts
+//! the same logins. Passwords are stored only as MySQL's own hashes, so that accounts can be copied
+//! from a MySQL server.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,29 +11,29 @@ use serde::{Deserialize, Serialize};
 use crate::auth::crypt::{self, SALT_LEN};
 use crate::auth::{Password, Plugin, Verifier};
 
-/// Accounts at once.
+/// Maximum number of accounts.
 const ACCOUNTS_MAX: usize = 1000;
 
-/// What an account may do.
+/// The privileges of an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rights {
     /// Read the binlog: REPLICATION SLAVE.
     pub replicate: bool,
-    /// See how the store and its source are: REPLICATION CLIENT.
+    /// View the status of kingbus and its source: REPLICATION CLIENT.
     pub monitor: bool,
-    /// Purge, pause, name the source, and make accounts.
+    /// Purge, pause, configure the source, and manage accounts.
     pub admin: bool,
 }
 
 impl Rights {
-    /// What replicas need, and what they may see on the way.
+    /// The privileges of a replication account.
     pub const OF_REPLICA: Rights = Rights {
         replicate: true,
         monitor: true,
         admin: false,
     };
 
-    /// All of them.
+    /// All privileges.
     pub const ALL: Rights = Rights {
         replicate: true,
         monitor: true,
@@ -50,22 +51,22 @@ impl Rights {
     }
 }
 
-/// What the connection of an account must have.
+/// The REQUIRE clause of an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Requires {
-    /// Nothing.
+    /// No requirement.
     #[default]
     Nothing,
-    /// Encryption.
+    /// TLS.
     Tls,
-    /// Encryption, and a certificate of the client's.
+    /// TLS with a client certificate.
     Certificate,
 }
 
-/// What is kept of a password.
+/// A password hash.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// How the client shows that it knows the password.
+    /// The authentication plugin.
     pub plugin: Plugin,
     /// The `authentication_string` of MySQL.
     pub text: String,
@@ -78,7 +79,7 @@ impl fmt::Debug for Kept {
 }
 
 impl Kept {
-    /// Of this password; the salt is random.
+    /// Hashes a password with a random salt.
     pub fn of(plugin: Plugin, password: &Password, salt: [u8; SALT_LEN]) -> Kept {
         let text = match plugin {
             Plugin::CachingSha2 => crypt::make(password.as_bytes(), salt),
@@ -87,7 +88,7 @@ impl Kept {
         Kept { plugin, text }
     }
 
-    /// What another server kept. Error: what is wrong with it.
+    /// Validates and wraps a hash copied from another server.
     pub fn copied(plugin: Plugin, text: String) -> Result<Kept, String> {
         match plugin {
             Plugin::CachingSha2 => crypt::check(&text)?,
@@ -100,7 +101,7 @@ impl Kept {
         Ok(Kept { plugin, text })
     }
 
-    /// Whether this is the password.
+    /// Whether the password matches this hash.
     pub fn is(&self, password: &Password) -> bool {
         match self.plugin {
             Plugin::CachingSha2 => crypt::is(&self.text, password.as_bytes()),
@@ -112,60 +113,60 @@ impl Kept {
 /// An account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// Its password.
+    /// The current password.
     pub password: Kept,
-    /// The one before, while clients are told the new one.
+    /// The retained password, still valid while clients move to the new one.
     pub password_before: Option<Kept>,
-    /// What it may do.
+    /// The account's privileges.
     pub rights: Rights,
-    /// What its connections must have.
+    /// The account's TLS requirement.
     pub requires: Requires,
 }
 
-/// All of them, by name. Shared: each connection looks at them.
+/// All accounts by name, shared between connections.
 pub type AllAccounts = Arc<BTreeMap<String, Account>>;
 
-/// A change of one account.
+/// A change to one account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountChange {
-    /// Its name.
+    /// The account name.
     pub name: String,
-    /// What becomes of it.
+    /// The operation.
     pub what: What,
 }
 
-/// What becomes of an account.
+/// An operation on an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum What {
-    /// It is made.
+    /// CREATE USER.
     Create {
         /// The account.
         account: Account,
-        /// If it is there already, it stays as it is, and that is no error.
+        /// IF NOT EXISTS: leave an existing account unchanged and succeed.
         unless_there: bool,
     },
-    /// Some of it changes.
+    /// ALTER USER.
     Alter {
-        /// Another password, and whether the present one goes on to count.
+        /// The new password, and whether the current one is retained.
         password: Option<(Kept, bool)>,
-        /// Whether only one password counts from now on.
+        /// Whether to discard the retained password.
         discard_old: bool,
-        /// What its connections must have.
+        /// The new TLS requirement.
         requires: Option<Requires>,
     },
-    /// It may do this, too.
+    /// Adds these privileges.
     Grant(Rights),
-    /// It may not do this any more.
+    /// Removes these privileges.
     Revoke(Rights),
-    /// It is gone.
+    /// DROP USER.
     Drop {
-        /// If there is none, that is no error.
+        /// IF EXISTS: succeed if there is no such account.
         if_there: bool,
     },
 }
 
 impl What {
-    /// MySQL's word for it, in its text of an error.
+    /// Returns the statement name for MySQL's error message.
     pub fn statement(&self) -> &'static str {
         match self {
             What::Create { .. } => "CREATE USER",
@@ -177,17 +178,17 @@ impl What {
     }
 }
 
-/// The accounts of the log.
+/// The replicated account state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accounts {
-    /// They.
+    /// The accounts by name.
     pub all: AllAccounts,
-    /// The last change that could not be made: the node that was asked, and the request there.
+    /// The last change that failed: the requesting node and its request number.
     pub failed: Option<(u64, u64)>,
 }
 
 impl Accounts {
-    /// Makes a change, or notes that it could not be made.
+    /// Applies a change, or records that it failed.
     pub fn change(&mut self, by: u64, number: u64, change: &AccountChange) {
         let mut all = (*self.all).clone();
         if !changed(&mut all, change) {
@@ -198,7 +199,7 @@ impl Accounts {
     }
 }
 
-/// Whether the change could be made.
+/// Applies a change and returns whether it succeeded.
 fn changed(all: &mut BTreeMap<String, Account>, change: &AccountChange) -> bool {
     let count = all.len();
     let account = all.get_mut(&change.name);
@@ -225,7 +226,7 @@ fn changed(all: &mut BTreeMap<String, Account>, change: &AccountChange) -> bool 
         ) => {
             if let Some((password, retain)) = password {
                 let before = std::mem::replace(&mut account.password, password.clone());
-                // Without RETAIN, one that was retained earlier stays, as in MySQL.
+                // Without RETAIN, a previously retained password stays valid, as in MySQL.
                 if *retain {
                     account.password_before = Some(before);
                 }

@@ -1,5 +1,4 @@
-//! Whether the connection to a source is encrypted, and whom that has to convince. The modes are those of
-//! MySQL's clients.
+//! Defines the TLS settings of the connection to a source. The modes are those of MySQL's clients.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,19 +6,19 @@ use std::str::FromStr;
 use kingbus_base::sealed::Sealed;
 use serde::{Deserialize, Serialize};
 
-/// What is asked of the connection.
+/// The TLS requirement of the connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SslMode {
-    /// It is not encrypted.
+    /// Never use TLS.
     Disabled,
-    /// It is encrypted where the source can.
+    /// Use TLS if the source supports it.
     #[default]
     Preferred,
-    /// It is encrypted, or there is none.
+    /// Require TLS.
     Required,
-    /// The source's certificate was made by a given authority.
+    /// Also verify the source's certificate against a given CA.
     VerifyCa,
-    /// The certificate is for the source's name, too.
+    /// Also verify that the certificate matches the source's host name.
     VerifyIdentity,
 }
 
@@ -52,35 +51,35 @@ impl FromStr for SslMode {
     }
 }
 
-/// By which key a password is encrypted where the connection is not.
+/// The RSA key that encrypts the password on a connection without TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PublicKey {
-    /// None: the password is not told.
+    /// No key: the password is not sent.
     #[default]
     None,
-    /// The one that the other side sends. Whoever answers in the source's place gets the password.
+    /// The key that the server sends. Anyone impersonating the source gets the password.
     Fetched,
-    /// This one, a PEM text.
+    /// This key, as PEM.
     Given(String),
 }
 
-/// How the connection to a source is encrypted. Certificates are PEM texts.
+/// The TLS settings of the connection to a source. Certificates are PEM.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Encryption {
-    /// What is asked of it.
+    /// The TLS requirement.
     pub mode: SslMode,
-    /// The authorities that the source's certificate may come from.
+    /// The CAs that may sign the source's certificate.
     pub ca: Option<String>,
-    /// What this side shows: a certificate, and those that vouch for it.
+    /// The client certificate and its chain.
     pub certificate: Option<String>,
     /// The certificate's private key.
     pub key: Option<Sealed>,
-    /// Of the source.
+    /// The source's RSA public key.
     pub public_key: PublicKey,
 }
 
 impl Encryption {
-    /// As version 0.1 has it.
+    /// Returns the settings that version 0.1 used.
     pub fn of_first() -> Encryption {
         Encryption {
             public_key: PublicKey::Fetched,
@@ -88,8 +87,8 @@ impl Encryption {
         }
     }
 
-    /// From settings that may be left out: with an authority, the source has to show a certificate of it.
-    /// Error: the setting, and what is wrong with it.
+    /// Builds the settings from optional values. If a CA is given, the mode defaults to
+    /// `verify_ca`. The error has the name of the invalid setting and the problem.
     pub fn of_settings(
         mode: Option<&str>,
         ca: Option<String>,

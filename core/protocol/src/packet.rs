@@ -1,19 +1,20 @@
-//! MySQL's packets: three bytes of length, a sequence number, the payload. A payload of 2^24 - 1
-//! bytes or more goes in several packets, of which the last is shorter than that (and may be empty).
+//! Encodes and decodes MySQL packets: a three-byte length, a sequence number and the payload. A
+//! payload of 2^24 - 1 bytes or more is split into several packets, the last of which is shorter
+//! than that and may be empty.
 
 use bytes::{Bytes, BytesMut};
 
-/// Longest text of an error; MySQL cuts its own there too (`MYSQL_ERRMSG_SIZE` - 1).
+/// Longest error message; MySQL truncates at the same length (`MYSQL_ERRMSG_SIZE` - 1).
 pub const ERROR_TEXT_BYTES_MAX: usize = 511;
 
 /// Length of a packet's header.
 pub const HEADER_LEN: usize = 4;
 
-/// Most bytes in one packet; a packet of this length is followed by another of the same payload.
+/// Maximum bytes in one packet. A packet of this length is followed by another of the same payload.
 pub const PACKET_BYTES_MAX: usize = 0xff_ffff;
 
-/// Appends `payload` to `out`, in as many packets as it takes. `seq` is the number of the first one;
-/// it counts on with each packet, and wraps.
+/// Appends `payload` to `out` in as many packets as needed. `seq` is the first sequence number; it
+/// is incremented for each packet, and wraps.
 pub fn write_packet(out: &mut Vec<u8>, seq: &mut u8, payload: &[u8]) {
     let mut rest = payload;
     loop {
@@ -28,7 +29,7 @@ pub fn write_packet(out: &mut Vec<u8>, seq: &mut u8, payload: &[u8]) {
     }
 }
 
-/// The header of a packet of `len` bytes.
+/// Encodes the header of a packet of `len` bytes.
 pub fn header(len: usize, seq: u8) -> [u8; HEADER_LEN] {
     assert!(
         len <= PACKET_BYTES_MAX,
@@ -38,7 +39,7 @@ pub fn header(len: usize, seq: u8) -> [u8; HEADER_LEN] {
     [a, b, c, seq]
 }
 
-/// Length and sequence number from a packet's header; None when `input` is shorter than one.
+/// Parses the length and sequence number; None if `input` is shorter than a header.
 pub fn parse_header(input: &[u8]) -> Option<(usize, u8)> {
     let &[a, b, c, seq] = input.first_chunk::<HEADER_LEN>()?;
     Some((u32::from_le_bytes([a, b, c, 0]) as usize, seq))
@@ -47,21 +48,20 @@ pub fn parse_header(input: &[u8]) -> Option<(usize, u8)> {
 /// A whole payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Payload {
-    /// Sequence number of its last packet; an answer goes on with the next.
+    /// Sequence number of its last packet; a response continues with the next.
     pub seq: u8,
-    /// Its bytes.
     pub bytes: Bytes,
 }
 
-/// The stream is not one of packets, or not one that is accepted here; it cannot be read any further.
+/// An invalid or unacceptable packet stream. The error is fatal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PacketError {
-    /// A payload is longer than this side takes.
+    /// A payload exceeds the limit.
     TooLong {
-        /// Most bytes that are taken.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The packets of one payload are not numbered one after the other.
+    /// The packets of one payload are not numbered consecutively.
     Sequence,
 }
 
@@ -76,22 +76,23 @@ impl std::fmt::Display for PacketError {
 
 impl std::error::Error for PacketError {}
 
-/// Puts packets together to whole payloads of bounded length: for all but the stream of events.
+/// Reassembles packets into payloads of bounded length. Used for everything except the event
+/// stream.
 #[derive(Debug)]
 pub struct Inbound {
     limit: usize,
-    /// The packets so far of a payload that has several, and the number of the last one.
+    /// The received part of a multi-packet payload, and the last sequence number.
     begun: Option<(BytesMut, u8)>,
 }
 
 impl Inbound {
-    /// Takes payloads of at most `limit` bytes.
+    /// Accepts payloads of at most `limit` bytes.
     pub fn new(limit: usize) -> Inbound {
         Inbound { limit, begun: None }
     }
 
-    /// The next payload, taken off the front of `input`; None when it is not all there. Nothing is
-    /// allocated for a payload before its length is known to be within the limit.
+    /// Consumes the next payload from `input`; None if it is incomplete. Allocates nothing until
+    /// the length is known to be within the limit.
     pub fn feed(&mut self, input: &mut BytesMut) -> Option<Result<Payload, PacketError>> {
         loop {
             let (len, seq) = parse_header(input)?;

@@ -1,24 +1,24 @@
-//! Texts of any character set, turned into UTF-8.
+//! Converts strings from any MySQL character set to UTF-8.
 
 use encoding_rs::Encoding;
 use kingbus_binlog::event::collation;
 
 use super::text::{put_base64_digits, put_escaped};
 
-/// MySQL's character sets of one byte: a name, and for each byte four hexadecimal digits of what MySQL 9.7
-/// converts it to; `----` where that is nothing.
+/// MySQL's single-byte character sets: a name, then for each byte the four hex digits of the code
+/// point that MySQL 9.7 converts it to, or `----` if unmapped.
 const SINGLE_BYTES: &str = include_str!("charsets.txt");
 
-/// How the texts of a column are written.
+/// The encoding of a column's strings.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Charset {
-    /// They are no texts.
+    /// Binary data, not text.
     Binary,
     /// UTF-8, or ASCII.
     Utf8,
     /// UTF-32, most significant byte first.
     Utf32,
-    /// A character set that many programs know.
+    /// An encoding that `encoding_rs` supports.
     Known(&'static Encoding),
     /// A line of [`SINGLE_BYTES`].
     Table(&'static str, &'static str),
@@ -26,13 +26,13 @@ pub(super) enum Charset {
 }
 
 impl Charset {
-    /// That of a collation, by its number.
+    /// Returns the character set of a collation ID.
     pub(super) fn of_collation(number: u64) -> Charset {
         let found = u32::try_from(number).ok().and_then(collation);
         Charset::named(found.map_or("", |(name, _)| name))
     }
 
-    /// By MySQL's name for it.
+    /// Looks up a character set by its MySQL name.
     pub(super) fn named(name: &str) -> Charset {
         let mut tables = SINGLE_BYTES.lines().filter_map(|line| line.split_once(' '));
         if let Some((name, table)) = tables.find(|(known, _)| *known == name) {
@@ -42,7 +42,7 @@ impl Charset {
             "binary" => return Charset::Binary,
             "ascii" | "utf8" | "utf8mb3" | "utf8mb4" => return Charset::Utf8,
             "utf32" => return Charset::Utf32,
-            // What MySQL calls so is that of Windows.
+            // MySQL's latin1 is Windows-1252.
             "latin1" => encoding_rs::WINDOWS_1252,
             "sjis" | "cp932" => encoding_rs::SHIFT_JIS,
             "ujis" | "eucjpms" => encoding_rs::EUC_JP,
@@ -56,7 +56,7 @@ impl Charset {
         })
     }
 
-    /// What a reader is told of a value that is written as base64.
+    /// Returns the encoding name that is reported for a base64 value.
     pub(super) fn name(self) -> &'static str {
         match self {
             Charset::Binary => "binary",
@@ -68,7 +68,8 @@ impl Charset {
         }
     }
 
-    /// Appends a text without quotes. False: it is none in this character set, and stands there as base64.
+    /// Appends a string without quotes. Returns false if it is invalid in this character set and
+    /// was written as base64.
     pub(super) fn put(self, out: &mut Vec<u8>, bytes: &[u8]) -> bool {
         let text = match self {
             Charset::Utf8 => std::str::from_utf8(bytes).ok().map(Into::into),
@@ -88,7 +89,7 @@ impl Charset {
         text.is_some()
     }
 
-    /// A text that a server told of a column, such as a value of an ENUM.
+    /// Decodes a string from column metadata, such as an ENUM value.
     pub(super) fn text(self, bytes: &[u8]) -> String {
         match self {
             Charset::Utf32 => utf32(bytes).unwrap_or_default(),

@@ -1,11 +1,12 @@
-//! DECIMAL as rows and binary JSON have it: groups of nine digits, most significant first.
+//! Decodes DECIMAL as stored in rows and binary JSON: groups of nine digits, most significant
+//! first.
 
 use super::text::put_digits;
 
-/// Bytes that so many digits of a group take.
+/// Size in bytes of a group, by its number of digits.
 const BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
-/// Digits in all, and of them behind the point.
+/// The precision and scale of a DECIMAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
     pub(super) precision: u8,
@@ -17,18 +18,19 @@ impl Shape {
         usize::from(self.precision.saturating_sub(self.scale))
     }
 
-    /// Length of such a number in bytes.
+    /// Returns the stored length in bytes.
     pub(super) fn len(self) -> usize {
         let bytes = |digits: usize| digits / 9 * 4 + BYTES[digits % 9];
         bytes(self.whole()) + bytes(usize::from(self.scale))
     }
 }
 
-/// Appends the number with all digits behind the point, without quotes. None: there are fewer bytes.
+/// Appends the number with all fractional digits, without quotes. Returns None if `bytes` is too
+/// short.
 pub(super) fn put_decimal(out: &mut Vec<u8>, shape: Shape, bytes: &[u8]) -> Option<()> {
     let bytes = bytes.get(..shape.len())?;
     let (first, _) = bytes.split_first()?;
-    // The top bit is set where the number is not negative; a negative one has all bits turned over.
+    // The top bit is set for non-negative numbers; negative numbers have all bits inverted.
     let mask = if first & 0x80 == 0 { 0xff } else { 0 };
     let mut at = 0;
     let mut group = |digits: usize| {

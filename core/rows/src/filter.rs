@@ -1,25 +1,25 @@
-//! Which tables somebody wants: `shop.*,!shop.log` is all of `shop` but `log`.
+//! Filters tables by pattern: `shop.*,!shop.log` selects all of `shop` except `log`.
 
 use std::fmt;
 
-/// Patterns at most.
+/// Maximum number of patterns.
 const PATTERNS_MAX: usize = 256;
 
-/// What a table must match.
+/// Include and exclude patterns for tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     wanted: Vec<Pattern>,
     unwanted: Vec<Pattern>,
 }
 
-/// A database and a table; in both, `*` stands for any text.
+/// A database and a table pattern; `*` matches any text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Pattern {
     database: String,
     table: String,
 }
 
-/// A pattern that names no table, and what is wrong with it.
+/// The error for an invalid table pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrongPattern(String);
 
@@ -62,7 +62,7 @@ impl std::str::FromStr for Filter {
 }
 
 impl Filter {
-    /// Whether a table is wanted.
+    /// Whether a table passes the filter.
     pub fn wants(&self, database: &str, table: &str) -> bool {
         let is = |pattern: &Pattern| {
             matches(&pattern.database, database) && matches(&pattern.table, table)
@@ -70,14 +70,15 @@ impl Filter {
         (self.wanted.is_empty() || self.wanted.iter().any(is)) && !self.unwanted.iter().any(is)
     }
 
-    /// Whether a table of this database may be wanted.
+    /// Whether any table of this database can pass the filter.
     pub fn wants_some_of(&self, database: &str) -> bool {
         let is = |pattern: &Pattern| matches(&pattern.database, database);
         let none = |pattern: &Pattern| is(pattern) && pattern.table == "*";
         (self.wanted.is_empty() || self.wanted.iter().any(is)) && !self.unwanted.iter().any(none)
     }
 
-    /// A table or a database that is asked for by its name, and of which `rights` allow nothing.
+    /// Returns a table or database that this filter names explicitly but `rights` excludes
+    /// entirely.
     pub fn outside_of(&self, rights: &Filter) -> Option<String> {
         let is_outside = |Pattern { database, table }: &&Pattern| match (
             database.contains('*'),
@@ -91,13 +92,13 @@ impl Filter {
         Some(format!("{}.{}", pattern.database, pattern.table))
     }
 
-    /// Whether everything is wanted.
+    /// Whether the filter is empty, so that every table passes.
     pub fn is_all(&self) -> bool {
         self.wanted.is_empty() && self.unwanted.is_empty()
     }
 }
 
-/// Whether a text fits a pattern in which `*` stands for any text.
+/// Whether `text` matches a pattern in which `*` matches any text.
 fn matches(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else {
         return pattern == text;

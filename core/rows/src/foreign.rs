@@ -1,6 +1,6 @@
-//! Values that Debezium and Maxwell write in another way than we do. They are made from our text, so that
-//! each stored form has one decoder. Debezium's are those of its defaults, with
-//! `decimal.handling.mode=string`: a line has no schema that could name a scale.
+//! Converts values to the representations of Debezium and Maxwell. They are derived from kingbus's
+//! own text, so that each stored format has one decoder. Debezium's follow its defaults, with
+//! `decimal.handling.mode=string` because a line has no schema to carry the scale.
 
 use super::geometry;
 use super::line::Format;
@@ -9,7 +9,7 @@ use super::text::{put_base64, put_signed, put_text};
 
 const DAY_US: i64 = 86_400_000_000;
 
-/// Replaces our text of a value, which is `out[from..]`. None: the value is malformed.
+/// Converts the value in `out[from..]` in place. Returns None if it is malformed.
 pub(super) fn convert(
     format: Format,
     out: &mut Vec<u8>,
@@ -89,7 +89,8 @@ fn maxwell(out: &mut Vec<u8>, from: usize, column: &Column, bytes: &[u8]) -> Opt
     Some(())
 }
 
-/// A date with or without a time becomes units of so many microseconds; null if its month or day is zero.
+/// Converts a date or datetime to units of `unit_us` microseconds since 1970; null if its month or
+/// day is zero.
 fn since_1970(out: &mut Vec<u8>, from: usize, unit_us: i64) {
     let ([year, month, day, hour, minute, second], micros) = take_numbers(out, from);
     if month == 0 || day == 0 {
@@ -103,7 +104,8 @@ fn since_1970(out: &mut Vec<u8>, from: usize, unit_us: i64) {
     put_signed(out, us.div_euclid(unit_us));
 }
 
-/// Takes a date or a time off the end: its numbers, and its fraction in microseconds.
+/// Removes a date or time from the end of `out`, and returns its components and its fraction in
+/// microseconds.
 fn take_numbers(out: &mut Vec<u8>, from: usize) -> ([i64; 6], i64) {
     let number = |digits: &[u8]| {
         digits

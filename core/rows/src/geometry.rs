@@ -1,13 +1,13 @@
-//! Geometries. MySQL stores four bytes of SRID, and then well-known binary with the low byte first.
+//! Decodes geometry values, which MySQL stores as a four-byte SRID followed by little-endian WKB.
 
 use kingbus_base::reader::Reader;
 
 use super::text::{put_base64, put_name, put_number, put_real};
 
-/// Collections in collections at most.
+/// Maximum nesting of collections.
 const DEPTH_MAX: u32 = 64;
 
-/// By their numbers, from 1.
+/// Geometry types by WKB code, starting at 1.
 const KINDS: [&str; 7] = [
     "POINT",
     "LINESTRING",
@@ -18,7 +18,7 @@ const KINDS: [&str; 7] = [
     "GEOMETRYCOLLECTION",
 ];
 
-/// `{"wkb":..,"srid":..}`; for a column of points with `x` and `y`.
+/// Appends `{"wkb":..,"srid":..}`, with `x` and `y` for a POINT column.
 pub(super) fn put_parts(out: &mut Vec<u8>, bytes: &[u8], is_point: bool) -> Option<()> {
     let mut r = Reader::new(bytes);
     let srid = r.u32()?;
@@ -39,7 +39,7 @@ pub(super) fn put_parts(out: &mut Vec<u8>, bytes: &[u8], is_point: bool) -> Opti
     Some(())
 }
 
-/// A string such as `"LINESTRING (0 0, 1 1)"`.
+/// Appends a WKT string such as `"LINESTRING (0 0, 1 1)"`.
 pub(super) fn put_well_known_text(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
     out.push(b'"');
     shape(out, &mut Reader::new(bytes.get(4..)?), true, DEPTH_MAX)?;

@@ -1,4 +1,4 @@
-//! The images of rows: which values there are, and where.
+//! Splits the row images of a rows event into column values.
 
 use kingbus_base::reader::Reader;
 use kingbus_binlog::event::kind;
@@ -12,13 +12,13 @@ pub(super) enum Cell<'a> {
     /// The image does not have the column.
     Absent,
     Null,
-    /// As it is stored.
+    /// The value in its stored format.
     Value(&'a [u8]),
-    /// A JSON document, by what has changed in it.
+    /// A partial update of a JSON document.
     Patched(Patches<'a>),
 }
 
-/// What happened to rows.
+/// The kind of row change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Insert,
@@ -30,14 +30,14 @@ enum Operation {
 #[derive(Debug)]
 pub(super) struct Rows<'a> {
     operation: Operation,
-    /// The columns that there are before and after, a bit for each.
+    /// Column bitmaps of the before and after images.
     columns: [&'a [u8]; 2],
-    /// Whether documents can be there by their changes.
+    /// Whether JSON columns may hold partial updates.
     partial: bool,
     rest: Reader<'a>,
 }
 
-/// The number of the table, in an event's body.
+/// Returns the table ID in an event's body.
 pub(super) fn table_id(body: &[u8]) -> Option<u64> {
     Reader::new(body).u48()
 }
@@ -48,7 +48,8 @@ pub(super) fn ends_statement(body: &[u8]) -> bool {
 }
 
 impl<'a> Rows<'a> {
-    /// Reads the head of an event of this kind. None: it ends too early, or does not fit the table.
+    /// Parses the header of a rows event of this kind. Returns None if it is truncated or does not
+    /// match the table.
     pub(super) fn parse(of: u8, body: &'a [u8], table: &Table) -> Option<Rows<'a>> {
         let (operation, has_extra) = match of {
             kind::WRITE_ROWS_V1 => (Operation::Insert, false),
@@ -88,8 +89,8 @@ impl<'a> Rows<'a> {
         self.rest.is_empty()
     }
 
-    /// Reads the next row: what was before into `before`, and what is now into `after`, as far as there is
-    /// either. None: it is cut, or does not fit the table.
+    /// Reads the next row's images into `before` and `after`, leaving an absent one empty. Returns
+    /// None if the row is truncated or does not match the table.
     pub(super) fn next(
         &mut self,
         table: &Table,
@@ -105,7 +106,7 @@ impl<'a> Rows<'a> {
         if self.operation != Operation::Delete {
             self.image(1, table, after)?;
         }
-        // Else it would never end.
+        // A row must consume input, or the caller would loop forever.
         (self.rest.len() < rest.len()).then_some(())
     }
 
@@ -113,7 +114,7 @@ impl<'a> Rows<'a> {
         let r = &mut self.rest;
         cells.reserve(table.columns.len());
         let patched = match self.partial && which == 1 {
-            // An option says whether a bit for each document follows.
+            // The value options say whether a bitmap of the JSON columns follows.
             true if r.lenenc()? & 1 != 0 => r.bytes(table.documents().div_ceil(8))?,
             _ => &[],
         };

@@ -1,7 +1,8 @@
-//! Documents of JSON columns: from MySQL's binary form to text (`json_binary.h`).
+//! Converts JSON documents from MySQL's binary format (`json_binary.h`) to text.
 //!
-//! Objects and arrays have the places of their members, from their own beginning. In a small one these take
-//! two bytes each, in a large one four; short values stand where their place would.
+//! Objects and arrays store the offsets of their members, relative to their own start. An offset
+//! takes two bytes in a small container and four in a large one; short values are inlined instead
+//! of an offset.
 
 use std::io::Write;
 
@@ -11,10 +12,10 @@ use super::decimal::{Shape, put_decimal};
 use super::text::{put_base64_digits, put_escaped, put_real, put_signed, put_text, put_unsigned};
 use super::time::{JsonTime, put_json_time};
 
-/// Deeper documents MySQL does not take.
+/// MySQL's nesting limit.
 const DEPTH_MAX: usize = 100;
 
-/// What a value is.
+/// Type tags of values.
 mod tag {
     pub(super) const SMALL_OBJECT: u8 = 0;
     pub(super) const LARGE_OBJECT: u8 = 1;
@@ -32,7 +33,7 @@ mod tag {
     pub(super) const OPAQUE: u8 = 15;
 }
 
-/// Types of columns, in values that JSON has no type for.
+/// Column types of opaque values, which have no JSON type.
 mod opaque {
     pub(super) const TIMESTAMP: u8 = 7;
     pub(super) const DATE: u8 = 10;
@@ -41,7 +42,7 @@ mod opaque {
     pub(super) const NEWDECIMAL: u8 = 246;
 }
 
-/// A document whose members can be changed. Values without members are kept as text.
+/// A mutable document tree. Scalars are kept as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Document {
     Object(Vec<(String, Document)>),
@@ -50,10 +51,10 @@ pub(super) enum Document {
 }
 
 impl Document {
-    /// Reads the binary form. None: it is malformed.
+    /// Parses the binary format. Returns None if it is malformed.
     pub(super) fn parse(bytes: &[u8]) -> Option<Document> {
         match bytes.split_first() {
-            // What a column without a value got that may have none.
+            // The implicit default of a NOT NULL column.
             None => Some(Document::Scalar(b"null".to_vec())),
             Some((tag, value)) => parse(*tag, value, 0),
         }
@@ -111,7 +112,7 @@ fn parse(tag: u8, value: &[u8], depth: usize) -> Option<Document> {
     let mut r = Reader::new(value);
     let (count, size) = (place(&mut r)?, place(&mut r)?);
     let value = value.get(..size)?;
-    // Each member has at least a tag and a place.
+    // Each member has at least a tag and an offset.
     if count > value.len() {
         return None;
     }
@@ -171,7 +172,7 @@ fn put_scalar(out: &mut Vec<u8>, tag: u8, value: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// As any double, but with a point: `1.0` is no integer.
+/// Appends a double, always with a point or exponent, so that `1.0` is not read as an integer.
 fn put_double(out: &mut Vec<u8>, number: f64) {
     let begun = out.len();
     put_real(out, number);
@@ -183,7 +184,7 @@ fn put_double(out: &mut Vec<u8>, number: f64) {
     }
 }
 
-/// Bytes with a length before them, of which each byte has seven bits.
+/// Reads bytes prefixed by a varint length (seven bits per byte).
 pub(super) fn long_bytes<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
     let mut len = 0;
     for shift in (0..35).step_by(7) {
@@ -196,7 +197,7 @@ pub(super) fn long_bytes<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
     None
 }
 
-/// A value of another type than JSON has: a number, or the text that MySQL shows.
+/// Appends an opaque value, as a number or as the string that MySQL shows.
 fn put_opaque(out: &mut Vec<u8>, of: u8, bytes: &[u8]) -> Option<()> {
     if of == opaque::NEWDECIMAL {
         let mut r = Reader::new(bytes);

@@ -1,14 +1,16 @@
-//! Changes of rows as text: what a program reads that keeps a cache or an index up to date.
+//! Decodes binlog events into row changes as JSON, for change data capture consumers such as caches
+//! and search indexes.
 //!
 //! ```text
-//! binlog, in pieces ──> Changes::take ──> whole events ──> TABLE_MAP: Table     table.rs, tables.rs
-//!                       stream.rs                          rows: Image          image.rs
+//! binlog fragments ──> Changes::take ──> whole events ──> TABLE_MAP: Table
+//!                                                         rows: Rows
 //!                                                            │
 //!                                                            v
-//!                                         JSON, a line for each change          line.rs, row.rs, value.rs
+//!                                               JSON, one line per change
 //! ```
 //!
-//! The bytes may come from any source, and rest in the log as it sent them: every reader here is total.
+//! The bytes are untrusted and stored as the source sent them, so no parser here may panic on any
+//! input.
 
 #![forbid(unsafe_code)]
 

@@ -1,11 +1,11 @@
-//! The lines that a reader gets, one JSON object each: what stands around the rows.
+//! Writes the change stream as JSON lines: the envelope around each row.
 //!
 //! ```json
 //! {"scn":1207,"gtid":"3e11...:5","at":"2026-12-22T18:00:00.123456Z","database":"shop","table":"orders",
 //!  "op":"update","key":{"id":7},"before":{"id":7,"state":"new"},"after":{"id":7,"state":"paid"},"last":true}
 //! ```
 //!
-//! A line lacks its end until the next event shows whether the transaction ends with it.
+//! A line stays open until the next event shows whether it is the last of its transaction.
 
 use kingbus_binlog::gtid::{Gtid, Tsid};
 
@@ -18,10 +18,10 @@ use super::time::Moment;
 /// Longest text of a statement in a line.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// The shape of lines.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// Our own.
+    /// The native format.
     #[default]
     Kingbus,
     /// Debezium's envelope, without schemas.
@@ -43,7 +43,7 @@ impl std::str::FromStr for Format {
     }
 }
 
-/// What all lines of a transaction say.
+/// The fields shared by all lines of a transaction.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     pub(super) scn: u64,
@@ -51,7 +51,7 @@ pub(super) struct Transaction {
     /// In microseconds since 1970.
     pub(super) committed_us: u64,
     pub(super) server_id: u32,
-    /// Its changes count when it is committed under this name.
+    /// The XA ID. The changes take effect only when it is committed.
     pub(super) xa: Option<String>,
 }
 
@@ -60,17 +60,17 @@ pub(super) struct Transaction {
 pub(super) struct Lines {
     format: Format,
     is_event_stream: bool,
-    /// The one that began last.
+    /// The current transaction.
     pub(super) transaction: Transaction,
     /// The binlog file.
     pub(super) file: String,
-    /// Where the event of the next row begins in it, and which of its rows that is.
+    /// The position of the next row's event in the file, and the row's index in that event.
     pub(super) place: (u32, u64),
     /// Lines of the transaction so far.
     count: u64,
-    /// What they begin with.
+    /// The common prefix of those lines.
     head: Vec<u8>,
-    /// Where the last GTID came from, and the text of that.
+    /// The last GTID's TSID and its cached text.
     tsid: Option<(Tsid, String)>,
 }
 
@@ -87,7 +87,7 @@ impl Lines {
         self.count
     }
 
-    /// The change of a row. Error: a value is malformed, and nothing was written.
+    /// Writes a row change. If a value is malformed, writes nothing and returns an error.
     pub(super) fn row(
         &mut self,
         out: &mut Vec<u8>,
@@ -113,7 +113,7 @@ impl Lines {
         })
     }
 
-    /// A line of the transaction that is no change of a row.
+    /// Writes a line of the transaction that is not a row change.
     pub(super) fn say(
         &mut self,
         out: &mut Vec<u8>,
@@ -126,7 +126,7 @@ impl Lines {
         self.put_what(out, op, text);
     }
 
-    /// The source took back what came behind so many lines.
+    /// Writes a rollback to a savepoint: only the first `kept` lines remain valid.
     pub(super) fn rollback(&mut self, out: &mut Vec<u8>, kept: u64) {
         if kept < self.count {
             self.say(out, "", None, "rollback", None);
@@ -134,7 +134,7 @@ impl Lines {
         }
     }
 
-    /// A whole line about the stream, which has told everything up to `scn`.
+    /// Writes a complete status line, stating that the stream has delivered everything up to `scn`.
     pub(super) fn note(&mut self, out: &mut Vec<u8>, scn: u64, op: &str, text: Option<&str>) {
         self.next(out);
         self.count = 0;
@@ -144,7 +144,7 @@ impl Lines {
         self.close(out, Some(scn).filter(|scn| *scn > 0));
     }
 
-    /// The transaction ends.
+    /// Closes the last line of the transaction.
     pub(super) fn end(&mut self, out: &mut Vec<u8>) {
         if std::mem::take(&mut self.count) > 0 {
             put_name(
@@ -161,7 +161,7 @@ impl Lines {
     }
 
     fn put_what(&self, out: &mut Vec<u8>, op: &str, text: Option<&str>) {
-        // Programs for Debezium take all that has `op` for a row.
+        // Debezium consumers treat every line with `op` as a row change.
         put_string(
             out,
             if self.format == Format::Kingbus {
@@ -183,7 +183,7 @@ impl Lines {
         }
     }
 
-    /// Ends the line before, and begins the next one.
+    /// Ends the previous line and starts the next.
     fn next(&self, out: &mut Vec<u8>) {
         if self.count > 0 {
             if self.format == Format::Maxwell {
@@ -196,7 +196,7 @@ impl Lines {
         }
     }
 
-    /// A browser that connects again names the last `id` that it got.
+    /// Ends a line. A browser that reconnects to an event stream sends the last `id` it received.
     fn close(&self, out: &mut Vec<u8>, id: Option<u64>) {
         out.extend_from_slice(b"}\n");
         if self.is_event_stream {

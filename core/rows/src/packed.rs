@@ -1,4 +1,5 @@
-//! A compressed transaction, read one event at a time: a megabyte of it may hold gigabytes of rows.
+//! Decompresses a transaction one event at a time, since one megabyte may expand to gigabytes of
+//! rows.
 
 use std::fmt;
 use std::io::{Cursor, Read};
@@ -7,17 +8,17 @@ use kingbus_binlog::event::{Checksum, HEADER_LEN, Header, PayloadCompression, Pa
 
 use super::stream::EVENT_BYTES_MAX;
 
-/// What it may refer back to: 2 to this power, 128 MiB.
+/// Log2 of the largest zstd window: 128 MiB.
 const WINDOW_LOG_MAX: u32 = 27;
 
-/// What is left of it.
+/// The unread part of a compressed transaction.
 pub(super) struct Packed {
     events: Box<dyn Read + Send>,
     event: Vec<u8>,
 }
 
 impl Packed {
-    /// Of a whole TRANSACTION_PAYLOAD.
+    /// Opens a complete TRANSACTION_PAYLOAD event.
     pub(super) fn new(event: &[u8], checksum: Checksum) -> Result<Packed, String> {
         let events = Packed::open(event, checksum);
         let events =
@@ -43,7 +44,7 @@ impl Packed {
         }
     }
 
-    /// None: there is no more.
+    /// Returns the next event, or None at the end.
     pub(super) fn next_event(&mut self) -> Result<Option<&[u8]>, &'static str> {
         const DAMAGED: &str = "a compressed transaction that is cut or damaged";
         self.event.clear();

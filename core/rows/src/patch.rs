@@ -1,5 +1,5 @@
-//! Changes inside of a JSON document, which `binlog_row_value_options=PARTIAL_JSON` writes in place of the
-//! new one: each an operation, a path and a value.
+//! Decodes and applies partial JSON updates, which `binlog_row_value_options=PARTIAL_JSON` logs
+//! instead of the new document. Each has an operation, a path and a value.
 
 use kingbus_base::reader::Reader;
 
@@ -10,11 +10,11 @@ const REPLACE: u8 = 0;
 const INSERT: u8 = 1;
 const REMOVE: u8 = 2;
 
-/// All changes of one document, as they are stored.
+/// All changes to one document, in their stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Patches<'a>(pub(super) &'a [u8]);
 
-/// A step on the way to a member.
+/// One leg of a JSON path.
 #[derive(Debug, PartialEq, Eq)]
 enum Leg {
     Member(String),
@@ -22,7 +22,8 @@ enum Leg {
 }
 
 impl Patches<'_> {
-    /// Appends the changes as a list: `[{"op":"replace","path":"$.a","value":1}]`. None: they are malformed.
+    /// Appends the changes as a list: `[{"op":"replace","path":"$.a","value":1}]`. Returns None if
+    /// they are malformed.
     pub(super) fn put(self, out: &mut Vec<u8>) -> Option<()> {
         let mut r = Reader::new(self.0);
         out.push(b'[');
@@ -50,7 +51,7 @@ impl Patches<'_> {
         Some(())
     }
 
-    /// Makes the changes. None: they are malformed, or do not fit the document.
+    /// Applies the changes. Returns None if they are malformed or do not match the document.
     pub(super) fn apply(self, document: &mut Document) -> Option<()> {
         let mut r = Reader::new(self.0);
         while !r.is_empty() {
@@ -83,7 +84,7 @@ impl Document {
                 found.map(|(_, member)| member)
             }
             (Document::Array(members), Leg::Cell(at)) => members.get_mut(*at),
-            // What is no array is its own first cell.
+            // A non-array is treated as an array of one element.
             (one, Leg::Cell(0)) => Some(one),
             _ => None,
         }
@@ -115,7 +116,7 @@ impl Document {
     }
 }
 
-/// `$.name`, `$."any \"name\""` and `$[1]`, in any number.
+/// Parses a path with any number of legs such as `$.name`, `$."any \"name\""` and `$[1]`.
 fn path(text: &[u8]) -> Option<Vec<Leg>> {
     let text = std::str::from_utf8(text).ok()?;
     let mut rest = text.strip_prefix('$')?;
@@ -148,7 +149,7 @@ fn end_of_quoted(text: &str) -> Option<usize> {
     })
 }
 
-/// What a JSON string says, without its quotes.
+/// Unescapes the content of a JSON string.
 fn unquoted(text: &str) -> Option<String> {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();

@@ -1,4 +1,4 @@
-//! Where a reader goes on that names the last transaction that it has.
+//! Finds the GTID set from which a consumer resumes, given the SCN of its last transaction.
 
 use kingbus_api::dump::DumpRequest;
 use kingbus_api::search::FoundTransaction;
@@ -7,21 +7,22 @@ use kingbus_base::planted::{Bug, planted};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 
-/// Without changes a reader hears of the clock so often.
+/// Interval at which an idle consumer receives a heartbeat.
 pub const HEARTBEAT_MS: u64 = 1_000;
 
-/// Why it cannot go on there.
+/// Why a consumer cannot resume at the given SCN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoPlace {
-    /// This node has not come so far.
+    /// This node has not reached the SCN yet.
     Ahead(String),
-    /// What follows is gone.
+    /// The following transactions have been purged.
     Purged(String),
-    /// The store has another transaction there.
+    /// A different transaction is stored at that number.
     Diverged(String),
 }
 
-/// The transactions up to this one. None: it has to be found first, for [`behind_found`].
+/// Returns the GTIDs up to and including this transaction. None means that it must be looked up and
+/// passed to [`behind_found`].
 pub fn behind(status: &Status, scn: Scn) -> Result<Option<GtidSet>, NoPlace> {
     let (first, last) = (status.first_scn, status.scn);
     if scn.number() > last.number() || scn.generation() > last.generation() {
@@ -42,7 +43,7 @@ pub fn behind(status: &Status, scn: Scn) -> Result<Option<GtidSet>, NoPlace> {
     }
 }
 
-/// The same, when the transaction of that number was found.
+/// Like [`behind`], once the transaction with that number has been found.
 pub fn behind_found(scn: Scn, found: FoundTransaction) -> Result<GtidSet, NoPlace> {
     if found.scn.generation() > scn.generation() {
         return Err(NoPlace::Diverged(format!(
@@ -57,7 +58,8 @@ pub fn behind_found(scn: Scn, found: FoundTransaction) -> Result<GtidSet, NoPlac
     Ok(executed)
 }
 
-/// The dump of a reader that has these transactions; with `non_block` it ends behind what there is.
+/// Builds the dump request for a consumer that has these transactions. With `non_block`, it ends at
+/// the end of the binlog.
 pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest {
     DumpRequest {
         executed,

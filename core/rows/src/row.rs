@@ -1,4 +1,5 @@
-//! What a line says of a row: its operation, its images, and what is not known of them.
+//! Writes the row-specific fields of a line: the operation, the images, and notes on missing
+//! information.
 
 use super::foreign;
 use super::image::Cell;
@@ -8,7 +9,7 @@ use super::table::{Known, Table};
 use super::text::{put_name, put_string, put_text};
 use super::value::put_value;
 
-/// The change of one row; an image that it does not have is empty.
+/// The change of one row. A missing image is empty.
 pub(super) struct Row<'a> {
     pub(super) format: Format,
     pub(super) table: &'a Table,
@@ -16,11 +17,12 @@ pub(super) struct Row<'a> {
     pub(super) after: &'a [Cell<'a>],
 }
 
-/// Texts that stand in a line as base64: the column, and its character set.
+/// Strings written as base64: the column index and its character set.
 type Encoded = Vec<(usize, &'static str)>;
 
 impl Row<'_> {
-    /// What its lines call it. For Debezium, a row with another key is another row.
+    /// Returns the operation of each line to write. For Debezium, a primary key change is a delete
+    /// and a create.
     pub(super) fn operations(&self) -> &'static [&'static str] {
         match (self.format, self.before, self.after) {
             (Format::Debezium, [], _) => &["c"],
@@ -35,7 +37,7 @@ impl Row<'_> {
         }
     }
 
-    /// Appends what follows the line's beginning. Error: which value is malformed.
+    /// Appends the fields after the line's prefix. The error names the malformed value.
     pub(super) fn put(&self, out: &mut Vec<u8>, op: &str) -> Result<(), String> {
         let (before, after, key) = (self.before, self.after, &self.table.key);
         let (all, encoded) = (0..self.table.columns.len(), &mut Encoded::new());
@@ -105,7 +107,7 @@ impl Row<'_> {
             .unwrap_or(Cell::Absent)
     }
 
-    /// The document that changes are applied to.
+    /// Returns the before image of a JSON column, to which partial updates apply.
     fn document(&self, at: usize) -> Option<&[u8]> {
         match self.before.get(at)? {
             Cell::Value(bytes) => Some(bytes),
@@ -113,7 +115,7 @@ impl Row<'_> {
         }
     }
 
-    /// An object with those of these values that are known.
+    /// Appends an object with the known values among `cells`.
     fn image<'c>(
         &self,
         out: &mut Vec<u8>,
@@ -138,7 +140,7 @@ impl Row<'_> {
                     let charset = put_value(out, column, bytes).ok_or_else(malformed)?;
                     foreign::convert(self.format, out, value, column, bytes)
                         .ok_or_else(malformed)?;
-                    // Readers of other formats know which columns are binary.
+                    // Consumers of other formats know which columns are binary.
                     let charset =
                         charset.filter(|name| self.format == Format::Kingbus || *name != "binary");
                     encoded.extend(charset.map(|charset| (at, charset)));
@@ -209,7 +211,7 @@ impl Row<'_> {
     }
 }
 
-/// A field with these items between brackets; nothing if there are none.
+/// Appends a field with these items in brackets, unless there are none.
 fn put_list<T>(
     out: &mut Vec<u8>,
     name: &str,

@@ -1,5 +1,4 @@
-//! What a statement in the binlog does: most end a transaction, define something, or change rows that are
-//! not in the binlog.
+//! Classifies statements in the binlog: transaction control, DDL, or statement-based DML.
 
 use kingbus_base::reader::Reader;
 use kingbus_binlog::event::{Query, collation};
@@ -7,26 +6,27 @@ use kingbus_binlog::event::{Query, collation};
 use super::charset::Charset;
 use crate::schema::{Statement, tokens};
 
-/// What it does.
+/// The effect of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Does {
-    /// Begins a transaction whose changes follow. Those of an XA transaction, which has a name, count when
-    /// `XA COMMIT` names it.
+    /// Starts a transaction. The changes of an XA transaction, which has an ID, take effect at its
+    /// `XA COMMIT`.
     Begin(Option<String>),
     Commit,
     Savepoint(String),
-    /// Takes back the changes of transactional tables, all or since a savepoint.
+    /// Rolls back changes to transactional tables, entirely or to a savepoint.
     Rollback(Option<String>),
-    /// Nothing that somebody who follows rows has to know.
+    /// Irrelevant to consumers of row changes.
     Nothing,
-    /// `xa commit` or `xa rollback` of the transaction with this name.
+    /// `xa commit` or `xa rollback` of the transaction with this ID.
     EndXa(&'static str, String),
     Define,
-    /// Changes rows, of which the binlog says nothing more.
+    /// Statement-based DML: the changed rows are not in the binlog.
     Change,
 }
 
-/// Says what a statement does. The server itself words those that control transactions.
+/// Classifies a statement. Transaction control statements have a fixed form, because the server
+/// generates them.
 pub(super) fn does(statement: &Statement<'_>) -> Does {
     let mut words = tokens(&statement.text, statement.sql_mode)
         .filter_map(|one| one.name().map(str::to_uppercase));
@@ -57,7 +57,7 @@ pub(super) fn does(statement: &Statement<'_>) -> Does {
     }
 }
 
-/// The statement of an event, in UTF-8.
+/// Returns the statement of an event, converted to UTF-8.
 pub(super) fn statement<'a>(query: &Query<'a>) -> Statement<'a> {
     let (sql_mode, [client, server]) = session(query.status).unwrap_or_default();
     let text = match query.statement.is_ascii() {
@@ -75,7 +75,8 @@ pub(super) fn statement<'a>(query: &Query<'a>) -> Statement<'a> {
     }
 }
 
-/// `sql_mode`, and the collations of client and server. A server writes these settings first.
+/// Reads `sql_mode` and the client and server collations. The server writes these status variables
+/// first.
 fn session(status: &[u8]) -> Option<(u64, [u16; 2])> {
     const FLAGS: u8 = 0;
     const SQL_MODE: u8 = 1;

@@ -1,4 +1,4 @@
-//! From a stream of binlog to lines: puts events together, and follows transactions.
+//! Converts a binlog stream into JSON lines, reassembling events and tracking transactions.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,40 +17,38 @@ use super::statement::{Does, does, statement};
 use super::tables::Tables;
 use crate::schema::{Ddl, History, Statement};
 
-/// So many bytes of lines are made at once. The rows of one event are never parted.
+/// Target size of one batch of output. The rows of one event are never split across batches.
 const OUT_BYTES: usize = 64 << 10;
 
-/// Longest event that is read: one row, at most, that is longer than usual, or a compressed transaction.
+/// Longest event that is decoded. Long events hold a single large row or a compressed transaction.
 pub(super) const EVENT_BYTES_MAX: usize = 64 << 20;
 
-/// The last savepoints of a transaction that are remembered.
+/// How many of a transaction's most recent savepoints are tracked.
 const SAVEPOINTS_MAX: usize = 1_024;
 
-/// What a reader wants, and may have.
+/// The options and privileges of a consumer's stream.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// The tables that it wants.
+    /// The requested tables.
     pub filter: Filter,
     /// The tables that it may read.
     pub rights: Filter,
-    /// The shape of its lines.
     pub format: Format,
     /// Each line is a server-sent event.
     pub is_event_stream: bool,
-    /// What cannot be told is said in a line, in place of an error.
+    /// Report undecodable changes as lines instead of failing.
     pub tolerant: bool,
-    /// Its last transaction.
+    /// The last transaction to deliver.
     pub until: Option<Scn>,
-    /// What the binlog does not say of columns.
+    /// Supplies column metadata that the binlog omits.
     pub history: Option<Arc<History>>,
 }
 
-/// A change that cannot be told, and why.
+/// The error for a change that cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
-    /// The transaction's number.
+    /// The transaction's SCN.
     pub scn: u64,
-    /// What is wrong with it.
     pub text: String,
 }
 
@@ -60,41 +58,41 @@ impl fmt::Display for Unreadable {
     }
 }
 
-/// Whom a stream is for.
+/// What a stream is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Reader,
-    /// The history of tables alone.
+    /// Only updates the schema history.
     History {
         doubts: bool,
     },
 }
 
-/// A reader's stream: binlog in, lines out.
+/// A consumer's change stream: binlog in, JSON lines out.
 #[derive(Debug)]
 pub struct Changes {
     purpose: Purpose,
     tolerant: bool,
     until: Option<Scn>,
     checksum: Checksum,
-    /// The beginning of an event whose rest is still to come.
+    /// The received part of an incomplete event.
     begun: Vec<u8>,
-    /// So much of an event is still to come that nobody wants.
+    /// Remaining bytes of an event that is being skipped.
     unwanted: usize,
     /// The rest of a compressed transaction.
     packed: Option<Packed>,
     tables: Tables,
     lines: Lines,
-    /// Whether the transaction that began last goes on.
+    /// Whether a transaction is open.
     is_inside: bool,
-    /// Whether it is between BEGIN and its end; otherwise it is one statement.
+    /// Whether it started with BEGIN; otherwise it is a single statement.
     is_block: bool,
-    /// Its savepoints, each with the lines before it.
+    /// Its savepoints, each with the number of lines before it.
     savepoints: VecDeque<(String, u64)>,
 }
 
 impl Changes {
-    /// A stream for a reader.
+    /// Creates a stream for a consumer.
     pub fn new(wanted: Wanted) -> Changes {
         Changes {
             purpose: Purpose::Reader,
@@ -112,8 +110,9 @@ impl Changes {
         }
     }
 
-    /// A stream that only brings a history up to date. With `doubts`, the history may have these statements
-    /// already, as they ran while the source was read: their tables become unknown.
+    /// Creates a stream that only updates a schema history. With `doubts`, the statements ran while
+    /// the source's schema was being read, so the history may already reflect them: their tables
+    /// become unknown.
     pub fn for_history(history: Arc<History>, doubts: bool) -> Changes {
         let wanted = Wanted {
             rights: "!*.*".parse().expect("a pattern"),
@@ -127,28 +126,28 @@ impl Changes {
         }
     }
 
-    /// The history, with the transactions that were read.
+    /// Returns the history, updated with the transactions read.
     pub fn into_history(self) -> Option<History> {
         self.tables.into_history()
     }
 
-    /// The number of the last transaction of which everything was told. 0: none was.
+    /// Returns the SCN of the last fully delivered transaction, or 0.
     pub fn told(&self) -> u64 {
         self.lines.transaction.scn - u64::from(self.is_inside)
     }
 
-    /// Whether the last transaction that is wanted was told. Nothing more is taken then.
+    /// Whether the last requested transaction has been delivered. No more input is consumed then.
     pub fn is_done(&self) -> bool {
         self.until
             .is_some_and(|until| Scn(self.told()).number() >= until.number())
     }
 
-    /// Whether [`take`](Self::take) has more to say without further bytes.
+    /// Whether [`take`](Self::take) can produce more output without more input.
     pub fn has_more(&self) -> bool {
         self.packed.is_some()
     }
 
-    /// Says up to where everything was told. Nothing inside of a transaction.
+    /// Writes a heartbeat with the last delivered SCN. Does nothing inside a transaction.
     pub fn put_heartbeat(&mut self, out: &mut Vec<u8>) {
         if !self.is_inside && self.told() > 0 {
             let warning = "no table has matched `tables` so far; names are case-sensitive";
@@ -157,14 +156,14 @@ impl Changes {
         }
     }
 
-    /// Says why the stream ends here.
+    /// Writes the error that ends the stream.
     pub fn put_error(&mut self, out: &mut Vec<u8>, text: &str) {
         self.lines.note(out, self.told(), "error", Some(text));
     }
 
-    /// Takes the next bytes, and appends what they say to `out` until that is 64 KiB long; returns how
-    /// many were taken. They are whole events, and at the end a part of one that is never shorter than its
-    /// header, which the next bytes go on with.
+    /// Decodes input and appends lines until `out` reaches 64 KiB. Returns the number of bytes
+    /// consumed. The input may end inside an event, but not inside its header; the next call
+    /// continues it.
     pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, Unreadable> {
         let mut at = self.unwanted.min(bytes.len());
         self.unwanted -= at;
@@ -196,7 +195,7 @@ impl Changes {
         Ok(at)
     }
 
-    /// An event begins whose rest comes later.
+    /// Starts buffering or skipping an incomplete event.
     fn begin_long(&mut self, part: &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
         let head = Header::parse(part).expect("a header is never cut");
         let len = head.len as usize;
@@ -291,7 +290,7 @@ impl Changes {
             }
             kind::XID => self.end(out),
             kind::XA_PREPARE => {
-                // `XA COMMIT .. ONE PHASE`: no other transaction will name it.
+                // `XA COMMIT .. ONE PHASE`: no separate commit will follow.
                 if body.first() == Some(&1) && self.lines.count() > 0 {
                     self.lines.say(out, "", None, "xa commit", None);
                 }
@@ -310,7 +309,7 @@ impl Changes {
     }
 
     fn begin(&mut self, head: &Header, said: &GtidEvent, out: &mut Vec<u8>) {
-        // One without an end that was known as such.
+        // Close a previous transaction whose end was not recognized.
         self.end(out);
         self.is_inside = true;
         self.lines.transaction = Transaction {
@@ -353,7 +352,7 @@ impl Changes {
                 }
             }
             Some(None) => {}
-            // What ends a statement may name no table, and has no rows.
+            // The dummy event that ends a statement has no table and no rows.
             None if id == 0xff_ffff => {}
             None => return Err("rows of a table that the binlog does not describe".to_owned()),
         }
@@ -389,7 +388,7 @@ impl Changes {
             }
             Does::Define => {
                 self.define(statement, out);
-                // `CREATE TABLE .. SELECT` has its rows behind it.
+                // The rows of `CREATE TABLE .. SELECT` follow the statement.
                 self.is_block |= statement.text.trim_end().ends_with("START TRANSACTION");
                 self.end_unless_block(out);
             }
@@ -411,7 +410,8 @@ impl Changes {
         Ok(())
     }
 
-    /// A line for each wanted table that it names. The text is for readers that may see all that it is about.
+    /// Handles DDL: writes a line for each requested table that it names. The SQL text is included
+    /// only if the consumer may read every affected table.
     fn define(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) {
         if let Purpose::History { doubts } = self.purpose {
             let is_doubtful = doubts || statement.is_doubtful;
@@ -450,7 +450,7 @@ impl Changes {
         }
     }
 
-    /// Says it in a line, or ends the stream.
+    /// Reports an undecodable change as a line if tolerant, otherwise as an error.
     fn cannot_tell(&mut self, text: String, out: &mut Vec<u8>) -> Result<(), Unreadable> {
         if !self.tolerant {
             let scn = self.lines.transaction.scn;

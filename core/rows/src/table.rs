@@ -1,8 +1,8 @@
-//! TABLE_MAP: the columns of a table, as they were when its rows were written.
+//! Parses TABLE_MAP, which describes a table's columns at the time its rows were written.
 //!
-//! Types are always there. Since MySQL 8.0 signs and character sets follow, and with
-//! `binlog_row_metadata=FULL` names, keys and the values of ENUM and SET. What a source does not say is not
-//! guessed: a column without a name is called by its place, `@1` being the first.
+//! Types are always present. MySQL 8.0 adds signedness and character sets, and
+//! `binlog_row_metadata=FULL` adds names, keys and the values of ENUM and SET. Missing metadata is
+//! never guessed: an unnamed column is identified by its position, starting with `@1`.
 
 use kingbus_base::reader::Reader;
 
@@ -12,7 +12,7 @@ use super::text::put_text;
 use super::time::fraction_len;
 use crate::schema::{Definition, Family};
 
-/// Columns of a table at most; MySQL has 4,096.
+/// MySQL's limit on columns per table.
 const COLUMNS_MAX: usize = 4_096;
 
 /// Types of columns (`enum_field_types`).
@@ -48,7 +48,7 @@ mod code {
     pub(super) const GEOMETRY: u8 = 255;
 }
 
-/// Parts of the metadata that follow the types.
+/// The optional metadata fields that follow the types.
 mod field {
     pub(super) const SIGNS: u8 = 1;
     pub(super) const DEFAULT_CHARSET: u8 = 2;
@@ -66,7 +66,7 @@ mod field {
 /// How the values of a column are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// An integer of so many bytes.
+    /// An integer of this many bytes.
     Int(u8),
     Float,
     Double,
@@ -74,21 +74,21 @@ pub(super) enum Kind {
     Null,
     Year,
     Date,
-    /// With so many digits of a second's fraction.
+    /// With this many fractional digits.
     Time(u8),
     DateTime(u8),
     Timestamp(u8),
     OldTime,
     OldDateTime,
     OldTimestamp,
-    /// Of so many bits.
+    /// With this many bits.
     Bit(u8),
-    /// Of so many bytes.
+    /// Stored in this many bytes.
     Enum(u8),
     Set(u8),
-    /// With a length of so many bytes before it.
+    /// With a length prefix of this many bytes.
     Text(u8),
-    /// Of at most so many bytes. What it was filled up with is left out.
+    /// At most this many bytes, stored without padding.
     Char(u16),
     Json(u8),
     Geometry(u8),
@@ -96,7 +96,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The bytes of the next value.
+    /// Reads the bytes of the next value.
     pub(super) fn take<'a>(self, r: &mut Reader<'a>) -> Option<&'a [u8]> {
         let len = match self {
             Kind::Bit(bits) => usize::from(bits.div_ceil(8)),
@@ -130,27 +130,27 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub(super) struct Column {
     pub(super) kind: Kind,
-    /// As it is written before a value: `"name":`.
+    /// The JSON key, preformatted: `"name":`.
     pub(super) label: Vec<u8>,
     pub(super) name: String,
     pub(super) unsigned: bool,
     /// Its type is POINT.
     pub(super) is_point: bool,
     pub(super) charset: Charset,
-    /// Of an ENUM or a SET; empty where they are not known.
+    /// The members of an ENUM or SET; empty if unknown.
     pub(super) values: Vec<String>,
 }
 
-/// What the source says of the columns.
+/// How much column metadata is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Known {
-    /// Types alone: before MySQL 8.0.
+    /// Only types (before MySQL 8.0).
     Types,
-    /// Signs and character sets, too.
+    /// Also signedness and character sets.
     Signs,
-    /// The rest is from the history of the schema.
+    /// Completed from the schema history.
     History,
-    /// Everything.
+    /// Full metadata from the binlog.
     Names,
 }
 
@@ -165,7 +165,7 @@ pub(super) struct Table {
     pub(super) known: Known,
 }
 
-/// Number, database and name: what a filter needs.
+/// Parses only the table ID, database and name, for filtering.
 pub(super) fn names(body: &[u8]) -> Option<(u64, &[u8], &[u8])> {
     let mut r = Reader::new(body);
     let id = r.u48()?;
@@ -181,7 +181,7 @@ fn short_text<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
 }
 
 impl Table {
-    /// Reads the body of a TABLE_MAP. Error: what this program cannot read.
+    /// Parses the body of a TABLE_MAP. The error describes what is malformed or unsupported.
     pub(super) fn parse(body: &[u8]) -> Result<Table, String> {
         let short = || "a table map that ends too early".to_owned();
         let (_, database, name) = names(body).ok_or_else(short)?;
@@ -219,9 +219,9 @@ impl Table {
         Ok(table)
     }
 
-    /// What follows the types.
+    /// Parses the optional metadata after the types.
     fn read_more(&mut self, mut r: Reader<'_>) -> Option<()> {
-        // Values of ENUM and SET are texts of character sets that may be told behind them.
+        // ENUM and SET values are decoded last, because their character sets may come after them.
         let (mut enums, mut sets) = (None, None);
         while !r.is_empty() {
             let field = r.u8()?;
@@ -295,7 +295,8 @@ impl Table {
             .then_some(())
     }
 
-    /// One collation for all of them, and others by their places among these columns.
+    /// Reads a default collation for the matching columns, then exceptions by index among those
+    /// columns.
     fn default_charset(&mut self, is: fn(Kind) -> bool, of: &mut Reader<'_>) -> Option<()> {
         let charset = Charset::of_collation(of.lenenc()?);
         let mut columns: Vec<&mut Column> = self
@@ -320,7 +321,8 @@ impl Table {
         Some(())
     }
 
-    /// Takes what the table map does not say from a definition, if that fits all that the map does say.
+    /// Fills in missing metadata from a definition, provided that it is consistent with the table
+    /// map.
     pub(super) fn complete(&mut self, definition: &Definition) {
         let (defined, has_signs) = (&definition.columns, self.known > Known::Types);
         let fits = self.columns.iter().zip(defined).all(|(column, defined)| {
@@ -346,7 +348,7 @@ impl Table {
         self.known = Known::History;
     }
 
-    /// How many columns hold JSON documents.
+    /// Returns the number of JSON columns.
     pub(super) fn documents(&self) -> usize {
         let documents = self.columns.iter();
         documents
@@ -413,7 +415,7 @@ impl Kind {
         )
     }
 
-    /// Whether it has a character set, which of a vector is `binary`.
+    /// Whether the type has a character set. That of a vector is `binary`.
     fn is_text(self) -> bool {
         matches!(self, Kind::Text(_) | Kind::Char(_) | Kind::Vector(_))
     }
@@ -423,7 +425,7 @@ impl Kind {
     }
 }
 
-/// The kind of a column, with what the source says of its shape.
+/// Determines a column's kind from its type code and type metadata.
 fn kind(code: u8, shape: &mut Reader<'_>) -> Option<Kind> {
     Some(match code {
         code::TINY => Kind::Int(1),
@@ -471,7 +473,7 @@ fn kind(code: u8, shape: &mut Reader<'_>) -> Option<Kind> {
             match real {
                 code::ENUM => Kind::Enum(Some(len).filter(|len| *len <= 8)?),
                 code::SET => Kind::Set(Some(len).filter(|len| *len <= 8)?),
-                // Two bits of a long CHAR's length are turned over in its type.
+                // Two bits of a long CHAR's length are stored, inverted, in its type byte.
                 _ => Kind::Char(u16::from(real & 0x30 ^ 0x30) << 4 | u16::from(len)),
             }
         }
@@ -487,7 +489,7 @@ fn length_bytes(shape: &mut Reader<'_>) -> Option<u8> {
 mod tests {
     use super::*;
 
-    /// A table with these types of columns, their shapes, and what follows.
+    /// Parses a table map with these column types, type metadata and optional metadata.
     fn parse(types: &[u8], shapes: &[u8], more: &[u8]) -> Result<Table, String> {
         let head = b"\x01\0\0\0\0\0\0\0\x01d\0\x01t\0";
         let (count, len) = ([types.len() as u8], [shapes.len() as u8]);

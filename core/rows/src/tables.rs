@@ -1,4 +1,5 @@
-//! The tables of one reader: which it wants, what the binlog says of them, and what the history adds.
+//! Caches a consumer's table maps, applies its filters, and completes the metadata from the schema
+//! history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,30 +8,30 @@ use super::filter::Filter;
 use super::table::{self, Table};
 use crate::schema::{History, Statement};
 
-/// Descriptions that are remembered from one statement to the next.
+/// Maximum number of table maps cached between statements.
 const TABLES_MAX: usize = 1_024;
 
-/// What a reader knows of tables.
+/// A consumer's table metadata.
 #[derive(Debug)]
 pub(super) struct Tables {
     filter: Filter,
     rights: Filter,
     described: BTreeMap<u64, Described>,
-    /// Shared with other readers, until a statement changes it.
+    /// Shared with other consumers until DDL changes it (copy on write).
     history: Option<Arc<History>>,
-    /// The last transaction that the history has followed.
+    /// The last transaction applied to the history.
     followed: u64,
-    /// Whether any table was wanted.
+    /// Whether any table has matched the filter.
     pub(super) has_matched: bool,
 }
 
-/// A table map as it came, and what was made of it.
+/// A raw table map and its parsed form.
 #[derive(Debug)]
 struct Described {
     body: Vec<u8>,
-    /// None: nobody wants the table.
+    /// None if the table is filtered out.
     table: Option<Box<Table>>,
-    /// The first transaction for which the history says something else.
+    /// The first transaction for which the history has a different definition.
     expires: u64,
 }
 
@@ -64,14 +65,14 @@ impl Tables {
         &self.rights
     }
 
-    /// The table with this number. None: it was not described. Some(None): it is not wanted.
+    /// Looks up a table by ID. None: no table map was seen. Some(None): it is filtered out.
     pub(super) fn get(&self, id: u64) -> Option<Option<&Table>> {
         self.described
             .get(&id)
             .map(|described| described.table.as_deref())
     }
 
-    /// A table map of the transaction with this number.
+    /// Registers a table map of transaction `number`.
     pub(super) fn describe(&mut self, body: &[u8], number: u64) -> Result<(), String> {
         let (id, database, name) = table::names(body).ok_or("a malformed table map")?;
         if self
@@ -102,26 +103,27 @@ impl Tables {
         Ok(())
     }
 
-    /// The next statement describes its tables again.
+    /// Evicts the cache if it is too large. The next statement sends its table maps again.
     pub(super) fn statement_ended(&mut self) {
         if self.described.len() > TABLES_MAX {
             self.described.clear();
         }
     }
 
-    /// The transaction with this number was read.
+    /// Records that transaction `number` has been read.
     pub(super) fn transaction_ended(&mut self, number: u64) {
         self.followed = self.followed.max(number);
     }
 
-    /// The reader goes on behind this transaction, without all that was in it and before it.
+    /// Records that the stream skipped ahead to after transaction `number`, so DDL may have been
+    /// missed.
     pub(super) fn passed_over(&mut self, number: u64) {
         let first = self.followed + 1;
         self.change(number, |history| history.forget_all(first));
         self.transaction_ended(number);
     }
 
-    /// A statement that defines something. Only a reader that `keeps_past` needs what tables were before.
+    /// Applies DDL to the history. Earlier definitions are kept only with `keeps_past`.
     pub(super) fn define(&mut self, number: u64, statement: &Statement<'_>, keeps_past: bool) {
         self.change(number, |history| {
             history.follow(number, statement);
@@ -138,7 +140,7 @@ impl Tables {
         }
     }
 
-    /// The history, with all that was followed.
+    /// Returns the updated history.
     pub(super) fn into_history(self) -> Option<History> {
         let mut history = Arc::unwrap_or_clone(self.history?);
         history.until = self.followed;

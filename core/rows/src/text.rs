@@ -1,4 +1,4 @@
-//! JSON texts and numbers, appended to what was written so far.
+//! Appends JSON strings and numbers to an output buffer.
 
 use std::fmt::{Display, LowerExp};
 use std::io::Write;
@@ -6,36 +6,36 @@ use std::io::Write;
 const HEX: &[u8; 16] = b"0123456789abcdef";
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// The name of a further field; it has nothing to escape.
+/// Appends a comma and a field name, which must not need escaping.
 pub(super) fn put_name(out: &mut Vec<u8>, name: &str) {
     out.extend_from_slice(b",\"");
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b"\":");
 }
 
-/// A further field with a string.
+/// Appends a string field.
 pub(super) fn put_string(out: &mut Vec<u8>, name: &str, text: &str) {
     put_name(out, name);
     put_text(out, text);
 }
 
-/// A further field with a number.
+/// Appends a numeric field.
 pub(super) fn put_number(out: &mut Vec<u8>, name: &str, number: u64) {
     put_name(out, name);
     put_unsigned(out, number);
 }
 
-/// A string.
+/// Appends a quoted string.
 pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     put_escaped(out, text);
     out.push(b'"');
 }
 
-/// What stands between the quotes of a string.
+/// Appends an escaped string without quotes.
 pub(super) fn put_escaped(out: &mut Vec<u8>, text: &str) {
     let bytes = text.as_bytes();
-    // Without an early end, the compiler looks at many bytes at once.
+    // Without an early exit, the compiler can vectorize this loop.
     if !bytes.iter().fold(false, |found, byte| {
         found | matches!(byte, 0..=0x1f | b'"' | b'\\')
     }) {
@@ -65,14 +65,14 @@ pub(super) fn put_escaped(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(&bytes[from..]);
 }
 
-/// Bytes as base64, in quotes.
+/// Appends bytes as quoted base64.
 pub(super) fn put_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     put_base64_digits(out, bytes);
     out.push(b'"');
 }
 
-/// The same without quotes.
+/// Appends bytes as base64 without quotes.
 pub(super) fn put_base64_digits(out: &mut Vec<u8>, bytes: &[u8]) {
     let digit = |bits: u32, shift: u32| BASE64[(bits >> shift & 63) as usize];
     for three in bytes.chunks(3) {
@@ -89,7 +89,6 @@ pub(super) fn put_base64_digits(out: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-/// An integer.
 pub(super) fn put_unsigned(out: &mut Vec<u8>, mut number: u64) {
     let mut digits = [0; 20];
     let mut at = digits.len();
@@ -104,7 +103,6 @@ pub(super) fn put_unsigned(out: &mut Vec<u8>, mut number: u64) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// An integer with its sign.
 pub(super) fn put_signed(out: &mut Vec<u8>, number: i64) {
     if number < 0 {
         out.push(b'-');
@@ -112,7 +110,7 @@ pub(super) fn put_signed(out: &mut Vec<u8>, number: i64) {
     put_unsigned(out, number.unsigned_abs());
 }
 
-/// An integer with zeros before it, so many digits in all.
+/// Appends an integer, zero-padded to `digits`.
 pub(super) fn put_digits(out: &mut Vec<u8>, mut number: u64, digits: u32) {
     let from = out.len();
     out.resize(from + digits as usize, 0);
@@ -122,8 +120,8 @@ pub(super) fn put_digits(out: &mut Vec<u8>, mut number: u64, digits: u32) {
     }
 }
 
-/// The shortest number that reads back the same, of a float or a double. What is no number is null, as JSON
-/// has none.
+/// Appends the shortest representation of a float or double that round-trips. NaN and infinities
+/// become null, since JSON cannot express them.
 pub(super) fn put_real<N: Copy + Into<f64> + Display + LowerExp>(out: &mut Vec<u8>, number: N) {
     let size = number.into().abs();
     let written = match size {

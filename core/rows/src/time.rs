@@ -1,4 +1,4 @@
-//! Dates and times, printed as a server prints them whose time zone is UTC.
+//! Decodes dates and times, and formats them as a MySQL server in UTC does.
 
 use kingbus_base::reader::Reader;
 
@@ -6,7 +6,7 @@ use super::text::put_digits;
 
 const SECONDS_OF_DAY: u64 = 86_400;
 
-/// What a date and time consists of.
+/// The components of a date and time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Moment {
     pub(super) year: u64,
@@ -19,7 +19,7 @@ pub(super) struct Moment {
 }
 
 impl Moment {
-    /// From seconds since 1970; 0 is the zero date.
+    /// Converts seconds since 1970; 0 is the zero date.
     pub(super) fn of_unix(seconds: u64, micros: u64) -> Moment {
         if seconds == 0 && micros == 0 {
             return Moment::default();
@@ -43,7 +43,7 @@ impl Moment {
         }
     }
 
-    /// From the bits of DATETIME(n) in front of the microseconds.
+    /// Unpacks the integer part of DATETIME(n).
     fn of_packed(packed: u64, micros: u64) -> Moment {
         let (days, time) = (packed >> 17, packed & 0x1_ffff);
         let months = days >> 5;
@@ -66,7 +66,7 @@ impl Moment {
         put_digits(out, self.day, 2);
     }
 
-    /// As ISO 8601 has it, in UTC.
+    /// Appends the time in ISO 8601 format, in UTC.
     pub(super) fn put_iso(&self, out: &mut Vec<u8>) {
         self.put_date(out);
         out.push(b'T');
@@ -74,7 +74,7 @@ impl Moment {
         out.push(b'Z');
     }
 
-    /// With so many digits of a second's fraction.
+    /// Appends the date and time with this many fractional digits.
     pub(super) fn put(&self, out: &mut Vec<u8>, digits: u8) {
         self.put_date(out);
         out.push(b' ');
@@ -100,12 +100,11 @@ fn put_clock(out: &mut Vec<u8>, (hour, minute, second): (u64, u64, u64), micros:
     }
 }
 
-/// Bytes of a fraction with so many digits.
+/// Returns the stored size of a fraction with this many digits.
 pub(super) fn fraction_len(digits: u8) -> usize {
     usize::from(digits.min(6)).div_ceil(2)
 }
 
-/// An integer, most significant byte first.
 fn big_endian(bytes: &[u8]) -> u64 {
     bytes
         .iter()
@@ -144,7 +143,7 @@ pub(super) fn put_timestamp(out: &mut Vec<u8>, bytes: &[u8], digits: u8) -> Opti
     Some(())
 }
 
-/// TIME(n) since 5.6: three bytes and the fraction, which of a negative time runs backwards.
+/// TIME(n) since 5.6: three bytes and the fraction, which is complemented in a negative time.
 pub(super) fn put_time(out: &mut Vec<u8>, bytes: &[u8], digits: u8) -> Option<()> {
     let fraction_len = bytes.len().checked_sub(3)?;
     let unit = 1_i64 << (8 * fraction_len);
@@ -163,7 +162,8 @@ fn clock(packed: u64) -> (u64, u64, u64) {
     (packed >> 12 & 0x3ff, packed >> 6 & 63, packed & 63)
 }
 
-/// The digits of an integer, as the types before 5.6 have them: `20161231235959`.
+/// Splits a decimal-packed date or time, as used before 5.6 (`20161231235959`), into three
+/// components.
 fn pairs(number: u64) -> (u64, u64, u64) {
     (number / 10_000, number / 100 % 100, number % 100)
 }
@@ -204,7 +204,8 @@ pub(super) fn put_old_timestamp(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// A date and time inside of binary JSON: eight bytes. `with` says which part of it there is.
+/// Appends a temporal value from binary JSON: eight bytes. `with` selects the parts that are
+/// present.
 pub(super) fn put_json_time(out: &mut Vec<u8>, bytes: &[u8], with: JsonTime) -> Option<()> {
     let packed = Reader::new(bytes).u64()? as i64;
     let (negative, packed) = (packed < 0, packed.unsigned_abs());
@@ -222,7 +223,7 @@ pub(super) fn put_json_time(out: &mut Vec<u8>, bytes: &[u8], with: JsonTime) -> 
     Some(())
 }
 
-/// What a JSON document has of a time.
+/// The temporal types in a JSON document.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JsonTime {
     Date,

@@ -1,14 +1,14 @@
-//! One value of a row as JSON.
+//! Formats one column value as JSON.
 //!
 //! | type | JSON |
 //! |---|---|
 //! | integers, YEAR, BIT | number |
-//! | FLOAT, DOUBLE | the shortest number that reads back the same |
+//! | FLOAT, DOUBLE | the shortest number that round-trips |
 //! | DECIMAL | string with all digits |
 //! | DATE, TIME, DATETIME | string, as MySQL prints it |
 //! | TIMESTAMP | the same, in UTC |
-//! | CHAR, VARCHAR, TEXT | string, turned into UTF-8 |
-//! | ENUM, SET | string with the names; their number where the names are not known |
+//! | CHAR, VARCHAR, TEXT | string, converted to UTF-8 |
+//! | ENUM, SET | string with the names; a number if the names are unknown |
 //! | JSON | the document |
 //! | VECTOR | array of numbers |
 //! | BINARY, BLOB, GEOMETRY | string, base64 of the stored bytes |
@@ -22,8 +22,8 @@ use super::table::{Column, Kind};
 use super::text::{put_base64, put_escaped, put_real, put_signed, put_text, put_unsigned};
 use super::time;
 
-/// Appends the value. The answer is the character set of a text that is written as base64, since it cannot be
-/// turned into UTF-8. None: it is malformed.
+/// Appends the value, or returns None if it is malformed. The inner option is the character set of
+/// a value that was written as base64 because it cannot be converted to UTF-8.
 pub(super) fn put_value(
     out: &mut Vec<u8>,
     column: &Column,
@@ -107,7 +107,8 @@ fn little_endian(bytes: &[u8]) -> u64 {
         .fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// A value of an ENUM. 0 is what an invalid one became, which MySQL shows as an empty text.
+/// Appends an ENUM value. Index 0 stands for an invalid value, which MySQL shows as an empty
+/// string.
 fn put_choice(out: &mut Vec<u8>, column: &Column, number: u64) -> Option<()> {
     match usize::try_from(number).ok()? {
         _ if column.values.is_empty() => put_unsigned(out, number),
@@ -117,7 +118,7 @@ fn put_choice(out: &mut Vec<u8>, column: &Column, number: u64) -> Option<()> {
     Some(())
 }
 
-/// The values of a SET, a bit for each.
+/// Appends the members of a SET, given as a bitmap.
 fn put_choices(out: &mut Vec<u8>, column: &Column, bits: u64) -> Option<()> {
     if column.values.is_empty() {
         put_unsigned(out, bits);
@@ -147,7 +148,7 @@ fn put_choices(out: &mut Vec<u8>, column: &Column, bits: u64) -> Option<()> {
 mod tests {
     use super::*;
 
-    /// The files of the corpus have the other types.
+    /// The corpus files cover the other types.
     #[test]
     fn values_of_rare_types_are_as_the_server_prints_them() {
         let json_time = (-(((1i64 << 12 | 2 << 6 | 3) << 24) + 500_000)).to_le_bytes();

@@ -1,4 +1,4 @@
-//! The accounts of the log, as logins see them.
+//! Authenticates logins against the accounts stored in the Raft log.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,20 +6,20 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use kingbus_protocol::accounts::{Account, AllAccounts, Kept};
 use kingbus_protocol::auth::{Nonce, Password, Plugin, Verifier};
 
-/// Shared by all connections of a node.
+/// The replicated accounts, shared by all connections of a node.
 #[derive(Debug, Default)]
 pub struct StoredAccounts(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
     all: AllAccounts,
-    /// What checks an answer to a challenge, of passwords that somebody has logged in with: what is kept of a
-    /// `caching_sha2_password` cannot.
+    /// Verifiers for passwords that have been used in a successful login. The stored hash of a
+    /// `caching_sha2_password` cannot check a challenge response by itself.
     proved: BTreeMap<String, Verifier>,
 }
 
 impl StoredAccounts {
-    /// The log has these from now on.
+    /// Replaces the accounts, and drops cached verifiers of passwords that no longer exist.
     pub fn set(&self, all: AllAccounts) {
         let mut inner = self.lock();
         let kept = |text: &String| {
@@ -30,25 +30,25 @@ impl StoredAccounts {
         inner.all = all;
     }
 
-    /// All of them.
     pub fn all(&self) -> AllAccounts {
         self.lock().all.clone()
     }
 
-    /// Whether a password is kept that only the whole exchange can check.
+    /// Whether any stored password requires full authentication (`caching_sha2_password`).
     pub fn need_exchange(&self) -> bool {
         let all = self.all();
         let mut passwords = all.values().flat_map(passwords);
         passwords.any(|kept| kept.plugin == Plugin::CachingSha2)
     }
 
-    /// The account of this name.
+    /// Looks up an account by name.
     pub(super) fn named(&self, name: &[u8]) -> Option<Account> {
         let name = std::str::from_utf8(name).ok()?;
         self.lock().all.get(name).cloned()
     }
 
-    /// Whether an answer shows knowledge of a password of this account, as far as that can be told.
+    /// Whether a challenge response matches one of the account's passwords. False if no verifier is
+    /// cached yet.
     pub(super) fn answered(
         &self,
         account: &Account,
@@ -66,7 +66,8 @@ impl StoredAccounts {
         verifiers.any(|verifier| verifier.check(plugin, nonce, answer))
     }
 
-    /// Whether this is a password of the account. The next answer to a challenge is enough then.
+    /// Whether this is one of the account's passwords. If so, caches a verifier, so that the next
+    /// login can use fast authentication.
     pub(super) fn proves(&self, account: &Account, password: &Password) -> bool {
         let Some(kept) = passwords(account).find(|kept| kept.is(password)) else {
             return false;
@@ -90,7 +91,7 @@ impl StoredAccounts {
     }
 }
 
-/// The passwords that count.
+/// Returns the account's valid passwords: the current one and the retained one.
 fn passwords(account: &Account) -> impl Iterator<Item = &Kept> {
     std::iter::once(&account.password).chain(&account.password_before)
 }

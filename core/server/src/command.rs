@@ -1,4 +1,4 @@
-//! Commands of a client: which one, and what is in it.
+//! Parses client command packets.
 
 use kingbus_base::reader::Reader;
 use kingbus_base::types::Coordinate;
@@ -6,12 +6,12 @@ use kingbus_binlog::gtid::GtidSet;
 
 use super::result::SqlError;
 
-/// COM_REGISTER_SLAVE: what a replica tells of itself.
+/// The contents of a replica's COM_REGISTER_SLAVE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// Its server id.
+    /// The client's server ID.
     pub server_id: u32,
-    /// Its `report_host`, mostly empty.
+    /// Its `report_host`, usually empty.
     pub host: String,
     /// The port it listens on.
     pub port: u16,
@@ -19,11 +19,11 @@ pub struct Registration {
 
 /// Longest packet of a client that has not logged in.
 pub(super) const LOGIN_BYTES_MAX: usize = 64 << 10;
-/// Longest command but a dump's.
+/// Longest command other than a dump.
 pub(super) const STATEMENT_BYTES_MAX: usize = 1 << 20;
 /// Longest dump command; most of it is the GTID set.
 const DUMP_BYTES_MAX: usize = 16 << 20;
-/// Longest command of all.
+/// Longest command of any kind.
 pub(super) const COMMAND_BYTES_MAX: usize = DUMP_BYTES_MAX;
 
 /// `BINLOG_DUMP_NON_BLOCK`.
@@ -34,7 +34,7 @@ const DUMP_HEARTBEAT_V2: u16 = 0x0002;
 /// Position of the first event in a binlog file.
 const FIRST_POSITION: u64 = 4;
 
-/// Numbers of commands (`enum_server_command`).
+/// Command codes (`enum_server_command`).
 mod number {
     pub(super) const QUIT: u8 = 0x01;
     pub(super) const INIT_DB: u8 = 0x02;
@@ -59,15 +59,15 @@ mod number {
 pub(super) enum Command<'a> {
     /// COM_QUIT.
     Quit,
-    /// COM_PING and COM_STMT_RESET: nothing to do but to say OK.
+    /// COM_PING and COM_STMT_RESET: only need an OK.
     Nothing,
-    /// COM_SET_OPTION: the same, with EOF.
+    /// COM_SET_OPTION: only needs an EOF.
     SetOption,
     /// COM_INIT_DB: the database.
     InitDb(&'a [u8]),
     /// COM_STATISTICS.
     Statistics,
-    /// COM_PROCESS_KILL: the connection.
+    /// COM_PROCESS_KILL: the connection ID.
     Kill(u32),
     /// COM_CHANGE_USER: what follows its first byte.
     ChangeUser(&'a [u8]),
@@ -75,7 +75,7 @@ pub(super) enum Command<'a> {
     Prepare(&'a [u8]),
     /// COM_STMT_EXECUTE: what follows its first byte.
     Execute(&'a [u8]),
-    /// COM_STMT_CLOSE, which has no answer: the statement's number.
+    /// COM_STMT_CLOSE, which has no response: the statement ID.
     CloseStatement(u32),
     /// COM_RESET_CONNECTION.
     Reset,
@@ -87,33 +87,32 @@ pub(super) enum Command<'a> {
     Dump(Dump),
 }
 
-/// What is in a dump command.
+/// The arguments of a dump command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Dump {
     /// The client's server id.
     pub(super) server_id: u32,
-    /// End at the end of what is there.
+    /// End the dump at the end of the binlog instead of waiting.
     pub(super) non_block: bool,
     /// Understands heartbeats of version 2.
     pub(super) heartbeat_v2: bool,
-    /// Where to begin; without a name in the first file.
+    /// The start position; an empty name means the first file.
     pub(super) place: Option<Coordinate>,
-    /// What the client has.
+    /// The client's executed GTIDs.
     pub(super) executed: GtidSet,
     /// Whether it is COM_BINLOG_DUMP_GTID.
     pub(super) by_gtid: bool,
 }
 
-/// A command that cannot be carried out.
+/// A command that cannot be executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BadCommand {
-    /// The answer.
     pub(super) error: SqlError,
-    /// The connection ends after it, as MySQL does after any dump command.
+    /// Close the connection after the error, as MySQL does after any dump command.
     pub(super) fatal: bool,
 }
 
-/// Bound for the payload of a command that begins with this byte.
+/// Returns the payload size limit of a command with this first byte.
 pub(super) fn bytes_max(first: u8) -> usize {
     if first == number::BINLOG_DUMP_GTID {
         DUMP_BYTES_MAX
@@ -127,7 +126,7 @@ pub(super) fn is_quit(payload: &[u8]) -> bool {
     payload.first() == Some(&number::QUIT)
 }
 
-/// Reads a command. With `query_attributes`, a query has attributes before its text.
+/// Parses a command. With `query_attributes`, a query has attributes before its text.
 pub(super) fn parse(payload: &[u8], query_attributes: bool) -> Result<Command<'_>, BadCommand> {
     let Some((first, body)) = payload.split_first() else {
         return Err(malformed(true));
@@ -176,7 +175,7 @@ fn malformed(fatal: bool) -> BadCommand {
     BadCommand { error, fatal }
 }
 
-/// COM_REGISTER_SLAVE after its first byte.
+/// Parses COM_REGISTER_SLAVE after its first byte.
 fn registration(reader: &mut Reader<'_>) -> Option<Registration> {
     let server_id = reader.u32()?;
     let host = short_text(reader)?;
@@ -192,14 +191,14 @@ fn registration(reader: &mut Reader<'_>) -> Option<Registration> {
     })
 }
 
-/// A text with one byte of length before it.
+/// Reads a string with a one-byte length prefix.
 fn short_text(reader: &mut Reader<'_>) -> Option<String> {
     let len = reader.u8()?;
     let bytes = reader.bytes(usize::from(len))?;
     Some(String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// COM_BINLOG_DUMP after its first byte.
+/// Parses COM_BINLOG_DUMP after its first byte.
 fn dump_by_place(reader: &mut Reader<'_>) -> Result<Dump, BadCommand> {
     let mut fields = || Some((reader.u32()?, reader.u16()?, reader.u32()?));
     let (position, flags, server_id) = fields().ok_or(malformed(true))?;
@@ -210,7 +209,7 @@ fn dump_by_place(reader: &mut Reader<'_>) -> Result<Dump, BadCommand> {
     })
 }
 
-/// COM_BINLOG_DUMP_GTID after its first byte.
+/// Parses COM_BINLOG_DUMP_GTID after its first byte.
 fn dump_by_gtid(reader: &mut Reader<'_>) -> Result<Dump, BadCommand> {
     let mut fields = || {
         let (flags, server_id, file_len) = (reader.u16()?, reader.u32()?, reader.u32()?);
@@ -231,7 +230,7 @@ fn dump_by_gtid(reader: &mut Reader<'_>) -> Result<Dump, BadCommand> {
         fatal: true,
     })?;
     Ok(Dump {
-        // Without a name the set says where to begin.
+        // Without a file name, the GTID set determines the start.
         place: Some(place).filter(|place| !place.file.is_empty()),
         executed,
         by_gtid: true,
@@ -243,7 +242,7 @@ impl Dump {
     fn new(flags: u16, server_id: u32) -> Dump {
         Dump {
             server_id,
-            // Old versions of mysqlbinlog say so by their server id alone.
+            // Old versions of mysqlbinlog signal this only by server ID 0.
             non_block: flags & DUMP_NON_BLOCK != 0 || server_id == 0,
             heartbeat_v2: flags & DUMP_HEARTBEAT_V2 != 0,
             place: None,
@@ -253,7 +252,7 @@ impl Dump {
     }
 }
 
-/// Clients end the name with a NUL, or send nothing but NULs.
+/// Validates the start position. Clients may terminate the name with a NUL, or send only NULs.
 fn place(name: &[u8], position: u64) -> Result<Coordinate, BadCommand> {
     if position < FIRST_POSITION {
         let text = "Client requested source to start replication from position < 4";
@@ -269,7 +268,7 @@ fn place(name: &[u8], position: u64) -> Result<Coordinate, BadCommand> {
     })
 }
 
-/// The text of a query: what follows its attributes, which are read over.
+/// Skips the query attributes and returns the query text.
 fn after_attributes<'a>(mut reader: Reader<'a>) -> Option<&'a [u8]> {
     let count = usize::try_from(reader.lenenc()?).ok()?;
     let _sets = reader.lenenc()?;
@@ -277,7 +276,7 @@ fn after_attributes<'a>(mut reader: Reader<'a>) -> Option<&'a [u8]> {
         return Some(reader.rest());
     }
     let nulls = reader.bytes(count.checked_add(7)? / 8)?;
-    // Types are always bound: there is nothing they could have been bound by before.
+    // Types must always be sent: there is no earlier binding to reuse.
     if reader.u8()? != 1 {
         return None;
     }
@@ -297,7 +296,7 @@ fn after_attributes<'a>(mut reader: Reader<'a>) -> Option<&'a [u8]> {
     Some(reader.rest())
 }
 
-/// Steps over a value of the binary protocol.
+/// Skips a value of the binary protocol.
 fn skip_value(reader: &mut Reader<'_>, kind: u8) -> Option<()> {
     let len = match kind {
         6 => 0,                                   // NULL

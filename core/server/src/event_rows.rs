@@ -1,4 +1,4 @@
-//! The rows of SHOW BINLOG EVENTS, from the events of a dump.
+//! Builds the rows of SHOW BINLOG EVENTS from the events of a dump.
 
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::listing::{FIRST_BYTES, Listed, Listing};
@@ -7,23 +7,23 @@ use kingbus_binlog::event::{Checksum, HEADER_LEN, Header, Rotate, event_len, fla
 use super::question::EventRow;
 use super::sql::Events;
 
-/// Longest answer: texts and numbers of all rows.
+/// Size limit of one result, over all rows.
 const ROWS_BYTES_MAX: usize = 16 << 20;
-/// What a row takes besides its text.
+/// Overhead of a row besides its text.
 const ROW_BYTES: usize = 80;
 /// Position of the first event in a binlog file.
 const FIRST_POSITION: u64 = 4;
 
-/// Makes rows of the events that it is given.
+/// Converts a stream of events into rows.
 #[derive(Debug)]
 pub struct EventRows {
     wanted: Events,
     listing: Listing,
-    /// The file, and where the event that comes next begins in it.
+    /// The file and position of the next event.
     at: Option<Coordinate>,
-    /// The first bytes of the event that is being given.
+    /// The first bytes of the current event.
     event: Vec<u8>,
-    /// Bytes of it that are still to come.
+    /// Remaining bytes of the current event.
     left: usize,
     bytes: usize,
     rows: Vec<EventRow>,
@@ -32,7 +32,6 @@ pub struct EventRows {
 }
 
 impl EventRows {
-    /// For these events.
     pub fn new(wanted: Events) -> EventRows {
         EventRows {
             wanted,
@@ -47,7 +46,7 @@ impl EventRows {
         }
     }
 
-    /// Where the dump is to begin.
+    /// Returns the start position of the dump.
     pub fn place(&self) -> Coordinate {
         Coordinate {
             file: self.wanted.file.clone().unwrap_or_default(),
@@ -59,8 +58,8 @@ impl EventRows {
         }
     }
 
-    /// Takes the next bytes of the dump, which may be cut anywhere but inside the 19-byte header of an event.
-    /// False: no more are wanted.
+    /// Consumes the next bytes of the dump, which may be split anywhere except inside a 19-byte
+    /// event header. Returns false when no more are needed.
     pub fn take(&mut self, mut events: &[u8]) -> bool {
         while !events.is_empty() && !self.is_over {
             if self.left == 0 {
@@ -81,7 +80,7 @@ impl EventRows {
         !self.is_over
     }
 
-    /// The rows. Error: there are more than one answer takes.
+    /// Returns the rows, or an error if they exceed the size limit.
     pub fn rows(self) -> Result<Vec<EventRow>, String> {
         match self.too_many {
             true => Err(format!(
@@ -92,11 +91,11 @@ impl EventRows {
         }
     }
 
-    /// An event is here, or its first bytes.
+    /// Handles a fully received event, of which only a prefix may have been kept.
     fn whole(&mut self, event: &[u8]) {
         let head = Header::parse(event).expect("an event begins with its header");
         if head.flags & flags::ARTIFICIAL != 0 && head.kind == kind::ROTATE {
-            // Another file is not shown.
+            // Stop at the next file.
             self.is_over = self.at.is_some();
             let to = Rotate::parse(event, Checksum::Crc32).expect("made by the node");
             self.at.get_or_insert(Coordinate {
@@ -115,7 +114,7 @@ impl EventRows {
         at.position = end;
         let place = (at.file.clone(), position, end);
         self.add(place.clone(), row);
-        // The events inside of a compressed one end where it does.
+        // Events inside a compressed transaction get its end position.
         let inside: Vec<Listed> = match head.kind {
             kind::TRANSACTION_PAYLOAD if !self.is_over => self.listing.inside(event).collect(),
             _ => Vec::new(),

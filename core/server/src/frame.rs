@@ -1,4 +1,5 @@
-//! Events into packets: header, status byte, event; split where a packet is full.
+//! Frames events as MySQL packets (header, status byte, event), splitting those that exceed the
+//! maximum packet size.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_binlog::event::event_len;
@@ -10,25 +11,25 @@ use super::semi_sync::{self, Asking};
 const PACKET_PAYLOAD_MAX: usize = 0xff_ffff;
 /// Length of a packet's own header: 3 bytes of length, 1 of sequence number.
 pub(super) const PACKET_HEADER_LEN: usize = 4;
-/// What a packet has in front of an event: its header, and the status byte.
+/// Bytes before the event in a packet: the header and the status byte.
 pub(super) const BEFORE_EVENT_LEN: usize = PACKET_HEADER_LEN + 1;
 /// Status byte before each event of a dump: OK.
 const STATUS_OK: u8 = 0;
 
-/// Room that packets are put into; with less left, there is no place for the headers of one more.
+/// Minimum free space in the output buffer: enough for the headers of one more packet.
 pub const PACKETS_ROOM_MIN: usize = 64;
 
-/// Pieces of events from this length on are not copied.
+/// Event fragments of at least this length are not copied.
 pub const DIRECT_BYTES_MIN: usize = 16 << 10;
 
-/// What became of events that were to be put into packets.
+/// The result of framing events.
 #[derive(Clone, Copy, Debug)]
 pub struct Framed<'a> {
-    /// Bytes that were put into the room; they go to the client first.
+    /// Bytes written to the output buffer, to be sent first.
     pub filled: usize,
-    /// Goes to the client then, as it is, and before anything else does.
+    /// To be sent unchanged right after the buffer, before anything else.
     pub direct: &'a [u8],
-    /// To be given next. It is all done when both are empty.
+    /// Input for the next call. Framing is done when this and `direct` are empty.
     pub rest: &'a [u8],
 }
 
@@ -39,26 +40,26 @@ impl Framed<'_> {
     }
 }
 
-/// Puts a stream of events into packets. The stream may be cut anywhere, except inside the 19-byte
-/// header of an event.
+/// Frames a stream of events as packets. The stream may be split anywhere except inside a 19-byte
+/// event header.
 #[derive(Debug, Default)]
 pub(super) struct Framer {
     /// Sequence number of the next packet.
     seq: u8,
-    /// Bytes of the current event that have not come yet.
+    /// Remaining bytes of the current event.
     event_left: u64,
-    /// Its length.
+    /// Total length of the current event.
     event_len: usize,
-    /// Bytes that the current packet still takes; 0 also between events.
+    /// Remaining bytes of the current packet; 0 between events.
     packet_left: usize,
     /// The current packet is of full length, so another one has to follow it.
     packet_full: bool,
-    /// For a semi-synchronous replica.
+    /// Set for a semi-sync replica.
     asking: Option<Asking>,
 }
 
 impl Framer {
-    /// A framer whose first packet has the number `seq`.
+    /// Creates a framer whose first packet has sequence number `seq`.
     pub(super) fn new(seq: u8) -> Framer {
         Framer {
             seq,
@@ -66,7 +67,7 @@ impl Framer {
         }
     }
 
-    /// The same for a semi-synchronous replica, which may compress.
+    /// Creates a framer for a semi-sync replica, which may use compression.
     pub(super) fn semi_sync(seq: u8, compresses: bool) -> Framer {
         Framer {
             asking: Some(Asking::new(compresses)),
@@ -84,7 +85,7 @@ impl Framer {
         self.event_left == 0 && !self.packet_full
     }
 
-    /// Length of the event of which bytes are still to come; 0 if there is none.
+    /// Returns the length of the incomplete event, or 0 if there is none.
     pub(super) fn open_len(&self) -> usize {
         if self.event_left > 0 {
             self.event_len
@@ -93,7 +94,7 @@ impl Framer {
         }
     }
 
-    /// Number for the next packet, between events.
+    /// Returns the sequence number of the next packet. Valid between events.
     pub(super) fn seq(&self) -> u8 {
         match &self.asking {
             Some(asking) if asking.has_asked() && !planted(Bug::NumberedOn) => 1,
@@ -101,36 +102,36 @@ impl Framer {
         }
     }
 
-    /// The next packet has this number, whatever the last one had.
+    /// Sets the sequence number of the next packet.
     pub(super) fn number_from(&mut self, seq: u8) {
         assert!(self.between_events(), "the packets of an event count on");
         self.seq = seq;
     }
 
-    /// Whether the compressed packet that is being filled has to end here, for the sake of a semi-synchronous
-    /// replica.
+    /// Whether the current compressed packet must end here for a semi-sync replica.
     pub(super) fn ends_block(&self) -> bool {
         let ends = self.asking.as_ref().is_some_and(Asking::ends_block);
         ends && self.between_events()
     }
 
-    /// The compressed packet that [`ends_block`](Self::ends_block) is made.
+    /// Records that the compressed packet was ended as [`ends_block`](Self::ends_block) required.
     pub(super) fn block_ended(&mut self) {
         if let Some(asking) = &mut self.asking {
             asking.block_ended();
         }
     }
 
-    /// Whether what was put into packets is all in the room: so it is known which event a compressed packet
-    /// ends with.
+    /// Whether all event bytes are copied to the output buffer, so that the last event of a
+    /// compressed packet is known.
     fn copies_all(&self) -> bool {
         self.asking.as_ref().is_some_and(Asking::compresses)
     }
 
-    /// Puts `events` into packets in `room`, as far as they fit, or until a long piece of an event is next.
+    /// Frames `events` into `room` until it is full or the next fragment is long enough to send
+    /// directly.
     pub(super) fn frame<'a>(&mut self, mut events: &'a [u8], room: &mut [u8]) -> Framed<'a> {
         assert!(room.len() >= PACKETS_ROOM_MIN, "there is room for headers");
-        // Of an event whose last piece was not copied.
+        // Finish an event whose last fragment was sent directly.
         let mut filled = self.end(room);
         loop {
             let whole = self.whole_events(events, &mut room[filled..]);
@@ -155,7 +156,7 @@ impl Framer {
                 };
             }
             let left = &mut room[filled..];
-            // Behind an event that ends here goes the header of an empty packet, perhaps.
+            // Leave space for an empty packet, which may have to follow an event that ends here.
             let piece = &piece[..piece.len().min(left.len() - PACKET_HEADER_LEN)];
             left[..piece.len()].copy_from_slice(piece);
             self.took(piece);
@@ -170,7 +171,8 @@ impl Framer {
         }
     }
 
-    /// The usual case, and so a loop of its own: short events of which all is here, one packet each.
+    /// Frames complete short events, one packet each. This is the common case, so it has its own
+    /// loop.
     pub(super) fn whole_events(&mut self, mut events: &[u8], room: &mut [u8]) -> Extent {
         let mut filled = Extent::default();
         let between = self.between_events() && !self.is_semi_sync();
@@ -195,7 +197,7 @@ impl Framer {
         filled
     }
 
-    /// Writes what the event at the front of `events` has before it; returns the length of that.
+    /// Writes the prefix of the first event in `events` and returns its length.
     fn begin(&mut self, events: &[u8], room: &mut [u8]) -> usize {
         self.seq = self.seq();
         let before = match &mut self.asking {
@@ -210,13 +212,15 @@ impl Framer {
         at + before.len()
     }
 
-    /// So many packets of whole events go to the client without this.
+    /// Advances the sequence number past packets of whole events that were sent without this
+    /// framer.
     pub(super) fn passed(&mut self, packets: usize) {
         assert!(self.between_events(), "nothing comes into an event");
         self.seq = self.seq.wrapping_add(packets as u8);
     }
 
-    /// A full packet that ends with its event is followed by an empty one; returns the length of that.
+    /// Writes the empty packet that must follow an event ending exactly with a full packet. Returns
+    /// the bytes written.
     fn end(&mut self, room: &mut [u8]) -> usize {
         if self.event_left > 0 || !self.packet_full {
             return 0;
@@ -225,7 +229,7 @@ impl Framer {
         self.open(0, room)
     }
 
-    /// This much of the event is on its way.
+    /// Records that this fragment of the event was consumed.
     fn took(&mut self, piece: &[u8]) {
         self.packet_left -= piece.len();
         self.event_left -= piece.len() as u64;

@@ -1,4 +1,4 @@
-//! The greeting and the client's answer to it.
+//! Builds the server greeting and parses the client's handshake response.
 
 use kingbus_api::facts::SourceVariables;
 use kingbus_base::reader::Reader;
@@ -8,41 +8,39 @@ use kingbus_protocol::compression::{Algorithm, Algorithms, Method, ZSTD_LEVELS};
 use super::refusal;
 use super::result::SqlError;
 
-/// What a server greets with.
+/// The contents of the server greeting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// Version string, that of the source: replicas choose their statements by it.
+    /// The source's version string: replicas choose their statements based on it.
     pub version: String,
-    /// Answer to `@@global.binlog_checksum`: `CRC32` or `NONE`.
+    /// Value of `@@global.binlog_checksum`: `CRC32` or `NONE`.
     pub binlog_checksum: String,
-    /// System variables that are the source's own.
+    /// System variables copied from the source.
     pub variables: SourceVariables,
     /// The name of this node's machine.
     pub hostname: String,
     /// The port that clients connect to.
     pub port: u16,
-    /// Number of the connection.
     pub connection_id: u32,
     /// The challenge, from [`kingbus_protocol::auth::nonce`].
     pub scramble: Nonce,
     /// Random bytes for this connection's use of the RSA key.
     pub seed: [u8; 32],
-    /// What the connection may be compressed by.
+    /// Allowed compression algorithms.
     pub compression: Algorithms,
-    /// Whether it may be encrypted.
     pub tls: Tls,
 }
 
-/// What a server says of encryption.
+/// The server's TLS policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tls {
-    /// It has none.
+    /// TLS is not available.
     None,
     /// Clients choose.
     Offered,
-    /// Nobody logs in without it.
+    /// Login requires TLS.
     Required,
-    /// Nobody logs in without a certificate, which takes encryption, too.
+    /// Login requires TLS and a client certificate.
     Certified,
 }
 
@@ -51,10 +49,9 @@ pub(super) mod capability {
     pub(crate) const LONG_PASSWORD: u32 = 1;
     pub(crate) const LONG_FLAG: u32 = 1 << 2;
     pub(crate) const CONNECT_WITH_DB: u32 = 1 << 3;
-    /// By zlib.
+    /// zlib compression.
     pub(crate) const COMPRESS: u32 = 1 << 5;
     pub(crate) const PROTOCOL_41: u32 = 1 << 9;
-    /// Encryption.
     pub(crate) const SSL: u32 = 1 << 11;
     pub(crate) const TRANSACTIONS: u32 = 1 << 13;
     pub(crate) const SECURE_CONNECTION: u32 = 1 << 15;
@@ -67,7 +64,7 @@ pub(super) mod capability {
     pub(crate) const QUERY_ATTRIBUTES: u32 = 1 << 27;
 }
 
-/// What kingbus offers to everybody.
+/// The capabilities that are always offered.
 const OFFERED: u32 = capability::LONG_PASSWORD
     | capability::LONG_FLAG
     | capability::CONNECT_WITH_DB
@@ -81,7 +78,7 @@ const OFFERED: u32 = capability::LONG_PASSWORD
     | capability::DEPRECATE_EOF
     | capability::QUERY_ATTRIBUTES;
 
-/// What it offers where a connection may be encrypted, and compressed so.
+/// Returns the offered capabilities, including those for the configured TLS and compression.
 fn offered(greeting: &Greeting) -> u32 {
     let offers = |algorithm| match algorithm {
         Algorithm::Zlib => capability::COMPRESS,
@@ -96,18 +93,18 @@ fn offered(greeting: &Greeting) -> u32 {
     compressed.fold(OFFERED | encrypted, |all, one| all | one)
 }
 
-/// Version of the handshake's packet.
+/// Protocol version in the greeting.
 const PROTOCOL_VERSION: u8 = 10;
-/// Default collation of a server of today, utf8mb4_0900_ai_ci.
+/// Default collation of current MySQL versions, utf8mb4_0900_ai_ci.
 const COLLATION: u8 = 255;
 /// The challenge is sent in two parts, the first of this length.
 const SCRAMBLE_PART_LEN: usize = 8;
-/// A request for encryption has what a client's answer begins with, up to the user.
+/// An SSL request is the start of a handshake response, up to the user name.
 const TLS_REQUEST_LEN: usize = 32;
-/// Unused bytes in a client's answer.
+/// Unused bytes in the handshake response.
 const FILLER_LEN: usize = 23;
 
-/// `Protocol::HandshakeV10`.
+/// Encodes `Protocol::HandshakeV10`.
 pub(super) fn greeting(greeting: &Greeting) -> Vec<u8> {
     let [cap0, cap1, cap2, cap3] = offered(greeting).to_le_bytes();
     let (scramble_first, scramble_rest) = greeting.scramble.split_at(SCRAMBLE_PART_LEN);
@@ -128,29 +125,28 @@ pub(super) fn greeting(greeting: &Greeting) -> Vec<u8> {
     out
 }
 
-/// A client's answer to the greeting.
+/// A client's handshake response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Response<'a> {
     /// Capabilities that both sides have.
     pub(super) agreed: u32,
-    /// The collation it begins with.
+    /// The initial collation.
     pub(super) collation: u8,
-    /// Who it says it is.
     pub(super) user: &'a [u8],
-    /// Its answer to the challenge.
+    /// The response to the challenge.
     pub(super) answer: &'a [u8],
-    /// Name of the plugin the answer was made by, where it says so.
+    /// The authentication plugin that produced the response, if named.
     pub(super) plugin: Option<&'a [u8]>,
-    /// The database that it names.
+    /// The initial database.
     pub(super) database: Option<&'a [u8]>,
-    /// The level of zstd that it asks for, where it says one.
+    /// The requested zstd level, if any.
     zstd_level: Option<u8>,
 }
 
 impl Response<'_> {
-    /// How the connection will be compressed. Error: it may not be what the client has chosen.
+    /// Returns the negotiated compression, or an error if the client's choice is not allowed.
     pub(super) fn compression(&self, allowed: &Algorithms) -> Result<Option<Method>, SqlError> {
-        // As MySQL does with a client that has both.
+        // zlib wins if the client supports both, as in MySQL.
         if self.agreed & capability::COMPRESS != 0 {
             return Ok(Some(Method::Zlib));
         }
@@ -166,7 +162,8 @@ impl Response<'_> {
     }
 }
 
-/// Reads COM_CHANGE_USER after its first byte; None when it is none. What was agreed stays.
+/// Parses COM_CHANGE_USER after its first byte; None if malformed. The negotiated capabilities are
+/// kept.
 pub(super) fn parse_change_user(payload: &[u8], agreed: u32) -> Option<Response<'_>> {
     let mut reader = Reader::new(payload);
     let user = reader.nul_str()?;
@@ -187,13 +184,14 @@ pub(super) fn parse_change_user(payload: &[u8], agreed: u32) -> Option<Response<
     })
 }
 
-/// Whether this is `Protocol::SSLRequest`: the client begins to encrypt, and answers the greeting then.
+/// Whether this is `Protocol::SSLRequest`: the client starts TLS and then sends its handshake
+/// response.
 pub(super) fn asks_for_tls(payload: &[u8], greeting: &Greeting) -> bool {
     let agreed = Reader::new(payload).u32().unwrap_or(0) & offered(greeting);
     payload.len() == TLS_REQUEST_LEN && agreed & capability::SSL != 0
 }
 
-/// Reads `Protocol::HandshakeResponse41`, the answer to a greeting that offered this; None when it is none.
+/// Parses `Protocol::HandshakeResponse41` in reply to this greeting; None if malformed.
 pub(super) fn parse_response<'a>(payload: &'a [u8], greeting: &Greeting) -> Option<Response<'a>> {
     let mut reader = Reader::new(payload);
     let agreed = reader.u32()? & offered(greeting);
@@ -223,7 +221,7 @@ pub(super) fn parse_response<'a>(payload: &'a [u8], greeting: &Greeting) -> Opti
         reader.nul_str().unwrap_or(rest)
     });
     if has(capability::CONNECT_ATTRS) {
-        // Nothing depends on the attributes of the connection.
+        // Connection attributes are ignored.
         let _attributes = reader.lenenc_bytes();
     }
     Some(Response {

@@ -1,11 +1,11 @@
-//! The server side of the MySQL protocol, as far as replicas and binlog readers need it.
+//! Implements the server side of the MySQL protocol, as far as replicas and binlog readers need it.
 //!
-//! [`Session`] is one client connection without its socket: bytes come in with
-//! [`Input::Received`], answers come out of [`Session::poll`]. After a COM_BINLOG_DUMP_GTID the
-//! node's events are put into packets by [`Session::frame`].
+//! [`Session`] is one client connection without its socket: it receives bytes through
+//! [`Input::Received`] and returns responses from [`Session::poll`]. After a COM_BINLOG_DUMP_GTID,
+//! [`Session::frame`] frames the node's events as packets.
 //!
-//! Facts on the wire (orders, texts, column definitions) are those of MySQL 9.7.4; recorded
-//! conversations lie in `corpus/conversations`.
+//! Wire behavior (packet order, messages, column definitions) matches MySQL 9.7.4. Recorded
+//! sessions are in `corpus/conversations`.
 
 #![forbid(unsafe_code)]
 

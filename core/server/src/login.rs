@@ -1,4 +1,4 @@
-//! Who is there: the exchange from the client's first answer to OK or to error 1045.
+//! Authenticates a client, from its handshake response to OK or error 1045.
 
 use std::hint;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use rsa::pkcs8::{EncodePublicKey, LineEnding};
 use super::accounts::StoredAccounts;
 use super::handshake::{Greeting, Response};
 
-/// Who may log in: the accounts of the configuration, and those of the log.
+/// The accounts that may log in: those in the configuration and those in the Raft log.
 #[derive(Clone, Debug)]
 pub struct Account {
     user: String,
@@ -21,7 +21,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// This user with this password.
+    /// Creates the set with the replication account.
     pub fn new(user: impl Into<String>, password: &Password) -> Account {
         Account {
             user: user.into(),
@@ -31,7 +31,7 @@ impl Account {
         }
     }
 
-    /// With another account, which may change something, too.
+    /// Adds the admin account.
     pub fn and_operator(self, user: impl Into<String>, password: &Password) -> Account {
         Account {
             operator: Some((user.into(), Verifier::new(password))),
@@ -39,23 +39,23 @@ impl Account {
         }
     }
 
-    /// With those of the log.
+    /// Adds the accounts in the Raft log.
     pub fn and_stored(self, stored: Arc<StoredAccounts>) -> Account {
         Account { stored, ..self }
     }
 
-    /// Those of the log.
+    /// Returns the accounts in the Raft log.
     pub fn stored(&self) -> &StoredAccounts {
         &self.stored
     }
 
-    /// The names of those in the configuration.
+    /// Returns the names of the accounts in the configuration.
     pub(super) fn configured(&self) -> Vec<String> {
         let operator = self.operator.iter().map(|(name, _)| name);
         [&self.user].into_iter().chain(operator).cloned().collect()
     }
 
-    /// Whose name this is. Those of the configuration come first.
+    /// Looks up a user. Accounts in the configuration take precedence.
     fn find(&self, name: &[u8]) -> Who {
         match &self.operator {
             Some((user, verifier)) if user.as_bytes() == name => {
@@ -72,7 +72,7 @@ impl Account {
     }
 }
 
-/// Who wants to log in.
+/// The account that a client is logging in as.
 #[derive(Debug)]
 enum Who {
     Configured(Verifier, Rights),
@@ -80,14 +80,14 @@ enum Who {
     Nobody,
 }
 
-/// The key that clients encrypt their password with when the scramble did not do.
+/// The RSA key with which clients encrypt their password when fast authentication fails.
 pub struct ServerKey {
     private: RsaPrivateKey,
     public_pem: String,
 }
 
 impl ServerKey {
-    /// From the private key. Error: it has no public part that could be encoded.
+    /// Fails if the public key cannot be encoded.
     pub fn new(private: RsaPrivateKey) -> Result<ServerKey, rsa::pkcs8::spki::Error> {
         let public_pem = private.to_public_key().to_public_key_pem(LineEnding::LF)?;
         Ok(ServerKey {
@@ -106,10 +106,10 @@ impl std::fmt::Debug for ServerKey {
 /// Some clients send an empty password with its final NUL.
 const NO_PASSWORD: &[u8] = &[0];
 
-/// Length of an answer by `mysql_native_password`.
+/// Length of a `mysql_native_password` response.
 const NATIVE_ANSWER_LEN: usize = 20;
 
-/// One login. An unknown user and a wrong password take the same way.
+/// The state of one login. An unknown user and a wrong password follow the same path.
 #[derive(Debug)]
 pub(super) struct Login {
     account: Arc<Account>,
@@ -117,7 +117,7 @@ pub(super) struct Login {
     scramble: auth::Nonce,
     seed: [u8; 32],
     who: Who,
-    /// What the connection has of what accounts may require.
+    /// The account requirement (TLS, certificate) that the connection satisfies.
     secured: Requires,
     state: State,
 }
@@ -125,9 +125,9 @@ pub(super) struct Login {
 /// What the client sends next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Its answer to the challenge by another plugin.
+    /// The challenge response after a plugin switch.
     Answer(Plugin),
-    /// The password itself: the connection is encrypted.
+    /// The cleartext password, over TLS.
     Password,
     /// The encrypted password, or a request for the key before it.
     KeyRequestOrPassword,
@@ -135,7 +135,7 @@ enum State {
     EncryptedPassword,
 }
 
-/// What follows from a packet of the client.
+/// The outcome of a client packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Send this and wait for the client.
@@ -147,7 +147,7 @@ pub(super) enum Step {
 }
 
 impl Login {
-    /// The login that begins with this answer to the greeting.
+    /// Starts a login with this handshake response.
     pub(super) fn begin(
         account: Arc<Account>,
         key: Option<Arc<ServerKey>>,
@@ -168,7 +168,7 @@ impl Login {
         (login, step)
     }
 
-    /// What the account may do.
+    /// Returns the account's privileges.
     pub(super) fn rights(&self) -> Rights {
         match &self.who {
             Who::Configured(_, rights) => *rights,
@@ -188,7 +188,7 @@ impl Login {
         };
         match (named, kept) {
             (_, Some(kept)) if named != Some(kept) => self.switch(kept),
-            // Without an answer when it saw that the challenge is one of another plugin.
+            // The client sends no response if it sees that the challenge is for another plugin.
             (Some(Plugin::Native), _) if response.answer.len() != NATIVE_ANSWER_LEN => {
                 self.switch(Plugin::Native)
             }
@@ -197,7 +197,7 @@ impl Login {
         }
     }
 
-    /// Another packet of the client.
+    /// Handles the next client packet.
     pub(super) fn receive(&mut self, payload: &[u8]) -> Step {
         match (self.state, &self.key) {
             (State::Answer(plugin), _) => self.check(plugin, payload),
@@ -228,7 +228,7 @@ impl Login {
             Who::Configured(verifier, _) => verifier.check_password(password),
             Who::Stored(account) => self.account.stored.proves(account, password),
             Who::Nobody => {
-                // It takes as long.
+                // Take as long as for an existing user.
                 hint::black_box(crypt::make(password.as_bytes(), [0; crypt::SALT_LEN]));
                 false
             }
@@ -240,7 +240,7 @@ impl Login {
         Step::Ask(auth::switch_request(plugin, &self.scramble))
     }
 
-    /// Checks an answer to the challenge.
+    /// Checks a challenge response.
     fn check(&mut self, plugin: Plugin, answer: &[u8]) -> Step {
         let answer = if answer == NO_PASSWORD { &[] } else { answer };
         let right = match &self.who {
@@ -257,7 +257,7 @@ impl Login {
         };
         let fast = plugin == Plugin::CachingSha2 && !answer.is_empty();
         if fast && !right {
-            // As a MySQL server does that cannot tell yet.
+            // Request full authentication, as MySQL does on a cache miss.
             let exchange = match (&self.key, self.secured >= Requires::Tls) {
                 (_, true) if self.account.stored.need_exchange() => Some(State::Password),
                 (Some(_), false) => Some(State::KeyRequestOrPassword),

@@ -1,4 +1,4 @@
-//! What a client sends and gets that has chosen compression, from the login's OK on.
+//! Compresses and decompresses a client's traffic, starting after the OK of the login.
 
 use bytes::BytesMut;
 use kingbus_protocol::compression::{
@@ -7,8 +7,8 @@ use kingbus_protocol::compression::{
 
 use super::command::COMMAND_BYTES_MAX;
 
-/// A long event goes in about so many compressed packets, of at most this length. MySQL's client copies all
-/// that it has of an event for each of them.
+/// A long event is sent in about this many compressed packets, each limited to `LONG_BYTES_MAX`.
+/// MySQL's client copies the partial event again for each packet.
 const LONG_PACKETS: usize = 32;
 const LONG_BYTES_MAX: usize = 8 << 20;
 
@@ -16,12 +16,12 @@ const LONG_BYTES_MAX: usize = 8 << 20;
 #[derive(Debug)]
 pub(super) struct Packed {
     method: Method,
-    /// Number of the next one. A MySQL server takes it for the next packet in it, too, once it has sent all
-    /// that it had.
+    /// Sequence number of the next compressed packet. After a flush, MySQL also uses it for the
+    /// next inner packet.
     seq: u8,
-    /// What has come of the next one.
+    /// The received part of the next compressed packet.
     input: BytesMut,
-    /// What is gathered of a long event.
+    /// The buffered part of a long event.
     long: Vec<u8>,
 }
 
@@ -43,17 +43,17 @@ impl Packed {
         self.seq
     }
 
-    /// The next one has this number, whatever the last one had.
+    /// Sets the sequence number of the next compressed packet.
     pub(super) fn number_from(&mut self, seq: u8) {
         self.seq = seq;
     }
 
-    /// Takes bytes of the client.
+    /// Buffers bytes received from the client.
     pub(super) fn received(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Appends what is in the next one to `plain`; None when it is not all there.
+    /// Decompresses the next packet into `plain`; None if it is incomplete.
     pub(super) fn unpack(&mut self, plain: &mut BytesMut) -> Option<Result<(), PackedError>> {
         let &[_, _, _, seq] = self.input.first_chunk()?;
         let unpacked = unpack(self.method, COMMAND_BYTES_MAX, &mut self.input, plain)?;
@@ -61,8 +61,8 @@ impl Packed {
         Some(unpacked)
     }
 
-    /// Appends these packets to `out`, compressed. They end inside of an event of `open_len` bytes; if that
-    /// is long, some of them may wait for the next call.
+    /// Compresses these packets and appends them to `out`. They end inside an event of `open_len`
+    /// bytes; if that event is long, some may be buffered until the next call.
     pub(super) fn pack(&mut self, packets: &[u8], open_len: usize, out: &mut Vec<u8>) {
         let wanted = LONG_BYTES_MAX.min(open_len / LONG_PACKETS);
         if wanted <= BLOCK_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Short events in packets that several clients are sent: put there once, and numbered for each of them.
+//! Frames short events once for several clients, and renumbers the packets for each client.
 
 use kingbus_binlog::event::event_len;
 
@@ -13,32 +13,31 @@ pub struct Packets {
     first: u8,
 }
 
-/// The first so many packets.
+/// The size of a prefix of the packets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
-    /// Their bytes.
     pub bytes: usize,
-    /// How many they are.
     pub packets: usize,
 }
 
 impl Extent {
-    /// Bytes of their events.
+    /// Returns the bytes of the events, without framing.
     pub fn event_bytes(self) -> usize {
         self.bytes - self.packets * BEFORE_EVENT_LEN
     }
 }
 
 impl Packets {
-    /// Takes, in place of what it had, as many of `events` as fit into `room` bytes, up to a long one or one
-    /// that is cut. The first begins here; nothing is cut inside the 19-byte header of an event.
+    /// Replaces the contents with as many `events` as fit into `room` bytes, stopping at a long or
+    /// incomplete one. `events` must start at an event boundary and must not end inside a 19-byte
+    /// header.
     pub fn fill(&mut self, events: &[u8], room: usize) {
         self.bytes.resize(room, 0);
         self.first = 0;
         self.all = Framer::new(self.first).whole_events(events, &mut self.bytes);
     }
 
-    /// Whether whole short events of so many bytes begin here.
+    /// Whether `events` starts with at least `bytes` of complete short events.
     pub fn are_in(events: &[u8], bytes: usize) -> bool {
         let mut at = 0;
         while at < bytes.min(events.len()) {
@@ -51,12 +50,12 @@ impl Packets {
         at >= bytes
     }
 
-    /// All that there are.
+    /// Returns the size of all packets.
     pub fn all(&self) -> Extent {
         self.all
     }
 
-    /// Their bytes, with `first` as the first one's sequence number.
+    /// Returns the packets, renumbered to start at sequence number `first`.
     pub fn numbered_from(&mut self, first: u8) -> &[u8] {
         let by = first.wrapping_sub(self.first);
         let mut at = 0;
@@ -69,7 +68,7 @@ impl Packets {
         &self.bytes[..self.all.bytes]
     }
 
-    /// The first ones, with `bytes` or just more.
+    /// Returns the shortest prefix of at least `bytes`, or all packets if they are shorter.
     pub fn first_with(&self, bytes: usize) -> Extent {
         let mut first = Extent::default();
         while first.bytes < bytes.min(self.all.bytes) {
@@ -80,7 +79,7 @@ impl Packets {
     }
 }
 
-/// Length of the packet that begins here, with its header.
+/// Returns the length of the first packet, including its header.
 fn packet_len(packet: &[u8]) -> usize {
     let payload = u32::from_le_bytes([packet[0], packet[1], packet[2], 0]);
     PACKET_HEADER_LEN + payload as usize

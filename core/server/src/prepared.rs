@@ -1,4 +1,5 @@
-//! Prepared statements: the text is kept, and read again with its parameters each time.
+//! Implements prepared statements: stores the text, and parses it and binds its parameters on each
+//! execution.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,11 @@ use kingbus_base::reader::Reader;
 use super::result::SqlError;
 use super::sql::{self, Assignment, Expression, Statement};
 
-/// A connection has at most so many, whose texts together have at most so many bytes.
+/// Limits per connection: the number of statements and their total length.
 const PREPARED_MAX: usize = 256;
 const PREPARED_BYTES_MAX: usize = 1 << 20;
 
-/// The client says how many parameters there are (`PARAMETER_COUNT_AVAILABLE`).
+/// The client sends the parameter count (`PARAMETER_COUNT_AVAILABLE`).
 const HAS_COUNT: u8 = 0x08;
 
 /// The prepared statements of a connection.
@@ -32,13 +33,13 @@ struct Entry {
 /// A value in the binary protocol.
 enum Kind {
     Null,
-    /// Bytes, and whether there can be a sign.
+    /// An integer of this many bytes.
     Number(usize),
     Text,
 }
 
 impl Prepared {
-    /// Keeps a statement: its number, and how many parameters it has.
+    /// Stores a statement and returns its ID and parameter count.
     pub(super) fn add(&mut self, sql: &str) -> Result<(u32, usize), SqlError> {
         sql::parse(sql)?;
         let bytes: usize = self.all.values().map(|entry| entry.sql.len()).sum();
@@ -61,17 +62,16 @@ impl Prepared {
         Ok((self.last, parameters))
     }
 
-    /// Forgets a statement.
     pub(super) fn remove(&mut self, number: u32) {
         self.all.remove(&number);
     }
 
-    /// Forgets all.
     pub(super) fn clear(&mut self) {
         self.all.clear();
     }
 
-    /// The statement of COM_STMT_EXECUTE, with its parameters; `body` is what follows the command's byte.
+    /// Returns the statement of a COM_STMT_EXECUTE with its parameters bound. `body` follows the
+    /// command byte.
     pub(super) fn execute(&mut self, body: &[u8], attributes: bool) -> Result<Statement, SqlError> {
         let malformed = || SqlError::new(1835, "HY000", "Malformed communication packet.");
         let mut reader = Reader::new(body);
@@ -136,7 +136,7 @@ fn value(reader: &mut Reader<'_>, of: u8) -> Option<Expression> {
         2 | 13 => Kind::Number(2),
         3 | 9 => Kind::Number(4),
         8 => Kind::Number(8),
-        // Floats and times stand in no statement that is answered.
+        // No supported statement takes floats or temporal values.
         4 | 5 | 7 | 10..=12 => return None,
         _ => Kind::Text,
     };
@@ -155,7 +155,7 @@ fn value(reader: &mut Reader<'_>, of: u8) -> Option<Expression> {
     })
 }
 
-/// Puts values in the place of parameters.
+/// Substitutes values for the parameters.
 fn bind(statement: &mut Statement, values: &[Expression]) {
     match statement {
         Statement::Select(items) => items

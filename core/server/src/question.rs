@@ -1,4 +1,5 @@
-//! What a statement needs to know of the node, or has it do: asked by a session, answered by the shell.
+//! Defines the requests that a session sends to the node to execute a statement, and the shell's
+//! replies.
 
 use kingbus_api::search::{FoundTransaction, Sought};
 use kingbus_api::status::Status;
@@ -7,59 +8,57 @@ use kingbus_protocol::accounts::{AccountChange, AllAccounts};
 
 use super::sql::Events;
 
-/// A question of a [`Session`](super::Session).
+/// A request from a [`Session`](super::Session) to the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// What the node says of itself: [`Told::Status`].
+    /// Get the node's status: [`Told::Status`].
     Status,
-    /// The same as soon as the store has these GTIDs, or after so many milliseconds.
+    /// Get the status once these GTIDs are stored, or after a timeout in milliseconds.
     Wait(GtidSet, u64),
-    /// Who is connected to this node: [`Told::Clients`].
+    /// List the clients connected to this node: [`Told::Clients`].
     Clients,
-    /// The binlog files: [`Told::Files`].
+    /// List the binlog files: [`Told::Files`].
     Files,
-    /// Where a transaction is: [`Told::Found`].
+    /// Locate a transaction: [`Told::Found`].
     Find(Sought),
-    /// What events say: [`Told::Events`].
+    /// List events: [`Told::Events`].
     Events(Events),
-    /// Purge all before the file of this name: [`Told::Done`].
+    /// Purge all files before this one: [`Told::Done`].
     PurgeTo(String),
-    /// Purge all files that were ended by then, in seconds since 1970: [`Told::Done`].
+    /// Purge all files closed by this time, in seconds since 1970: [`Told::Done`].
     PurgeBefore(u64),
-    /// Follow the source, or pause: [`Told::Done`].
+    /// Resume or pause replication from the source: [`Told::Done`].
     Follow(bool),
-    /// Follow this source, or none: [`Told::Done`].
+    /// Set or remove the source: [`Told::Done`].
     SetSource(Option<NewSource>),
     /// Change an account: [`Told::Done`].
     ChangeAccount(AccountChange),
-    /// The accounts of the log: [`Told::Accounts`].
+    /// List the accounts in the Raft log: [`Told::Accounts`].
     Accounts,
-    /// End the connection of this number, if it is of the same user: [`Told::Done`].
+    /// Close the connection with this ID, if it belongs to the same user: [`Told::Done`].
     Kill(u32),
 }
 
-/// A source as an operator names it; what is missing stays as it is.
+/// A change to the source settings. Omitted fields keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewSource {
     /// Name or address.
     pub host: Option<String>,
     /// TCP port.
     pub port: Option<u16>,
-    /// The account.
     pub user: Option<String>,
-    /// Its password.
     pub password: Option<Secret>,
-    /// How the connection may be compressed, as `SOURCE_COMPRESSION_ALGORITHMS` has it.
+    /// `SOURCE_COMPRESSION_ALGORITHMS`.
     pub compression_algorithms: Option<String>,
     /// `SOURCE_ZSTD_COMPRESSION_LEVEL`.
     pub zstd_compression_level: Option<u8>,
-    /// Whether the connection has to be encrypted, as `SOURCE_SSL` says.
+    /// Whether TLS is required (`SOURCE_SSL`).
     pub ssl: Option<bool>,
     /// `GET_SOURCE_PUBLIC_KEY`.
     pub get_public_key: bool,
 }
 
-/// A text that is not to be shown.
+/// A string that is redacted in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub String);
 
@@ -69,46 +68,44 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// The answer to a question.
+/// The reply to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// What the node says of itself.
     Status(Box<Status>),
     /// The node's clients.
     Clients(Clients),
-    /// The binlog files, in their order.
+    /// The binlog files, in order.
     Files(Vec<FileSize>),
     /// The transaction.
     Found(Box<FoundTransaction>),
     /// Rows of SHOW BINLOG EVENTS.
     Events(Vec<EventRow>),
-    /// The accounts of the log.
+    /// The accounts in the Raft log.
     Accounts(AllAccounts),
-    /// It is done.
+    /// The request succeeded.
     Done,
-    /// It is not: MySQL's number for the error, or 0, and why.
+    /// The request failed: MySQL's error code, or 0, and the message.
     Refused(u16, String),
 }
 
 /// The clients of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clients {
-    /// Those that are connected now, by their numbers.
+    /// The connected clients, ordered by ID.
     pub all: Vec<Client>,
-    /// How many came since the node was started.
+    /// Connections since the node started.
     pub connections: u64,
-    /// Statements since then.
+    /// Statements since the node started.
     pub questions: u64,
-    /// Seconds since then.
     pub uptime_s: u64,
 }
 
 /// A client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
-    /// Number of its connection.
+    /// The connection ID.
     pub id: u32,
-    /// Who it is; empty before the login.
+    /// Empty before the login.
     pub user: String,
     /// Its address and port.
     pub address: String,
@@ -116,45 +113,41 @@ pub struct Client {
     pub state_s: u64,
     /// Its dump, if it has one.
     pub dump: Option<ClientDump>,
-    /// What it told of itself as a replica.
+    /// The data from its COM_REGISTER_SLAVE.
     pub registration: Option<super::Registration>,
 }
 
 /// A client's dump.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientDump {
-    /// Whether it asked by GTID.
+    /// Whether it is a dump by GTID.
     pub by_gtid: bool,
-    /// Whether it was sent all that there is.
+    /// Whether the client has caught up.
     pub has_all: bool,
-    /// Its server id.
     pub server_id: u32,
-    /// Its UUID.
     pub uuid: Option<String>,
 }
 
 /// A binlog file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileSize {
-    /// Its name.
     pub name: String,
-    /// Its length in bytes, as far as the store has it.
+    /// The stored length in bytes.
     pub bytes: u64,
 }
 
 /// A row of SHOW BINLOG EVENTS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventRow {
-    /// The file.
     pub file: String,
-    /// Where the event begins.
+    /// Start position of the event.
     pub position: u64,
     /// Its type.
     pub kind: &'static str,
-    /// The server that made it.
+    /// ID of the server that created the event.
     pub server_id: u32,
-    /// Where the next one begins.
+    /// Start position of the next event.
     pub end: u64,
-    /// What it says.
+    /// The `Info` column.
     pub info: String,
 }

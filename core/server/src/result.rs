@@ -1,4 +1,4 @@
-//! Answers to commands: OK, error, end of rows, result sets, in the text protocol.
+//! Encodes responses to commands: OK, error, EOF and result sets.
 
 use kingbus_base::reader::put_lenenc;
 use kingbus_protocol::packet::{ERROR_TEXT_BYTES_MAX, write_packet};
@@ -7,7 +7,7 @@ use kingbus_protocol::packet::{ERROR_TEXT_BYTES_MAX, write_packet};
 pub(super) const STATUS_AUTOCOMMIT: u16 = 0x0002;
 /// `SERVER_STATUS_IN_TRANS`.
 pub(super) const STATUS_IN_TRANSACTION: u16 = 0x0001;
-/// `SERVER_QUERY_NO_INDEX_USED`: MySQL sets it in answers to SHOW VARIABLES.
+/// `SERVER_QUERY_NO_INDEX_USED`: MySQL sets it in the result of SHOW VARIABLES.
 const STATUS_NO_INDEX: u16 = 0x0020;
 
 /// Column types (`enum_field_types`).
@@ -28,19 +28,18 @@ pub(super) mod column_flag {
     pub(crate) const NO_DEFAULT: u16 = 0x1000;
 }
 
-/// An error for the client; the connection may go on after it.
+/// An error for the client. It does not necessarily close the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SqlError {
-    /// MySQL's number.
+    /// MySQL's error code.
     pub(super) code: u16,
     /// SQL state, five characters.
     pub(super) state: &'static str,
-    /// The text, cut when it is written.
+    /// The message, truncated when it is written.
     pub(super) text: String,
 }
 
 impl SqlError {
-    /// An error with this text.
     pub(super) fn new(code: u16, state: &'static str, text: impl Into<String>) -> SqlError {
         assert!(state.len() == 5, "an SQL state has five characters");
         SqlError {
@@ -64,16 +63,15 @@ pub(super) struct Column {
     pub(super) length: u32,
     /// Collation.
     pub(super) charset: u16,
-    /// Of [`column_flag`].
+    /// Bits from [`column_flag`].
     pub(super) flags: u16,
     /// Digits after the point; 31 for texts.
     pub(super) decimals: u8,
 }
 
-/// Rows of texts.
+/// A result set whose values are strings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ResultSet {
-    /// The columns.
     pub(super) columns: Vec<Column>,
     /// One value per column; None is NULL.
     pub(super) rows: Vec<Vec<Option<String>>>,
@@ -81,31 +79,30 @@ pub(super) struct ResultSet {
     pub(super) no_index: bool,
 }
 
-/// Writes the packets of one answer.
+/// Writes the packets of one response.
 #[derive(Debug)]
 pub(super) struct Writer<'a> {
-    /// Where to.
     pub(super) out: &'a mut Vec<u8>,
-    /// Number of the next packet.
+    /// Sequence number of the next packet.
     pub(super) seq: u8,
     /// Server status in OK and EOF packets.
     pub(super) status: u16,
-    /// CLIENT_DEPRECATE_EOF is agreed.
+    /// Whether CLIENT_DEPRECATE_EOF was negotiated.
     pub(super) deprecate_eof: bool,
 }
 
 impl Writer<'_> {
-    /// Any payload.
+    /// Writes a raw payload.
     pub(super) fn payload(&mut self, payload: &[u8]) {
         write_packet(self.out, &mut self.seq, payload);
     }
 
-    /// OK, nothing changed.
+    /// Writes OK with no affected rows.
     pub(super) fn ok(&mut self) {
         self.end(0x00, self.status);
     }
 
-    /// An error, with its SQL state.
+    /// Writes an error with its SQL state.
     pub(super) fn error(&mut self, error: &SqlError) {
         let mut payload = error_head(error.code);
         payload.push(b'#');
@@ -114,20 +111,22 @@ impl Writer<'_> {
         self.payload(&payload);
     }
 
-    /// An error in place of the greeting: no protocol is agreed yet, so it has no SQL state.
+    /// Writes an error instead of the greeting. It has no SQL state, because no protocol has been
+    /// negotiated.
     pub(super) fn error_before_greeting(&mut self, code: u16, text: &str) {
         let mut payload = error_head(code);
         payload.extend_from_slice(cut(text).as_bytes());
         self.payload(&payload);
     }
 
-    /// The 5-byte EOF, which ends a dump whatever is agreed.
+    /// Writes the 5-byte EOF, which ends a dump regardless of the negotiated capabilities.
     pub(super) fn eof(&mut self, status: u16) {
         let [low, high] = status.to_le_bytes();
         self.payload(&[0xfe, 0, 0, low, high]);
     }
 
-    /// A prepared statement: its number, and how many parameters it has. Its columns come with its rows.
+    /// Writes the response to COM_STMT_PREPARE: statement ID and parameter count. Columns are sent
+    /// later, with the rows.
     pub(super) fn prepared(&mut self, number: u32, parameters: usize) {
         let mut payload = vec![0];
         payload.extend_from_slice(&number.to_le_bytes());
@@ -152,7 +151,7 @@ impl Writer<'_> {
         }
     }
 
-    /// A whole result set; of a prepared statement, its rows are `binary`.
+    /// Writes a result set. `binary` selects the row format of prepared statements.
     pub(super) fn result_set(&mut self, set: &ResultSet, binary: bool) {
         let status = self.status | if set.no_index { STATUS_NO_INDEX } else { 0 };
         let mut payload = Vec::new();
@@ -190,17 +189,18 @@ impl Writer<'_> {
         }
     }
 
-    /// OK, or with another first byte the end of rows: no rows changed, no id, no warnings.
+    /// Writes OK or, with a different first byte, the end of rows: no affected rows, insert ID or
+    /// warnings.
     fn end(&mut self, head: u8, status: u16) {
         let [low, high] = status.to_le_bytes();
         self.payload(&[head, 0, 0, low, high, 0, 0]);
     }
 }
 
-/// A row in the binary protocol.
+/// Appends a row in the binary protocol.
 fn put_binary(out: &mut Vec<u8>, columns: &[Column], row: &[Option<String>]) {
     out.push(0);
-    // The first two bits of the map are not used.
+    // The first two bits of the NULL bitmap are unused.
     let map = out.len();
     out.resize(map + (row.len() + 9) / 8, 0);
     for (n, (column, value)) in columns.iter().zip(row).enumerate() {
@@ -229,18 +229,18 @@ fn put_binary(out: &mut Vec<u8>, columns: &[Column], row: &[Option<String>]) {
     }
 }
 
-/// First bytes of an error packet.
+/// Returns the first bytes of an error packet.
 fn error_head(code: u16) -> Vec<u8> {
     let [low, high] = code.to_le_bytes();
     vec![0xff, low, high]
 }
 
-/// As much of a text as an error takes, not ending inside a character.
+/// Truncates a message to the error size limit, at a character boundary.
 fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(ERROR_TEXT_BYTES_MAX)]
 }
 
-/// `Protocol::ColumnDefinition41`.
+/// Encodes `Protocol::ColumnDefinition41`.
 fn definition(column: &Column) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     let (schema, table) = column.table.unwrap_or(("", ""));
@@ -262,7 +262,7 @@ fn definition(column: &Column) -> Vec<u8> {
     out
 }
 
-/// A text with its length before it.
+/// Appends a length-encoded string.
 fn put_text(out: &mut Vec<u8>, text: &str) {
     put_lenenc(out, text.len() as u64);
     out.extend_from_slice(text.as_bytes());

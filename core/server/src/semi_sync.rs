@@ -1,33 +1,31 @@
-//! Semi-synchronous replicas: each event of their dump has two bytes more before it, of which one asks for an
-//! acknowledgement, and they answer with the place up to which they have everything (`plugin/semisync` of
-//! MySQL).
+//! Implements the source side of semi-sync replication (MySQL's `plugin/semisync`). Each event has
+//! a two-byte prefix whose second byte requests an acknowledgement, and the replica replies with
+//! the position it has reached.
 
 use kingbus_base::reader::Reader;
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::boundary::{Boundary, Step};
 use kingbus_binlog::event::{Checksum, FormatDescription, HEADER_LEN, Header, file_name, kind};
 
-/// What an acknowledgement begins with, and what follows the status byte before an event.
+/// The first byte of an acknowledgement, and the byte after the status byte of an event.
 pub(super) const MAGIC: u8 = 0xef;
 
 /// Longest acknowledgement: the magic number, a position, and a name of MySQL's `FN_REFLEN`.
 pub(super) const REPLY_BYTES_MAX: usize = 1 + 8 + 512;
 
-/// Finds the events that are to be acknowledged.
+/// Decides which events request an acknowledgement.
 #[derive(Debug, Default)]
 pub(super) struct Asking {
     boundary: Boundary,
     checksum: Checksum,
-    /// The event that began last asks.
+    /// Whether the most recently started event requests an acknowledgement.
     asked: bool,
-    /// The client compresses.
     compresses: bool,
-    /// The last event that asked is not in a compressed packet yet.
+    /// Whether the last event that requested an acknowledgement has yet to be compressed.
     unpacked: bool,
 }
 
 impl Asking {
-    /// For a client that may compress.
     pub(super) fn new(compresses: bool) -> Asking {
         Asking {
             compresses,
@@ -40,27 +38,27 @@ impl Asking {
         self.compresses
     }
 
-    /// Whether the compressed packet that is being filled ends with the last event: mysqld answers before it
-    /// reads on, and then counts compressed packets anew, from 0.
+    /// Whether the current compressed packet must end with the last event. mysqld acknowledges
+    /// before it reads further, and then restarts the compressed sequence numbers at 0.
     pub(super) fn ends_block(&self) -> bool {
         self.unpacked
     }
 
-    /// That compressed packet is made.
+    /// Records that the compressed packet was ended.
     pub(super) fn block_ended(&mut self) {
         self.unpacked = false;
     }
 
-    /// Whether the event at the front of `events` is to be acknowledged: the last one of a transaction,
-    /// unless another transaction is right behind it. An acknowledgement is for everything before it, too,
-    /// and a source does not ask for earlier ones than it waits for either.
+    /// Whether the first event in `events` requests an acknowledgement: the last event of a
+    /// transaction does, unless another transaction follows immediately. Acknowledgements are
+    /// cumulative, and a MySQL source also skips those before the one it waits for.
     pub(super) fn asks(&mut self, events: &[u8]) -> bool {
         let head = Header::parse(events).expect("the stream is not cut inside an event header");
         let (event, behind) = events.split_at((head.len as usize).min(events.len()));
         if let Ok(format) = FormatDescription::parse(event) {
             self.checksum = format.checksum;
         }
-        // What cannot be read is sent all the same. The next transaction is found again.
+        // A malformed event is still sent. Parsing resumes at the next transaction.
         let step = self.boundary.event(&head, event, self.checksum);
         let ends = matches!(step, Ok(Step::End));
         if step.is_err() {
@@ -73,14 +71,14 @@ impl Asking {
         self.asked
     }
 
-    /// Whether the last event asked. Packets are numbered anew behind it, from 1: the acknowledgement is
-    /// number 0, whenever it comes.
+    /// Whether the last event requested an acknowledgement. Sequence numbers then restart at 1,
+    /// because the acknowledgement is number 0, whenever it arrives.
     pub(super) fn has_asked(&self) -> bool {
         self.asked
     }
 }
 
-/// Up to where a replica has everything, as it says. `None`: this is no acknowledgement.
+/// Parses the acknowledged position; `None` if this is not an acknowledgement.
 pub(super) fn acknowledged(payload: &[u8]) -> Option<Coordinate> {
     let mut r = Reader::new(payload);
     if r.u8()? != MAGIC {

@@ -1,8 +1,8 @@
-//! Times as texts, in UTC.
+//! Formats and parses UTC datetimes.
 
 const DAY_S: u64 = 86_400;
 
-/// `2026-12-22 04:18:58`, of seconds since 1970.
+/// Formats seconds since 1970 as `2026-12-22 04:18:58`.
 pub fn text(unix_time: u64) -> String {
     let (days, second) = (unix_time / DAY_S, unix_time % DAY_S);
     let (year, month, day) = date(days);
@@ -10,7 +10,8 @@ pub fn text(unix_time: u64) -> String {
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
 }
 
-/// Seconds since 1970 of a text as [`text`] makes it; the time of day, or only its seconds, may be missing.
+/// Parses the format of [`text`] into seconds since 1970. The time of day, or only its seconds, may
+/// be omitted.
 pub(super) fn parse(text: &str) -> Option<u64> {
     let (date, time) = text
         .trim()
@@ -52,7 +53,7 @@ fn days(year: u64, month: u64, day: u64) -> u64 {
 }
 
 fn date(since_1970: u64) -> (u64, u64, u64) {
-    // The year is found by a guess that is at most one too small.
+    // Start from an underestimate of the year and count up.
     let mut year = 1970 + since_1970 / 366;
     while days(year + 1, 1, 1) <= since_1970 {
         year += 1;

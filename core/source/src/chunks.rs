@@ -1,12 +1,12 @@
-//! Fills chunks with events, gives them out, and keeps account of what is not yet committed.
+//! Fills chunks with events, emits them, and tracks what is not yet committed.
 //!
 //! ```text
 //!             |<-- complete ----->|<- open transaction -->|
 //!  filling    |  T1  |  T2  |  T3 |  GTID  BEGIN  ROWS .. |       at most 1 MiB
 //! ```
 //!
-//! What is complete is given out as one chunk when the chunk is full, or when little of this connection is
-//! on its way into the store. A transaction that fills a chunk all by itself goes out in parts.
+//! The complete part is emitted as one chunk when the chunk is full, or when this connection has
+//! little in flight. A transaction that fills a whole chunk is emitted in parts.
 
 use std::collections::VecDeque;
 
@@ -19,21 +19,22 @@ use kingbus_binlog::event::HEADER_LEN;
 use kingbus_binlog::gtid::Gtid;
 use kingbus_log::chunk::{ChunkBuilder, Part, Transaction};
 
-/// Bytes given out and not yet committed, above which no more events are taken. With half of it
-/// on its way to the disk, the other half can come, and the disk need not wait for it.
+/// No more events are accepted while more than this many bytes are uncommitted. One half can arrive
+/// while the other is being written, so the disk stays busy.
 pub const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
 
-/// A chunk with so many bytes of whole transactions is closed at once: what could be added is not
-/// worth moving a begun transaction to the next chunk.
+/// A chunk with this many bytes of complete transactions is closed immediately: the remaining space
+/// is not worth moving a partial transaction to the next chunk.
 const NEARLY_FULL_BYTES: usize = CHUNK_BYTES_MAX - 64 * 1024;
 
-/// Less than these many chunks and bytes under way are little: what is complete follows them at once, and
-/// need not wait until they are committed. With more, waiting makes fewer and longer chunks, which cost less.
+/// With fewer chunks and bytes than this in flight, complete transactions are emitted immediately
+/// instead of waiting for a commit. With more in flight, waiting yields fewer, larger chunks, which
+/// are cheaper.
 pub const FEW_CHUNKS: usize = 4;
 /// See [`FEW_CHUNKS`].
 pub const FEW_BYTES: usize = 32 * 1024;
 
-/// The memory of a chunk grows step by step up to here. Then it goes on in a buffer for a full one.
+/// A chunk's buffer grows incrementally up to this size, and then moves to a full-size buffer.
 const GROWN_BYTES_MAX: usize = 64 * 1024;
 
 /// The chunks of one connection.
@@ -60,7 +61,7 @@ pub(super) struct Chunks {
 struct Open {
     gtid: Gtid,
     commit_timestamp: u64,
-    /// Whether a part of it was given out.
+    /// Whether a part of it has been emitted.
     parted: bool,
 }
 
@@ -70,8 +71,8 @@ struct Filling {
     builder: ChunkBuilder,
     /// Position of its first byte.
     start: u64,
-    /// Bytes of control events and whole transactions; what follows is of the open transaction, or
-    /// of the event that is being added.
+    /// Bytes of control events and complete transactions. The rest belongs to the open transaction
+    /// or to the event being added.
     complete: usize,
 }
 
@@ -99,7 +100,7 @@ impl Chunks {
         }
     }
 
-    /// What is added from now on is of this file. No transaction is open.
+    /// Sets the file of the following events. No transaction may be open.
     pub(super) fn file(&mut self, name: &str, ordinal: u64, checksum: bool) {
         assert!(self.open.is_none(), "a transaction lies in one file");
         self.close_complete();
@@ -108,13 +109,13 @@ impl Chunks {
         self.checksum = checksum;
     }
 
-    /// The chunk being filled has the head of its file, whose number is raised so far.
+    /// Marks the current chunk as the start of its file, whose number is offset by `raise`.
     pub(super) fn begins_file(&mut self, raise: u64) {
         self.filling().builder.begins_file(raise);
     }
 
-    /// The next event's bytes follow; the first piece has its whole header. `begins` names the
-    /// transaction that begins with it.
+    /// Starts an event. Its first piece must include the whole header. `begins` is the transaction
+    /// that it starts, if any.
     pub(super) fn begin_event(&mut self, start: u64, begins: Option<(Gtid, u64)>) {
         if self.end != start {
             self.close_complete();
@@ -150,14 +151,14 @@ impl Chunks {
         }
     }
 
-    /// Where the event's next bytes can be put, at most `len`. To be followed by
-    /// [`keep_arrived`](Self::keep_arrived).
+    /// Returns a buffer for up to `len` more bytes of the event. Call
+    /// [`keep_arrived`](Self::keep_arrived) afterwards.
     pub(super) fn memory(&mut self, len: usize) -> Limit<&mut Vec<u8>> {
         let room = self.room(len);
         self.filling().builder.memory().limit(room)
     }
 
-    /// What was put there.
+    /// Returns the bytes written to that buffer.
     pub(super) fn arrived(&self) -> &[u8] {
         self.filling.as_ref().map_or(&[], |filling| {
             let known = self.end - filling.start;
@@ -165,12 +166,12 @@ impl Chunks {
         })
     }
 
-    /// As if it had been appended.
+    /// Accepts those bytes as if they had been appended.
     pub(super) fn keep_arrived(&mut self) {
         self.end += self.arrived().len() as u64;
     }
 
-    /// The event's last byte was added; `ends`: with it the open transaction ends.
+    /// Ends the event. With `ends`, it also ends the open transaction.
     pub(super) fn end_event(&mut self, ends: bool) {
         let Some(open) = self.open else {
             assert!(!ends, "only an open transaction ends");
@@ -195,12 +196,12 @@ impl Chunks {
         self.open.is_some()
     }
 
-    /// Whether more bytes are taken; else not until enough is committed.
+    /// Whether more bytes are accepted. If not, more chunks must be committed first.
     pub(super) fn wants_input(&self) -> bool {
         self.uncommitted <= UNCOMMITTED_BYTES_MAX
     }
 
-    /// Number of the chunk with the last event. No transaction is open.
+    /// Returns the sequence number of the chunk with the last event. No transaction may be open.
     pub(super) fn last_seq(&self) -> u64 {
         match &self.filling {
             Some(_) if !planted(Bug::AcknowledgedWithChunkBefore) => self.next_seq,
@@ -213,8 +214,8 @@ impl Chunks {
         self.filling.is_none() && self.ready.is_empty() && self.in_flight.is_empty()
     }
 
-    /// The next chunk; one that is not full only when little is under way, and not when it is to be
-    /// held back.
+    /// Returns the next chunk. A partly filled one is emitted only if little is in flight and
+    /// `hold_back` is false.
     pub(super) fn poll(&mut self, hold_back: bool) -> Option<(u64, Bytes)> {
         if self.is_little_under_way() && !hold_back {
             self.close_complete();
@@ -224,7 +225,7 @@ impl Chunks {
         Some((seq, body))
     }
 
-    /// All chunks up to and with `seq` are committed.
+    /// Records that all chunks up to and including `seq` are committed.
     pub(super) fn committed(&mut self, seq: u64) {
         while let Some((_, len)) = self.in_flight.pop_front_if(|(first, _)| *first <= seq) {
             self.uncommitted -= len;
@@ -236,7 +237,8 @@ impl Chunks {
         chunks < FEW_CHUNKS && self.uncommitted < FEW_BYTES
     }
 
-    /// How many of the event's next `len` bytes the chunk takes. There is memory for them.
+    /// Returns how many of the event's next `len` bytes fit in the chunk, and reserves memory for
+    /// them.
     fn room(&mut self, len: usize) -> usize {
         let full = |filling: &Filling| filling.room() == 0;
         if self.filling.as_ref().is_some_and(full) {
@@ -273,7 +275,8 @@ impl Chunks {
         }
     }
 
-    /// Closes the full chunk: what is complete in it, or else a part of the open transaction.
+    /// Closes the full chunk: its complete transactions, or otherwise a part of the open
+    /// transaction.
     fn make_room(&mut self) {
         if !self.close_complete() {
             let open = self
@@ -290,7 +293,7 @@ impl Chunks {
         }
     }
 
-    /// Closes what is complete, if there is any, as a chunk; the rest begins the next one.
+    /// Closes the complete part, if any, as a chunk. The rest starts the next one.
     fn close_complete(&mut self) -> bool {
         let Some(mut filling) = self.filling.take_if(|filling| filling.complete > 0) else {
             return false;

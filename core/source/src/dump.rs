@@ -1,5 +1,5 @@
-//! The stream of events: packets with a status byte, from a semi-synchronous source with two more,
-//! then the event; long events go on over packets of 2^24 - 1 bytes.
+//! Parses the dump stream from a source. Each packet has a status byte, two more bytes with
+//! semi-sync, and the event. Long events span several packets of 2^24 - 1 bytes.
 
 use std::collections::VecDeque;
 
@@ -13,23 +13,23 @@ use super::reply::{ServerError, is_eof};
 use super::{Failure, Finding, Retry};
 
 const COM_BINLOG_DUMP_GTID: u8 = 0x1e;
-/// Heartbeats as HEARTBEAT_V2, with positions of 64 bits; older sources do not look at it.
+/// Requests HEARTBEAT_V2, which has 64-bit positions. Older sources ignore the flag.
 const HEARTBEAT_V2: u16 = 0x0002;
 const FIRST_POSITION: u64 = 4;
 
 const OK: u8 = 0x00;
 const ERR: u8 = 0xff;
 const SEMI_SYNC_MAGIC: u8 = 0xef;
-/// Longest error packet; MySQL cuts the text at 511 bytes.
+/// Longest error packet; MySQL truncates the message at 511 bytes.
 const ERROR_BYTES_MAX: usize = 64 * 1024;
 
-/// Cannot replicate: the text says why.
+/// The source cannot send its binlog; the message has the reason.
 const FATAL_ERROR_READING_BINLOG: u16 = 1236;
 const NO_PRIVILEGE: u16 = 1227;
 
 const MALFORMED: &str = "the source's stream of events is malformed: its packets do not fit";
 
-/// The command that asks for all but these transactions.
+/// Builds the command that requests all transactions except these.
 pub(super) fn command(server_id: u32, executed: &GtidSet) -> Vec<u8> {
     let set = executed.encode();
     let mut out = vec![COM_BINLOG_DUMP_GTID];
@@ -42,14 +42,14 @@ pub(super) fn command(server_id: u32, executed: &GtidSet) -> Vec<u8> {
     out
 }
 
-/// What was agreed before the stream began.
+/// The options negotiated before the stream started.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Asked {
-    /// Events come with the bytes of semi-sync.
+    /// Events have the semi-sync prefix.
     pub(super) semi_sync: bool,
-    /// The source may be sent acknowledgements that it did not ask for.
+    /// The source accepts acknowledgements that it did not request.
     pub(super) acks_unasked: bool,
-    /// The source is to send a transaction once more that the store has.
+    /// The source was asked to resend the last stored transaction.
     pub(super) last: bool,
 }
 
@@ -57,28 +57,28 @@ pub(super) struct Asked {
 #[derive(Debug)]
 pub(super) struct Dump {
     asked: Asked,
-    /// An event came.
+    /// Whether any event has arrived.
     begun: bool,
     long: Option<Long>,
-    /// The event that is being read is to be acknowledged.
+    /// Whether the current event must be acknowledged.
     ack_wanted: bool,
-    /// Its source waits for that.
+    /// Whether the source waits for that acknowledgement.
     awaited: bool,
     /// A transaction is open.
     inside: bool,
-    /// Whether the source waited with the last transaction.
+    /// Whether the source waited for an acknowledgement of the last transaction.
     waits: Option<bool>,
-    /// Acknowledgements to be sent, with the chunk that must be committed before; the last of each
-    /// chunk stands for all.
+    /// Pending acknowledgements, each with the chunk that must be committed first. Only the last
+    /// one per chunk is kept.
     acks: VecDeque<(u64, Vec<u8>)>,
-    /// The last of them. A source that does not wait for us may not read them: of a place that a heartbeat
-    /// names again and again it is told once.
+    /// The last queued acknowledgement. A source that is not waiting may not read them, so a
+    /// position that heartbeats repeat is acknowledged only once.
     last_ack: Vec<u8>,
-    /// The last one that was sent.
+    /// The last acknowledgement sent.
     sent_ack: Vec<u8>,
 }
 
-/// Where the stream is inside of a long event.
+/// The progress through a long event.
 #[derive(Clone, Copy, Debug)]
 struct Long {
     event_left: usize,
@@ -103,19 +103,18 @@ impl Dump {
         }
     }
 
-    /// Whether the source has begun to send.
+    /// Whether the source has started sending.
     pub(super) fn is_begun(&self) -> bool {
         self.begun
     }
 
-    /// Whether the source waited for an acknowledgement with the last transaction that it sent; None: it does
-    /// not say.
+    /// Whether the source waited for an acknowledgement of its last transaction; None if unknown.
     pub(super) fn waits(&self) -> Option<bool> {
         self.waits
     }
 
-    /// Takes one event, or a piece of a long one, from the front of `input`. Returns its length
-    /// there; 0 when more bytes are needed.
+    /// Consumes one event, or a piece of a long one, from `input`. Returns the bytes consumed; 0 if
+    /// more input is needed.
     pub(super) fn take(&mut self, input: &[u8], to: &mut Assembler) -> Result<usize, Failure> {
         match self.long {
             Some(long) => self.take_more(long, input, to),
@@ -123,13 +122,13 @@ impl Dump {
         }
     }
 
-    /// How many bytes `input` should have room for, so that the next `take` finds an event.
+    /// Returns the capacity that `input` needs for the next `take` to make progress.
     pub(super) fn wants(&self, input: &[u8]) -> usize {
         let len = parse_header(input).map_or(0, |(len, _)| len);
         HEADER_LEN + len.min(WHOLE_EVENT_BYTES_MAX + EVENT_HEADER_LEN)
     }
 
-    /// The acknowledgement to send now that all chunks up to `seq` are committed.
+    /// Returns the acknowledgement to send now that all chunks up to `seq` are committed.
     pub(super) fn committed(&mut self, seq: u64) -> Option<Vec<u8>> {
         let mut ack = None;
         while let Some((_, covered)) = self.acks.pop_front_if(|(needed, _)| *needed <= seq) {
@@ -141,7 +140,7 @@ impl Dump {
         ack
     }
 
-    /// The acknowledgement that was sent last.
+    /// Returns the last acknowledgement sent.
     pub(super) fn sent_ack(&self) -> Option<&[u8]> {
         Some(&*self.sent_ack).filter(|ack| !ack.is_empty())
     }
@@ -198,8 +197,8 @@ impl Dump {
         Ok(HEADER_LEN + before + needed)
     }
 
-    /// Where at most `len` of the next bytes can be put without a copy later, if they are of a long
-    /// event. To be followed by [`arrived`](Self::arrived).
+    /// Returns a buffer for up to `len` more bytes of a long event, to avoid a copy. Call
+    /// [`arrived`](Self::arrived) afterwards.
     pub(super) fn memory<'a>(
         &self,
         len: usize,
@@ -209,7 +208,7 @@ impl Dump {
         to.memory(long.packet_left.min(len))
     }
 
-    /// Takes what was put there.
+    /// Processes the bytes written to that buffer.
     pub(super) fn arrived(&mut self, to: &mut Assembler) -> Result<(), Failure> {
         if let Some(long) = self.long.filter(|long| long.packet_left > 0) {
             let len = to.arrived()?;
@@ -250,7 +249,7 @@ impl Dump {
         Ok(HEADER_LEN)
     }
 
-    /// So many bytes of the long event were taken.
+    /// Records that `len` bytes of the long event were consumed.
     fn behind_piece(&mut self, mut long: Long, len: usize, to: &Assembler) {
         long.packet_left -= len;
         long.event_left -= len;
@@ -263,8 +262,7 @@ impl Dump {
         }
     }
 
-    /// Remembers what to acknowledge, once it is known in which chunk it is: at the end of the
-    /// transaction.
+    /// Queues an acknowledgement at the end of a transaction, when its chunk is known.
     fn behind_event(&mut self, to: &Assembler) {
         let was_inside = std::mem::replace(&mut self.inside, to.in_transaction());
         if was_inside && !self.inside && self.asked.semi_sync {
@@ -296,15 +294,15 @@ impl Dump {
     }
 }
 
-/// A heartbeat says that everything before its place was sent, or left out because we have it. It is
-/// acknowledged too: the acknowledgement of a transaction may have been lost with a connection, and the
-/// source does not send that transaction again.
+/// A heartbeat means that everything before its position was sent, or skipped because it is already
+/// stored. Heartbeats are acknowledged too: a transaction's acknowledgement may have been lost with
+/// a connection, and the source does not resend that transaction.
 fn is_heartbeat(head: &Header) -> bool {
     matches!(head.kind, kind::HEARTBEAT | kind::HEARTBEAT_V2)
 }
 
-/// The packet that ends the stream, at the front of `payload`. `asked_last`: the source was to send a
-/// transaction once more.
+/// Handles the packet that ends the stream, at the start of `payload`. `asked_last`: the source was
+/// asked to resend the last stored transaction.
 fn ended(payload: &[u8], len: usize, asked_last: bool) -> Result<usize, Failure> {
     if len > ERROR_BYTES_MAX {
         return Err(MALFORMED.into());

@@ -1,43 +1,45 @@
-//! What the store has at a place of the source's binlog, held against PREVIOUS_GTIDS of the source's files.
+//! Compares the stored GTIDs at a position of the source's binlog with the PREVIOUS_GTIDS of the
+//! source's files.
 //!
-//! GTIDs alone do not show that a source lost its end and gave the numbers to other transactions. The head of
-//! the file that it began since does: it does not name them.
+//! GTIDs alone do not reveal that a source lost its binlog tail and reused the numbers for other
+//! transactions. The header of the next file it starts does, because it omits them.
 //!
-//! Nor does `gtid_purged` show whether something is missing. It has what was in files that are deleted, and
-//! what never was in any: GTIDs that were put into it, as when a dump is loaded. The heads of files name the
-//! former only.
+//! Nor does `gtid_purged` reveal whether anything is missing. It contains both the GTIDs of deleted
+//! files and GTIDs that were never in any file, such as those added when a dump is loaded. File
+//! headers list only the former.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_log::state::meta::LastTransaction;
 use serde::{Deserialize, Serialize};
 
-/// What a connection found out about the source's history.
+/// What a connection discovered about the source's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
-    /// It has lost transactions of its own that the store has: these, or others that are not known.
+    /// The source has lost some of its own transactions that are stored: these, or unknown ones.
     Lost(GtidSet),
-    /// It has these GTIDs, and they never were in its binlog.
+    /// The source has these GTIDs, but they were never in its binlog.
     NeverSent(GtidSet),
-    /// It cannot send the store's last transaction once more: its file is gone since it said what it has.
+    /// The source cannot resend the last stored transaction: its file was purged after the source
+    /// reported its GTIDs.
     LastIsGone,
 }
 
-/// The GTIDs that the store has, or is being given.
+/// The GTIDs that are stored or being received.
 #[derive(Debug, Default)]
 pub struct History {
-    /// The source's UUID; None: before the dump.
+    /// The source's UUID; None before the dump.
     own: Option<Uuid>,
     has: GtidSet,
-    /// The last ones, which follow each other; not in `has` yet.
+    /// The latest consecutive GTIDs, not yet merged into `has`.
     run: Option<(Tsid, u64, u64)>,
-    /// Purged at the source, and not in the store: missing, or never sent.
+    /// Purged on the source and not stored: either missing, or never in its binlog.
     doubtful: GtidSet,
 }
 
 impl History {
-    /// Of a store that follows the source with this UUID and does not ask for `asked`, of which it lacks
-    /// `doubtful`; but for `last`, which it has.
+    /// Creates the history for the source with this UUID. `asked` is the set sent with the dump
+    /// request. The stored set is `asked` without `doubtful`, plus `last`.
     pub fn new(
         own: Uuid,
         mut asked: GtidSet,
@@ -56,17 +58,17 @@ impl History {
         }
     }
 
-    /// Whether the head of the next file is to say what the doubtful ones are.
+    /// Whether the next file header must resolve the doubtful GTIDs.
     pub(super) fn has_doubts(&self) -> bool {
         !self.doubtful.is_empty()
     }
 
-    /// The doubtful ones, after the head of a file did not name them.
+    /// Takes the doubtful GTIDs, after a file header did not list them.
     pub(super) fn never_sent(&mut self) -> GtidSet {
         std::mem::take(&mut self.doubtful)
     }
 
-    /// A transaction comes.
+    /// Records an incoming transaction.
     pub(super) fn goes_on(&mut self, gtid: Gtid) {
         if let Some((tsid, _, last)) = &mut self.run
             && *tsid == gtid.tsid
@@ -85,8 +87,9 @@ impl History {
         }
     }
 
-    /// The source's own transactions that the store has, and a file that begins here does not name. Those of
-    /// other servers it may have from elsewhere again.
+    /// Returns the source's own transactions that are stored but not listed by a file that starts
+    /// here. Transactions of other servers are ignored, since the source may get them again
+    /// elsewhere.
     pub(super) fn lost(&mut self, names: &GtidSet) -> GtidSet {
         self.settle();
         match self.own {
@@ -97,7 +100,7 @@ impl History {
         }
     }
 
-    /// What was in files before the one that begins here, and the store does not have.
+    /// Returns the GTIDs of earlier files that are not stored.
     pub(super) fn missing(&mut self, names: &GtidSet) -> GtidSet {
         self.settle();
         match planted(Bug::PurgedSourceAccepted) {
@@ -133,7 +136,7 @@ mod tests {
         let tsid = set("A:1").tsids().next().expect("one");
         history.goes_on(Gtid { tsid, gno: 10 });
         assert_eq!(history.lost(&set("A:1-9")), set("A:10"));
-        // The store has its last transaction, though it asks for it again.
+        // The last transaction is stored, even though it is requested again.
         let (gtid, committed_us) = (Gtid { tsid, gno: 5 }, 1);
         let mut history = History::new(
             own,

@@ -1,9 +1,9 @@
-//! The connection to a source: [`Session`] logs in as a replica, asks for the binlog and turns the
-//! stream into chunks; [`Assembler`] is the part of it from events to chunks.
+//! Replicates from a source: [`Session`] logs in as a replica, requests the binlog and turns the
+//! stream into chunks, using [`Assembler`] for the step from events to chunks.
 //!
-//! Bytes in, bytes and chunks out; no socket and no clock. What is said and in which order is what
-//! a replica of MySQL 9.7 says, leaving out what has no effect, without query attributes and with
-//! plain EOF packets, which every version since 5.6 understands.
+//! It takes bytes and returns bytes and chunks, without a socket or a clock. It sends the same
+//! commands in the same order as a MySQL 9.7 replica, minus those without effect. It uses no query
+//! attributes and plain EOF packets, which every version since 5.6 supports.
 
 #![forbid(unsafe_code)]
 
@@ -34,12 +34,11 @@ pub use history::{Finding, History};
 pub use session::Session;
 pub use stored::{StoredFile, number, raised};
 
-/// What a connection is made with.
+/// The settings of a connection to a source.
 #[derive(Clone)]
 pub struct Settings {
     /// Account on the source, with REPLICATION SLAVE.
     pub user: String,
-    /// Its password.
     pub password: Password,
     /// Our server id; must differ from the source's and from those of its other replicas.
     pub server_id: u32,
@@ -47,18 +46,15 @@ pub struct Settings {
     pub uuid: Uuid,
     /// Port to register with, for `SHOW REPLICAS` on the source; 0 for none.
     pub port: u16,
-    /// Pause after which an idle source is to send a heartbeat, in milliseconds.
+    /// Heartbeat interval of an idle source, in milliseconds.
     pub heartbeat_ms: u64,
-    /// Silence of the source after which the connection counts as lost, in milliseconds, once it has
-    /// greeted; a multiple of `heartbeat_ms`.
+    /// Read timeout after the greeting, in milliseconds; a multiple of `heartbeat_ms`.
     pub timeout_ms: u64,
-    /// Whether to be a semi-synchronous replica, where the source has it.
+    /// Whether to use semi-sync if the source supports it.
     pub semi_sync: bool,
-    /// What the connection is to be compressed by.
     pub compression: Wanted,
-    /// Whether it is to be encrypted.
     pub ssl_mode: SslMode,
-    /// What encrypts the password where the connection is not encrypted.
+    /// The key that encrypts the password on a connection without TLS.
     pub public_key: PublicKey,
     /// Random bytes for this connection only, for the encryption of the password.
     pub random: [u8; 32],
@@ -73,92 +69,94 @@ impl fmt::Debug for Settings {
     }
 }
 
-/// What happened.
+/// An input to a [`Session`].
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Bytes of the source were appended to [`Session::buffer`].
     Received,
-    /// Milliseconds since the session was made. To be said at least every few hundred.
+    /// Milliseconds since the session was created. Send it at least every few hundred milliseconds.
     Tick(u64),
-    /// Ask for all transactions but these. Taken once, after [`Output::Established`].
+    /// Request all transactions except these. Accepted once, after [`Output::Established`].
     Dump {
         /// The GTIDs not to be sent.
         executed: GtidSet,
-        /// Those of them that the store lacks: the source has purged them, if they ever were in its binlog.
+        /// The subset that is not stored: the source has purged them, if they were ever in its
+        /// binlog.
         doubtful: GtidSet,
-        /// Where the store's binlog ends; None when it has none yet.
+        /// The end of the stored binlog; None if there is none yet.
         stored: Option<StoredFile>,
     },
-    /// All chunks up to and with this one are committed.
+    /// All chunks up to and including this one are committed.
     Committed {
-        /// Number of the chunk.
+        /// Sequence number of the chunk.
         seq: u64,
     },
-    /// Send the last acknowledgement once more, if there was one. It changes nothing at the source, but has
-    /// it look who else acknowledges.
+    /// Resend the last acknowledgement, if any. This changes nothing on the source, but makes it
+    /// check which other replicas acknowledge.
     Remind,
-    /// No dump is wanted: end the connection in good order.
+    /// Close the connection cleanly without a dump.
     Quit,
-    /// No dump is wanted: carry out these statements, one after the other. Taken after
-    /// [`Output::Established`], and answered by [`Output::Ran`].
+    /// Execute these statements in order instead of a dump. Accepted after [`Output::Established`],
+    /// and answered by [`Output::Ran`].
     Run(Vec<String>),
-    /// The connection could not be made, or is lost; the operating system's words.
+    /// The connection failed or was lost, with the operating system's message.
     ConnectionLost(String),
 }
 
-/// What is to be done.
+/// An action for the shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send these bytes to the source.
     Send(Bytes),
-    /// Encrypt the connection before anything else is sent or read.
+    /// Start TLS before anything else is sent or read.
     Encrypt,
-    /// Logged in; waits for [`Input::Dump`].
+    /// Logged in and waiting for [`Input::Dump`].
     Established(SourceFacts),
-    /// A statement of [`Input::Run`] was answered with these; NULL is an empty text.
+    /// The result of a statement of [`Input::Run`]. NULL is an empty string.
     Rows(Vec<Vec<String>>),
-    /// All statements of [`Input::Run`] are carried out.
+    /// All statements of [`Input::Run`] have been executed.
     Ran,
     /// A chunk to be stored.
     Chunk {
-        /// Its number, from 0, without gap.
+        /// Its sequence number, consecutive from 0.
         seq: u64,
-        /// It; see [`kingbus_log::chunk`].
+        /// See [`kingbus_log::chunk`].
         body: Bytes,
     },
-    /// The source has found its place and begins to send.
+    /// The source has found the start position and started sending.
     Begun,
-    /// Whether the source waits for an acknowledgement has changed, with the last transaction.
+    /// The source started or stopped waiting for acknowledgements, as of the last transaction.
     Waits(bool),
-    /// The end: close the connection. Nothing comes after it.
+    /// Close the connection. This is the last output.
     Failed(Failure),
 }
 
 /// Why a connection to a source ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// What, where and what to do about it, for the status.
+    /// The message for the status: what failed, where, and the remedy.
     pub text: String,
-    /// What was found out about the source's history, where that is the reason.
+    /// What was discovered about the source's history, if that is the cause.
     pub finding: Option<Finding>,
-    /// When another try makes sense.
+    /// When to retry.
     pub retry: Retry,
 }
 
-/// When a source is worth another try.
+/// When to retry a source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retry {
-    /// Soon: it may be back at any time.
+    /// Soon: the source may be back at any time.
     #[default]
     Soon,
-    /// Less and less often: it refuses the account, and may count that and answer later each time.
+    /// With backoff: the source rejects the account, and may count failures and delay its
+    /// responses.
     Seldom,
-    /// After minutes: each try throws another replica off the source.
+    /// After minutes: each attempt disconnects another replica from the source.
     Late,
 }
 
 impl Failure {
-    /// The same, with where the source is.
+    /// Prefixes the message with the source's address.
     pub fn at(self, address: &str) -> Failure {
         Failure {
             text: format!("{address}: {}", self.text),
@@ -183,7 +181,7 @@ impl From<&str> for Failure {
     }
 }
 
-/// What a source has done that lacks transactions of its own, and the ways out.
+/// Formats the error and remedies for a source that has lost its own transactions.
 pub fn lost_text(lost: &GtidSet) -> String {
     let what = match lost.is_empty() {
         true => String::new(),
@@ -197,7 +195,8 @@ pub fn lost_text(lost: &GtidSet) -> String {
     )
 }
 
-/// What a source lacks that deleted files before the store had read them, and the ways out.
+/// Formats the error and remedies for a source that purged transactions before they were
+/// replicated.
 pub fn purged_text(missing: &GtidSet) -> String {
     format!(
         "the source purged transactions that the store needs: {missing}. Take a source that has them, or \

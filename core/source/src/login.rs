@@ -1,7 +1,7 @@
-//! The handshake: greeting, answer, and what the authentication plugin has to say.
+//! Logs in to a source: greeting, handshake response and authentication exchange.
 //!
-//! The greeting has a reader of its own: that of `mysql_common` computes with a length byte of the
-//! server in 8 bits, and can overflow.
+//! The greeting has its own parser, because the one in `mysql_common` does 8-bit arithmetic on a
+//! server-supplied length and can overflow.
 
 use kingbus_base::reader::Reader;
 use kingbus_protocol::auth::{self, NONCE_LEN, Nonce, Plugin};
@@ -18,12 +18,12 @@ const MORE_DATA: u8 = 0x01;
 const SWITCH: u8 = 0xfe;
 const ERR: u8 = 0xff;
 
-/// utf8mb4_general_ci, which 5.6 knows too.
+/// utf8mb4_general_ci, which 5.6 also supports.
 const COLLATION: u8 = 45;
-/// What a replica says; events may be as long as 1 GiB.
+/// The limit that a MySQL replica announces; events can be up to 1 GiB.
 const PACKET_BYTES_MAX: u32 = 1 << 30;
 
-/// The answer to a greeting begins with so many bytes that the request for encryption consists of.
+/// An SSL request consists of this many bytes from the start of the handshake response.
 const REQUEST_LEN: usize = 32;
 
 const MALFORMED: &str = "the source's part of the handshake is malformed: is it a MySQL server?";
@@ -39,7 +39,7 @@ const ZSTD: CapabilityFlags = CapabilityFlags::CLIENT_ZSTD_COMPRESSION_ALGORITHM
 const COMPRESSION_REMEDY: &str = "name the source again with --compression-algorithms that its \
                                   protocol_compression_algorithms has";
 
-/// Error codes on which more can be said.
+/// Error codes for which a remedy can be suggested.
 const ACCESS_DENIED: u16 = 1045;
 const ACCESS_DENIED_WITHOUT_PASSWORD: u16 = 1698;
 const HOST_BLOCKED: u16 = 1129;
@@ -60,12 +60,12 @@ pub(super) struct Login {
     compression: Option<Method>,
 }
 
-/// What comes next.
+/// The next action of a login.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Wait,
     Send(Vec<u8>),
-    /// Send the request, encrypt the connection, then send the answer.
+    /// Send the request, start TLS, then send the response.
     Encrypt {
         request: Vec<u8>,
         answer: Vec<u8>,
@@ -74,17 +74,17 @@ pub(super) enum Next {
 }
 
 impl Login {
-    /// Whether a server spoke.
+    /// Whether the greeting has been received.
     pub(super) fn is_greeted(&self) -> bool {
         self.challenge.is_some()
     }
 
-    /// How both sides compress once the login is over.
+    /// Returns the compression that applies after the login.
     pub(super) fn compression(&self) -> Option<Method> {
         self.compression
     }
 
-    /// Takes a payload of the server.
+    /// Handles a payload from the server.
     pub(super) fn payload(&mut self, settings: &Settings, bytes: &[u8]) -> Result<Next, Failure> {
         if bytes.first() == Some(&ERR) {
             let error = ServerError::parse(bytes).ok_or(MALFORMED)?;
@@ -113,7 +113,8 @@ impl Login {
                 required.difference(greeting.capabilities)
             ));
         }
-        // An account of another plugin brings a switch request, whatever is answered here.
+        // If the account uses another plugin, the server sends a switch request regardless of this
+        // response.
         let plugin = Plugin::from_name(greeting.plugin).unwrap_or(Plugin::CachingSha2);
         self.challenge = Some((plugin, greeting.nonce));
         self.compression = compression(&settings.compression, greeting.capabilities)?;
@@ -168,7 +169,7 @@ fn encrypted_password(key: &[u8], nonce: &Nonce, settings: &Settings) -> Result<
         .map_err(|error| format!("the password cannot be sent to the source: {error}"))
 }
 
-/// What is needed of a server's first packet.
+/// The fields of the server greeting that are used.
 struct Greeting<'a> {
     version: &'a [u8],
     capabilities: CapabilityFlags,
@@ -213,7 +214,7 @@ fn required() -> CapabilityFlags {
         | CapabilityFlags::CLIENT_PLUGIN_AUTH
 }
 
-/// The first of the wanted algorithms that the source has.
+/// Selects the first configured algorithm that the source supports.
 fn compression(wanted: &Wanted, has: CapabilityFlags) -> Result<Option<Method>, String> {
     let mut algorithms = wanted.algorithms.iter();
     let found = algorithms.find_map(|algorithm| match algorithm {
@@ -231,7 +232,7 @@ fn compression(wanted: &Wanted, has: CapabilityFlags) -> Result<Option<Method>, 
     })
 }
 
-/// Whether the connection to a source with these capabilities is encrypted.
+/// Decides whether to use TLS with a source that has these capabilities.
 fn encrypted(mode: SslMode, has: CapabilityFlags) -> Result<bool, String> {
     match mode {
         SslMode::Disabled => Ok(false),
@@ -299,14 +300,15 @@ fn response(
     Ok(out)
 }
 
-/// A string with its length before it, in one byte.
+/// Appends a string with a one-byte length prefix.
 fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
     assert!(bytes.len() <= 250, "longer ones have a longer length");
     out.push(bytes.len() as u8);
     out.extend_from_slice(bytes);
 }
 
-/// For an account that is not there, a source names any of its plugins.
+/// Formats the error for an unsupported plugin. For an unknown account, a source may name any of
+/// its plugins.
 fn unknown_plugin(name: &[u8], settings: &Settings) -> String {
     format!(
         "the account '{}' is not there, or uses the authentication plugin '{}', which kingbus does not \
@@ -317,7 +319,8 @@ fn unknown_plugin(name: &[u8], settings: &Settings) -> String {
     )
 }
 
-/// What a refusal means, and what to do. Accounts are tried seldom: a source may count refusals.
+/// Explains a rejected login and its remedy. Account errors are retried rarely, because a source
+/// may count failed logins.
 fn refused(error: &ServerError, settings: &Settings, encrypted: bool) -> Failure {
     let user = &settings.user;
     let (remedy, retry) = match error.code {

@@ -1,16 +1,16 @@
-//! What the releases of MySQL differ in, as far as their replicas notice.
+//! Describes the differences between MySQL releases that matter to a replica.
 
 use super::Settings;
 
-/// Before this one, sources count heartbeats in whole seconds: with less than one they send a heartbeat for
-/// each event that they leave out.
+/// Earlier sources measure the heartbeat period in whole seconds. With less than one second, they
+/// send a heartbeat for every skipped event.
 const SHORT_HEARTBEATS: Release = Release([8, 0, 22]);
-/// Before this one, sources read an acknowledgement only behind an event that asks for one.
+/// Earlier sources read an acknowledgement only after an event that requests one.
 const ACKNOWLEDGEMENTS_AT_ANY_TIME: Release = Release([5, 7, 0]);
 
-/// Shortest heartbeat period for sources that count in seconds, in milliseconds ...
+/// Minimum heartbeat period for sources that measure it in seconds, in milliseconds.
 const SECONDS_HEARTBEAT_MS_MIN: u64 = 1_000;
-/// ... and the silence after which such a source counts as lost at the earliest.
+/// Minimum read timeout for such sources, in milliseconds.
 const SECONDS_TIMEOUT_MS_MIN: u64 = 10_000;
 
 /// The first three numbers of a version.
@@ -18,8 +18,8 @@ const SECONDS_TIMEOUT_MS_MIN: u64 = 10_000;
 pub(super) struct Release([u32; 3]);
 
 impl Release {
-    /// Of `VERSION()`: `5.7.44-log`, `9.7.4-2`, `26.4.1.1`. What is no number counts as 0, so that
-    /// `8.0.mysql_aurora.3.05.2` is taken for an early 8.0.
+    /// Parses `VERSION()`: `5.7.44-log`, `9.7.4-2`, `26.4.1.1`. Non-numeric parts count as 0, so
+    /// `8.0.mysql_aurora.3.05.2` is treated as an early 8.0.
     pub(super) fn of(version: &str) -> Release {
         let mut numbers = version.split('.').map(|part| {
             let digits = part.bytes().take_while(u8::is_ascii_digit).count();
@@ -28,7 +28,7 @@ impl Release {
         Release([(); 3].map(|()| numbers.next().unwrap_or(0)))
     }
 
-    /// How often it is to send heartbeats, in milliseconds.
+    /// Returns the heartbeat interval to request, in milliseconds.
     pub(super) fn heartbeat_ms(self, settings: &Settings) -> u64 {
         match self < SHORT_HEARTBEATS {
             true => settings.heartbeat_ms.max(SECONDS_HEARTBEAT_MS_MIN),
@@ -36,7 +36,7 @@ impl Release {
         }
     }
 
-    /// The silence after which it counts as lost, in milliseconds.
+    /// Returns the read timeout, in milliseconds.
     pub(super) fn timeout_ms(self, settings: &Settings) -> u64 {
         match self < SHORT_HEARTBEATS {
             true => settings.timeout_ms.max(SECONDS_TIMEOUT_MS_MIN),
@@ -44,7 +44,7 @@ impl Release {
         }
     }
 
-    /// Whether it may be sent acknowledgements that it did not ask for.
+    /// Whether the source accepts acknowledgements that it did not request.
     pub(super) fn reads_any_acknowledgement(self) -> bool {
         self >= ACKNOWLEDGEMENTS_AT_ANY_TIME
     }

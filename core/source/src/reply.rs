@@ -1,4 +1,4 @@
-//! What a server answers to a command: OK, an error, or rows of text.
+//! Parses a server's response to a command: OK, an error, or a text result set.
 
 use std::fmt;
 
@@ -9,11 +9,11 @@ const EOF: u8 = 0xfe;
 const ERR: u8 = 0xff;
 const LOCAL_FILE: u8 = 0xfb;
 
-/// An EOF packet is shorter than this; a longer one that begins alike is a row.
+/// An EOF packet is shorter than this; a longer packet with the same first byte is a row.
 pub(super) const EOF_BYTES_MAX: usize = 9;
-/// Most columns of an answer to what is asked here.
+/// Maximum columns in a result that kingbus requests.
 const COLUMNS_MAX: u64 = 64;
-/// Memory for the rows of an answer; the longest is a list of tables.
+/// Memory limit for the rows of a result; the largest is a list of tables.
 const ROWS_BYTES_MAX: usize = 32 << 20;
 
 /// An ERR packet.
@@ -25,8 +25,8 @@ pub(super) struct ServerError {
 }
 
 impl ServerError {
-    /// Reads a payload that begins with 0xff; None for any other. Before the handshake there is no
-    /// SQL state in it.
+    /// Parses a payload that starts with 0xff; None for any other. Errors before the handshake have
+    /// no SQL state.
     pub(super) fn parse(payload: &[u8]) -> Option<ServerError> {
         let mut reader = Reader::new(payload);
         if reader.u8()? != ERR {
@@ -48,7 +48,7 @@ impl ServerError {
 
 impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // More is said behind it.
+        // The caller appends more text.
         let message = self.message.trim_end_matches('.');
         match self.state.as_str() {
             "" => write!(f, "error {}: {message}", self.code),
@@ -65,7 +65,7 @@ pub(super) fn is_eof(payload: &[u8]) -> bool {
 /// A value of a row; None for NULL.
 pub(super) type Value = Option<Vec<u8>>;
 
-/// A whole answer.
+/// A complete response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Done,
@@ -73,7 +73,7 @@ pub(super) enum Answer {
     Rows(Vec<Vec<Value>>),
 }
 
-/// Takes the payloads of one answer.
+/// Collects the payloads of one response.
 #[derive(Debug, Default)]
 pub(super) struct AnswerReader {
     columns: Option<u64>,
@@ -84,7 +84,8 @@ pub(super) struct AnswerReader {
 }
 
 impl AnswerReader {
-    /// The answer when `payload` was its last; an error when it is none.
+    /// Consumes a payload. Returns the response once it is complete, or an error if it is
+    /// malformed.
     pub(super) fn feed(&mut self, payload: &[u8]) -> Option<Result<Answer, Malformed>> {
         match self.take(payload) {
             Ok(None) => None,
@@ -139,7 +140,7 @@ impl AnswerReader {
     }
 }
 
-/// Not an answer of MySQL's protocol.
+/// The error for a response that violates MySQL's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 

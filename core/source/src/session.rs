@@ -1,4 +1,4 @@
-//! One connection to a source, from its greeting to its end.
+//! Implements the state machine of one connection to a source, from greeting to close.
 
 use std::collections::VecDeque;
 
@@ -20,20 +20,21 @@ use super::{Failure, History, Input, Output, Retry, Settings, StoredFile};
 
 const COM_QUIT: u8 = 0x01;
 const COM_QUERY: u8 = 0x03;
-/// Longest time for a statement: to make a server read-only, the commits under way have to end.
+/// Statement timeout. Making a server read-only waits for commits in progress.
 const STATEMENT_MS_MAX: u64 = 30_000;
-/// Longest answer to a command; the longest are GTID sets.
+/// Longest response payload; the largest contain GTID sets.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
-/// A source may take so long until it greets: it looks up the name of our address first.
+/// Timeout for the greeting. The source first does a reverse DNS lookup of the client address.
 const GREETING_MS_MAX: u64 = 30_000;
-/// It may answer a login late, too: the plugin `connection_control` delays that after wrong passwords.
+/// Timeout for the login. The `connection_control` plugin delays responses after wrong passwords.
 const LOGIN_MS_MAX: u64 = 30_000;
-/// It may look so long for the place to begin at: it opens its binlog files from the newest back, and says
-/// nothing meanwhile. Replicas wait as long.
+/// Timeout for the first event, the same as a replica's. The source is silent while it searches its
+/// binlog files, newest first, for the start position.
 const FIRST_EVENT_MS_MAX: u64 = 60_000;
-/// Longest compressed packet that is taken, as it comes and as it was: any that MySQL can send.
+/// Size limit of a compressed packet, before and after decompression: the largest that MySQL can
+/// send.
 const PACKED_BYTES_MAX: usize = PACKET_BYTES_MAX;
-/// Room for one read of the socket: little enough to be in the processor's cache when it is checked.
+/// Size of one socket read, small enough to stay in the CPU cache while it is verified.
 const READ_BYTES: usize = 256 * 1024;
 
 /// The state machine of a connection.
@@ -44,26 +45,26 @@ pub struct Session {
     phase: Phase,
     encrypted: bool,
     input: BytesMut,
-    /// Compressed packets, where the source and this side compress.
+    /// Set if compression was negotiated.
     packed: Option<Packed>,
     inbound: Inbound,
     assembler: Assembler,
     outputs: VecDeque<Output>,
     failed: Option<Failure>,
     now_ms: u64,
-    /// When something came last, or was not waited for.
+    /// When data last arrived, or when the session last was not waiting for any.
     heard_ms: u64,
 }
 
-/// From the login's OK on.
+/// The compression state after the login.
 #[derive(Debug)]
 struct Packed {
     method: Method,
-    /// What has come and is not unpacked yet.
+    /// Received bytes that are not yet decompressed.
     input: BytesMut,
 }
 
-/// What a server is told to do, one after the other.
+/// Statements that are being executed in order.
 #[derive(Debug, Default)]
 struct Running {
     now: String,
@@ -75,20 +76,20 @@ struct Running {
 enum Phase {
     Login(Login),
     Setup(Setup),
-    /// Waits for the order to dump.
+    /// Waiting for [`Input::Dump`].
     Ready {
         semi_sync: bool,
         server_uuid: Uuid,
         release: Release,
     },
     Dump(Dump),
-    /// Statements are carried out.
+    /// Executing statements.
     Running(Running),
     Over,
 }
 
 impl Session {
-    /// For a connection that is made or being made.
+    /// Creates a session for a connection that is established or being established.
     pub fn new(settings: Settings, epoch: Epoch) -> Session {
         Session {
             settings,
@@ -106,8 +107,8 @@ impl Session {
         }
     }
 
-    /// Where the shell appends what it reads from the socket (with room for one read), to be
-    /// followed by [`Input::Received`]. Only to be filled while [`wants_input`](Self::wants_input).
+    /// Returns the buffer, with space for one read, to which the shell appends socket data before
+    /// sending [`Input::Received`]. Fill it only while [`wants_input`](Self::wants_input) is true.
     pub fn buffer(&mut self) -> &mut BytesMut {
         let packed = self.packed.as_mut().map(|packed| &mut packed.input);
         let input = packed.unwrap_or(&mut self.input);
@@ -115,7 +116,7 @@ impl Session {
         input
     }
 
-    /// Where the shell may put it instead, without a copy later: inside of a long event.
+    /// Returns an alternative buffer that avoids a copy. Available only inside a long event.
     pub fn memory(&mut self) -> Option<Limit<&mut Vec<u8>>> {
         match &self.phase {
             Phase::Dump(dump) if self.input.is_empty() && self.packed.is_none() => {
@@ -125,7 +126,7 @@ impl Session {
         }
     }
 
-    /// Whether the socket is to be read. Changes only by `step`.
+    /// Whether the socket should be read. Changes only in `step`.
     pub fn wants_input(&self) -> bool {
         match &self.phase {
             Phase::Login(_) | Phase::Setup(_) | Phase::Ready { .. } | Phase::Running(_) => true,
@@ -134,7 +135,7 @@ impl Session {
         }
     }
 
-    /// Tells what happened. To be followed by `poll` until None.
+    /// Processes an input. Call `poll` until None afterwards.
     pub fn step(&mut self, input: Input) {
         if matches!(self.phase, Phase::Over) {
             return;
@@ -190,7 +191,7 @@ impl Session {
         }
     }
 
-    /// The next thing to do.
+    /// Returns the next output.
     pub fn poll(&mut self) -> Option<Output> {
         if let Some(output) = self.outputs.pop_front() {
             return Some(output);
@@ -286,7 +287,7 @@ impl Session {
         self.read()
     }
 
-    /// Takes what is in the buffer, as far as it goes.
+    /// Processes as much of the buffered input as possible.
     fn read(&mut self) -> Result<(), Failure> {
         while !matches!(self.phase, Phase::Dump(_) | Phase::Over) {
             let Some(payload) = self.inbound.feed(&mut self.input) else {
@@ -310,7 +311,7 @@ impl Session {
         Ok(())
     }
 
-    /// Adds what is in the next compressed packet to the input; false when it is not all there.
+    /// Decompresses the next packet into the input buffer; false if it is incomplete.
     fn unpack(&mut self) -> Result<bool, Failure> {
         let Some(Packed { method, input }) = &mut self.packed else {
             return Ok(false);
@@ -417,12 +418,12 @@ impl Session {
                     self.outputs.push_back(Output::Rows(rows.collect()));
                     self.run_next();
                 }
-                // An older server does without it.
+                // An older server does not need this variable.
                 Some(Ok(Answer::Refused(error))) if error.code == UNKNOWN_SYSTEM_VARIABLE => {
                     self.run_next();
                 }
                 Some(Ok(Answer::Refused(error))) => {
-                    // What comes in quotes may be a password.
+                    // Quoted text may be a password.
                     let what = now.split('\'').next().unwrap_or_default();
                     return Err(format!("`{what}` was refused: {error}").into());
                 }

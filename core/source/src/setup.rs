@@ -1,4 +1,5 @@
-//! What is said between login and dump: who the source is, and who we are.
+//! Runs the commands between login and dump, which query the source's identity and settings and
+//! register the replica.
 
 use std::sync::Arc;
 
@@ -14,34 +15,34 @@ const COM_REGISTER_SLAVE: u8 = 0x15;
 
 pub(super) const UNKNOWN_SYSTEM_VARIABLE: u16 = 1193;
 
-/// The owned GTIDs come first: what moves from there to the executed ones in between is in both.
+/// `gtid_owned` is read first, so a GTID that commits in between appears in both sets.
 const FACTS: &str = "SELECT VERSION(), @@GLOBAL.SERVER_ID, @@GLOBAL.SERVER_UUID, @@GLOBAL.GTID_MODE, \
                      @@GLOBAL.BINLOG_CHECKSUM, @@GLOBAL.GTID_OWNED, @@GLOBAL.GTID_EXECUTED, \
                      @@GLOBAL.GTID_PURGED";
 
-/// Whether a server lets nobody write; `super_read_only` sets it, too.
+/// The variable that blocks writes; `super_read_only` sets it too.
 const READ_ONLY: &str = "read_only";
 
-/// Longest value of such a variable that is kept.
+/// Longest source variable value that is kept.
 const VARIABLE_BYTES_MAX: usize = 1024;
 
-/// Longest version; real ones have up to 50 bytes.
+/// Longest version string; real ones have up to 50 bytes.
 const VERSION_BYTES_MAX: usize = 255;
 
-/// The exchanges, in their order.
+/// The setup steps, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Facts,
     Variables,
-    /// What a server is that does not know the facts.
+    /// Identifies a server on which the first query failed.
     Kind,
     Heartbeat,
     Checksum,
     Uuid,
     Register,
-    /// Whether the source can be semi-synchronous, by the variable's name since 8.0.26 ...
+    /// Checks for semi-sync support, using the variable name since 8.0.26.
     SemiSyncSource,
-    /// ... and before.
+    /// Checks for semi-sync support, using the older variable name.
     SemiSyncMaster,
     SemiSync(&'static str),
 }
@@ -52,11 +53,11 @@ pub(super) struct Setup {
     step: Step,
     reader: AnswerReader,
     facts: Option<SourceFacts>,
-    /// Why the server cannot be followed, whatever it is.
+    /// The error that shows the server is unsupported, kept while its kind is queried.
     lacks: Option<ServerError>,
 }
 
-/// What comes next.
+/// The next action of the setup.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Wait,
@@ -65,7 +66,7 @@ pub(super) enum Next {
 }
 
 impl Setup {
-    /// With the first command.
+    /// Returns the setup and its first command.
     pub(super) fn new(settings: &Settings) -> (Setup, Vec<u8>) {
         let setup = Setup {
             step: Step::Facts,
@@ -77,7 +78,7 @@ impl Setup {
         (setup, command)
     }
 
-    /// Takes a payload of the server.
+    /// Handles a payload from the server.
     pub(super) fn payload(&mut self, settings: &Settings, bytes: &[u8]) -> Result<Next, String> {
         let Some(answer) = self.reader.feed(bytes) else {
             return Ok(Next::Wait);
@@ -95,7 +96,7 @@ impl Setup {
         }
     }
 
-    /// What the source is asked for just now.
+    /// Describes the current step, for error messages.
     pub(super) fn what(&self) -> &'static str {
         match self.step {
             Step::Facts => "the question for its version and GTIDs",
@@ -140,7 +141,7 @@ impl Setup {
         [&[COM_QUERY], text.as_bytes()].concat()
     }
 
-    /// The step after the present one; None at the end.
+    /// Returns the next step; None at the end.
     fn next(&mut self, settings: &Settings, answer: Answer) -> Result<Option<Step>, String> {
         if let Some(lacks) = &self.lacks {
             return Err(not_followed(lacks, &answer));
@@ -150,7 +151,7 @@ impl Setup {
                 self.facts = Some(facts(settings, &rows[0])?);
                 return Ok(Some(Step::Variables));
             }
-            // Readers do without what a source does not tell.
+            // These variables are optional, so a failure is ignored.
             (Step::Variables, answer) => {
                 if let Answer::Rows(rows) = answer {
                     let facts = self.facts.as_mut().expect("the first step brings them");
@@ -206,7 +207,7 @@ fn is_on(row: &[Value], name: &str) -> bool {
     matches!(row, [variable, value] if is(variable, name) && is(value, "ON"))
 }
 
-/// A row of SHOW VARIABLES; None for one that is not kept.
+/// Parses a row of SHOW VARIABLES; None if the variable is not kept.
 fn variable(row: Vec<Value>) -> Option<(String, String)> {
     let [Some(name), Some(value)] = <[Value; 2]>::try_from(row).ok()? else {
         return None;
@@ -306,7 +307,8 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
     Ok(facts)
 }
 
-/// `@@gtid_owned` as a GTID set: `UUID:GNO#THREAD:GNO#THREAD, ...` without the threads.
+/// Converts `@@gtid_owned` (`UUID:GNO#THREAD:GNO#THREAD, ...`) to a GTID set by removing the thread
+/// IDs.
 fn without_owners(owned: &str) -> String {
     let mut set = String::with_capacity(owned.len());
     let mut owner = false;
@@ -324,7 +326,7 @@ fn strange(name: &str, value: &[u8]) -> String {
     format!("the source's {name} cannot be understood: '{value}'")
 }
 
-/// Why a server cannot be followed that lacks a variable, by what it calls itself.
+/// Explains why a server that is missing a variable is unsupported, based on its version comment.
 fn not_followed(lacks: &ServerError, kind: &Answer) -> String {
     let kind = match kind {
         Answer::Rows(rows) => rows.iter().flatten().flatten().next().cloned(),

@@ -1,12 +1,12 @@
-//! Where the store's binlog ends, and how it names a source's files.
+//! Describes the end of the stored binlog, and maps a source's file names to stored names.
 //!
-//! A file keeps the name that the source gave it as long as names go on upwards. Another source may be
-//! at a lower number; then the number of its files is raised by a constant, so that a name never comes
-//! twice and never goes back. Positions are the source's.
+//! A file keeps the source's name as long as the numbers keep increasing. A new source may be at a
+//! lower number; a constant offset is then added to its file numbers, so that stored names never
+//! repeat or go backwards. Positions are always the source's.
 //!
-//! MySQL gives files no number where `log_bin` has a point in it that is not at the end of a number: it
-//! begins the same file again and again. Such a name counts as number 0, and gets one in the store when it
-//! comes again.
+//! MySQL does not number its files if `log_bin` contains a dot that is not followed by a number,
+//! and restarts the same file repeatedly. Such a name counts as number 0, and gets a stored number
+//! when it repeats.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_binlog::event::boundary::Step;
@@ -14,28 +14,29 @@ use kingbus_binlog::event::{FileMark, Header, kind};
 use kingbus_log::state::meta::LastTransaction;
 use serde::{Deserialize, Serialize};
 
-/// The last binlog file in the store, from which a connection goes on.
+/// The last stored binlog file, from which a connection resumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
-    /// Its name in the store.
+    /// Its stored name.
     pub name: String,
-    /// Its number among all files of the store, from 1.
+    /// Its ordinal among all stored files, starting at 1.
     pub ordinal: u64,
-    /// How far its number is above the one that its source gave it.
+    /// How much its number exceeds the source's.
     pub raise: u64,
-    /// Whether it came from the source that is connected to now; its header is not stored again then.
+    /// Whether it came from the currently connected source, in which case its header is not stored
+    /// again.
     pub of_source: bool,
-    /// What tells it from another one of the same name.
+    /// Distinguishes it from another file with the same name.
     pub mark: FileMark,
-    /// Position behind its last complete transaction.
+    /// The position after its last complete transaction.
     pub position: u64,
-    /// The last transaction, if the source is to send it once more.
+    /// The last transaction, if the source must resend it.
     pub last: Option<LastTransaction>,
 }
 
 impl StoredFile {
-    /// Whether the store has this event of the file, which begins there in it. The error: it cannot have it,
-    /// and has something else in that place.
+    /// Whether the event at position `start` of this file is already stored. Fails if something
+    /// else is stored at that position.
     pub(super) fn has(&self, head: &Header, step: Step, start: u64) -> Result<bool, String> {
         if head.kind == kind::PREVIOUS_GTIDS {
             return Ok(true);
@@ -45,10 +46,10 @@ impl StoredFile {
         }
         let end = start + u64::from(head.len);
         let has = match (step, head.kind) {
-            // Nothing comes behind these.
+            // These events end a file.
             (Step::Control, kind::ROTATE | kind::STOP) => end == self.position,
             (Step::Control, _) => end <= self.position,
-            // Of transactions only those are sent that the store lacks.
+            // The source only sends transactions that are not stored.
             (Step::Begin { .. } | Step::Inside | Step::End, _) => false,
         };
         match has {
@@ -61,13 +62,13 @@ impl StoredFile {
     }
 }
 
-/// A binlog file's number: the digits behind the last point of its name.
+/// Returns a binlog file's number: the digits after the last dot of its name.
 pub fn number(name: &str) -> Option<u64> {
     let (_, digits) = split(name)?;
     digits.parse().ok()
 }
 
-/// The name with its number raised; one without a number gets one.
+/// Adds `by` to the number in a file name, appending a number if it has none.
 pub fn raised(name: &str, by: u64) -> String {
     match (split(name), number(name)) {
         (None, _) if by > 0 => format!("{name}.{by:06}"),
@@ -86,8 +87,8 @@ fn split(name: &str) -> Option<(&str, &str)> {
     name.rsplit_once('.').filter(is_number)
 }
 
-/// How far the number of the source's file is to be raised, so that it comes behind `last`. What
-/// was right for the files before is right still, if that is enough.
+/// Returns the offset that places the source's file after `last`. The previous offset is kept if it
+/// is large enough.
 pub(super) fn raise_behind(last: &str, file: &str, raise: u64) -> u64 {
     let number = |name| match split(name) {
         Some(_) => number(name),
@@ -123,15 +124,15 @@ mod tests {
 
     #[test]
     fn a_file_comes_behind_the_last_one() {
-        // Another source, which began later, or is ahead, or at the same number.
+        // Another source whose file number is lower, higher, or the same.
         assert_eq!(raise_behind("binlog.000007", "binlog.000001", 0), 7);
         assert_eq!(raise_behind("binlog.000007", "other.000009", 0), 0);
         assert_eq!(raise_behind("binlog.000007", "binlog.000007", 0), 1);
         // The next file of the same source.
         assert_eq!(raise_behind("binlog.000008", "binlog.000002", 7), 7);
-        // One that went back.
+        // A source whose file number went backwards.
         assert_eq!(raise_behind("binlog.000008", "binlog.000001", 7), 8);
-        // One without a number, which the source begins anew.
+        // An unnumbered file, which the source restarts.
         assert_eq!(raise_behind("a.b", "a.b", 0), 1);
         assert_eq!(raise_behind("a.b.000001", "a.b", 1), 2);
         assert_eq!(raise_behind("a.b", "binlog.000001", 0), 0);

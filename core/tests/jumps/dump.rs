@@ -1,4 +1,4 @@
-//! A dump, played to its end.
+//! Runs a dump to its end and checks the result.
 
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::base::types::{Index, ReplicaId};
@@ -11,20 +11,19 @@ use crate::log::Log;
 
 const REPLICA: ReplicaId = ReplicaId(1);
 
-/// What came of a dump.
+/// The result of a dump.
 #[derive(Debug, Default)]
 pub(crate) struct Dump {
-    /// Entries that were sent, with what was said of the file before each: its name, and whether its header
-    /// came.
+    /// The entries sent, each with the last announced file and whether its header was sent.
     sent: Vec<(Index, String, bool)>,
     file: String,
     header: bool,
-    /// The place that the last heartbeat named, if nothing came after it.
+    /// The position of the last heartbeat, if nothing followed it.
     pub(crate) beat: Option<u64>,
     pub(crate) searches: usize,
     pub(crate) rows: usize,
-    /// Whether the last events were said to be all there is, and whether those before the last answer were:
-    /// nothing follows then.
+    /// Whether the last send was marked as caught up. `had_all` is the same before the last disk
+    /// reply; nothing may follow it.
     is_all: bool,
     had_all: bool,
     ended: bool,
@@ -123,7 +122,8 @@ impl Dump {
         }
     }
 
-    /// It gave what the replica lacks, in order, each in the right file and behind its header.
+    /// Asserts that the dump sent exactly the missing transactions, in order, each in the right
+    /// file and after its header.
     pub(crate) fn is_right(&self, log: &Log, executed: &GtidSet) {
         let lacks = |(gtid, ..): &&(Gtid, Vec<Index>, u64)| !executed.contains(gtid);
         let due = log.transactions.iter().filter(lacks);

@@ -1,4 +1,4 @@
-//! A log and its index, as a model, and a node that serves it.
+//! Models a log and its index, and creates a node that serves it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,16 +21,16 @@ use crate::binlog;
 
 const BODY_BYTES: u32 = 400;
 
-/// What an entry of the log is.
+/// The kind of a log entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Entry {
     Empty,
     File,
     /// A transaction of this source.
     Whole(u8),
-    /// So many entries with the parts of one.
+    /// One transaction split over this many entries.
     Parts(u8, usize),
-    /// Parts without a last one.
+    /// Parts of an aborted transaction.
     GivenUp(usize),
 }
 
@@ -47,13 +47,13 @@ pub(crate) fn span(index: Index) -> Span {
     }
 }
 
-/// An index, and what is in the log.
+/// An index and the contents of its log.
 pub(crate) struct Log {
     pub(crate) applied: Applied,
     pub(crate) rows: Vec<Row>,
     pub(crate) files: BTreeMap<Index, BinlogFile>,
     checkpoints: BTreeMap<Index, Box<Checkpoint>>,
-    /// The transactions in their order: the GTID, its entries, and the file's number.
+    /// The transactions in order: GTID, entries and file ordinal.
     pub(crate) transactions: Vec<(Gtid, Vec<Index>, u64)>,
     format: Vec<u8>,
     previous: Vec<u8>,
@@ -62,7 +62,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// With a checkpoint after so many entries each, and before each file.
+    /// Builds a log with a checkpoint every `checkpoint_entries` entries and before each file.
     pub(crate) fn new(entries: &[Entry], checkpoint_entries: u64) -> Log {
         let binlog = binlog::Binlog::new(true);
         let applied = Applied {
@@ -139,7 +139,7 @@ impl Log {
         self.transactions.push((gtid, entries, file));
     }
 
-    /// A part of a transaction; without one, the header of a file.
+    /// Adds a part of a transaction or, if `of` is None, a file header.
     fn put_chunk(&mut self, part: Part, of: Option<Gtid>) {
         let begins_file = of.is_none();
         let ordinal = self.applied.file.as_ref().map_or(0, |file| file.ordinal);

@@ -1,5 +1,5 @@
-//! What a dump reads of the index, and what it gives: a replica gets all that it lacks and nothing else,
-//! wherever the search for what it has ends.
+//! Tests how a dump seeks through the index: a replica gets exactly the transactions it is missing,
+//! wherever the search ends.
 
 #[path = "../source/binlog.rs"]
 #[allow(dead_code)]
@@ -29,7 +29,7 @@ fn without(mut set: GtidSet, gtid: Gtid) -> GtidSet {
     set
 }
 
-/// A log of several files, long enough that much of it lies in no read.
+/// Builds a log of several files, long enough that most of it need not be read.
 fn long_log() -> Log {
     let mut entries = Vec::new();
     for _ in 0..20 {

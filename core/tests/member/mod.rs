@@ -1,4 +1,4 @@
-//! A node whose messages a test makes up.
+//! Provides a single cluster member whose peer messages a test supplies.
 
 use kingbus_core::base::types::NodeId;
 use kingbus_core::binlog::gtid::Uuid;

@@ -1,4 +1,4 @@
-//! Nodes in memory, between which no message is lost.
+//! Runs a cluster in memory on a lossless network.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,14 +16,14 @@ use kingbus_core::node::{Config, Node};
 
 use crate::member;
 
-/// A node, its segments, and what its operator was told.
+/// A node, its segments and its admin replies.
 pub struct Machine {
     pub node: Node,
     segments: BTreeMap<SegmentId, Vec<u8>>,
     pub told: Vec<AdminEffect>,
-    /// What it wanted of the source's connection.
+    /// The effects for its source connection.
     pub for_source: Vec<SourceEffect>,
-    /// Some: its disk does not answer, and this is the last write that waits.
+    /// Set while its disk is stalled: the last pending write.
     pub unanswered: Option<u64>,
 }
 
@@ -31,17 +31,18 @@ pub struct Machine {
 pub struct Cluster {
     pub machines: BTreeMap<u64, Machine>,
     pub starts: u32,
-    /// The node whose program knows only the first version.
+    /// The node whose binary supports only version 1.
     pub old_program: Option<u64>,
     pub seed: u64,
     pub ticks: u64,
-    /// Ticks that a message takes, and those on their way: when they arrive, and where.
+    /// Message latency in ticks. `on_the_way` has the messages in flight, with arrival tick and
+    /// destination.
     pub distance: u64,
     pub on_the_way: VecDeque<(u64, u64, Input)>,
 }
 
 impl Cluster {
-    /// Three voters that have a leader.
+    /// Creates three voters with an elected leader.
     pub fn founded() -> Cluster {
         Cluster::default().found()
     }
@@ -52,7 +53,7 @@ impl Cluster {
         self
     }
 
-    /// A node starts with an empty disk.
+    /// Starts a node with an empty disk.
     pub fn start(&mut self, id: u64, members: Members, rejoins: bool) {
         self.starts += 1;
         let mut config = Config {
@@ -90,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// Gives a node an input, and all nodes what follows from it.
+    /// Delivers an input to a node and runs the cluster until it is idle.
     pub fn tell(&mut self, id: u64, input: Input) {
         let mut inputs = VecDeque::from([(id, input)]);
         while let Some((id, input)) = inputs.pop_front() {
@@ -123,7 +124,7 @@ impl Cluster {
         }
     }
 
-    /// Has a node change the members, which takes it a second at most.
+    /// Requests a membership change on a node and waits one second for the result.
     pub fn change(&mut self, id: u64, change: MemberChange) -> Result<(), String> {
         let changes = vec![change];
         self.tell(
@@ -138,7 +139,7 @@ impl Cluster {
         }
     }
 
-    /// The leader, and a follower.
+    /// Returns the leader and a follower.
     pub fn roles(&mut self) -> (u64, u64) {
         let leader = self.status(1).leader.expect("one leads");
         (leader, leader % 3 + 1)
@@ -150,7 +151,7 @@ impl Cluster {
         each.collect::<Vec<_>>().join(", ")
     }
 
-    /// The number that a node's shell was told to start with.
+    /// Returns the new node ID that a node's shell was instructed to restart with.
     pub fn renumbered(&self, id: u64) -> Option<u64> {
         self.machines[&id].told.iter().find_map(|told| match told {
             AdminEffect::Renumber { node } => Some(node.0),
@@ -160,7 +161,7 @@ impl Cluster {
 }
 
 impl Machine {
-    /// The input that comes of an effect, and the node that gets it.
+    /// Executes an effect and returns the resulting input with its destination.
     fn carry_out(&mut self, id: u64, effect: Effect) -> Option<(u64, Input)> {
         match effect {
             Effect::Disk(DiskEffect::Write {

@@ -1,4 +1,4 @@
-//! Files that only the archive has: clients get from them what they get from a node that has them.
+//! Tests that clients get the same from archived files as from a node that still has them.
 
 use std::sync::Arc;
 
@@ -78,7 +78,7 @@ impl Both {
         [&MAGIC, &events[..]].concat()
     }
 
-    /// From the archive in blocks of this length, then from the store.
+    /// Dumps from the archive in blocks of this length, then from the store.
     fn dump(&self, asked: Asked, block: usize) -> Dump {
         let mut replay = Replay::new(asked.request(), 33_070, &self.oldest).expect("it is purged");
         let (mut out, mut dump) = (Vec::new(), Dump::default());
@@ -117,7 +117,7 @@ pub(crate) fn gtids(first: u64, last: u64) -> GtidSet {
     set
 }
 
-/// Without heads and ends of files: a node jumps over some of those.
+/// Returns the events without file headers and ROTATEs, some of which a node skips.
 fn transactions(mut events: &[u8]) -> Vec<&[u8]> {
     let all = std::iter::from_fn(|| {
         events.split_off(..Header::parse(events).map(|_| event_len(events))?)
@@ -151,7 +151,7 @@ proptest! {
             let (ours, theirs) = (both.dump(asked.clone(), block), both.store.dump(asked.clone()));
             prop_assert_eq!(ours.refused, theirs.refused);
             prop_assert!(ours.events == theirs.events, "{:?}", asked);
-            // At the very end of a file, a node begins with the next one.
+            // At the very end of a file, a node starts with the next one.
             let is_end = both.files.boundaries(file).last() == Some(&position);
             prop_assert!(is_end || ours.made == theirs.made, "{:?}", asked);
         }
@@ -370,7 +370,7 @@ fn import_takes_a_hole_only_by_a_manifest_and_an_open_end_only_of_the_last_file_
         import.begin("binlog.000001", may_have_holes)?;
         import.take(bytes).and(import.end(is_last))
     };
-    // Two events are its head, and four each transaction.
+    // The file header has two events, and each transaction has four.
     let with_hole = [&whole[..at[6] as usize], &whole[at[10] as usize..]].concat();
     let cut = &whole[..at[8] as usize];
     let mut in_use = cut.to_vec();

@@ -1,4 +1,4 @@
-//! What is made of plain files without a node: surveys, excerpts, and the chunks of the log once more.
+//! Tests the processing of plain files without a node: surveys, excerpts and rebuilt chunks.
 
 use kingbus_core::archive::{Bound, Excerpt, Recut, Survey};
 use kingbus_core::base::types::Coordinate;

@@ -1,4 +1,4 @@
-//! Transactions that an operator looks for: the store says where the source's files have them.
+//! Tests that a transaction lookup returns the position in the source's files.
 
 use kingbus_core::api::search::Sought;
 use kingbus_core::binlog::event::{Header, kind};
@@ -9,10 +9,10 @@ use proptest::prelude::*;
 use crate::store::Store;
 use crate::{Files, Shape, binlog, shape, stored};
 
-/// When the transaction with number 0 would have been committed.
+/// The commit time that transaction 0 would have.
 pub(crate) const COMMITTED_US: u64 = 1_795_200_000_000_000;
 
-/// File, position and length of each transaction, in their order.
+/// Returns the file, position and length of each transaction, in order.
 pub(crate) fn transactions(files: &Files) -> Vec<(String, u64, u64)> {
     let mut all = Vec::new();
     for (name, bytes) in &files.0 {
@@ -81,7 +81,7 @@ fn what_is_not_there_is_said() {
     assert!(refused(Sought::Scn(Scn(0))).contains("the first is 1"));
 }
 
-/// A busy store of 300 transactions with these commit times.
+/// Builds a busy store of 300 transactions with these commit times.
 fn committed(us: fn(u64) -> Option<u64>) -> Store {
     let mut binlog = binlog::Binlog::new(true);
     binlog.committed_us = us;

@@ -1,4 +1,4 @@
-//! Dumps that begin at a file and a position: what the client gets is the binlog from there on.
+//! Tests dumps that start at a file and position: the client gets the binlog from there onward.
 
 mod archived;
 #[path = "../source/binlog.rs"]
@@ -21,7 +21,7 @@ use crate::store::{Asked, Store};
 struct Files(Vec<(String, Vec<u8>)>);
 
 impl Files {
-    /// What a client gets that begins at this place.
+    /// Returns the bytes expected by a client that starts at this position.
     fn from(&self, file: usize, position: u64) -> Vec<u8> {
         let first = &self.0[file].1[position as usize - 4..];
         let later = self.0[file + 1..].iter().map(|(_, bytes)| &bytes[..]);
@@ -31,7 +31,7 @@ impl Files {
             .concat()
     }
 
-    /// Where events begin in a file, and its end.
+    /// Returns the start positions of a file's events, and its end.
     fn boundaries(&self, file: usize) -> Vec<u64> {
         let bytes = &self.0[file].1;
         let mut at = vec![0];
@@ -43,8 +43,8 @@ impl Files {
     }
 }
 
-/// What the source wrote, and a store that has it. Of each transaction in parts, so many parts come first and
-/// are given up.
+/// Builds a source's files and a store that has them. Each multi-part transaction is preceded by
+/// `given_up` parts of an aborted attempt.
 fn stored(shapes: &[Shape], given_up: usize, busy: bool) -> (Files, Store) {
     let mut binlog = Binlog::new(true);
     let mut files = Vec::new();
@@ -57,7 +57,7 @@ fn stored(shapes: &[Shape], given_up: usize, busy: bool) -> (Files, Store) {
                 binlog.transaction(rows);
             }
             Shape::File => {
-                // The file's bytes end with its ROTATE; the next one's begin in the same vector.
+                // The file ends with its ROTATE; the next file starts in the same vector.
                 let name = binlog.file.clone();
                 let header = binlog.bytes.len();
                 binlog.rotate();
@@ -73,11 +73,11 @@ fn stored(shapes: &[Shape], given_up: usize, busy: bool) -> (Files, Store) {
 
 #[derive(Clone, Debug)]
 enum Shape {
-    /// So many short transactions.
+    /// This many short transactions.
     Small(usize),
-    /// One with row events of these lengths.
+    /// One transaction with row events of these lengths.
     Large(Vec<usize>),
-    /// Another file.
+    /// A rotation to a new file.
     File,
 }
 
@@ -163,7 +163,7 @@ fn file_is_found_among_more_than_one_read_gives() {
     }
 }
 
-/// A source leaves out what the store has from another one.
+/// A source omits transactions that are already stored from another source.
 #[test]
 fn client_by_position_is_never_taken_over_a_hole() {
     let mut binlog = Binlog::new(true);
@@ -202,7 +202,7 @@ fn waiting_client_is_told_that_a_place_is_not_there_when_the_node_had_time_to_ge
     }
 }
 
-/// The source will give the number to another transaction, which the replica would miss.
+/// The source will reuse the GTID for another transaction, which the replica would miss.
 #[test]
 fn replica_with_more_of_the_source_than_the_store_waits() {
     let (files, store) = stored(&[Shape::Small(3)], 0, false);
@@ -216,7 +216,7 @@ fn replica_with_more_of_the_source_than_the_store_waits() {
     assert_eq!(files.0.len(), 1);
 }
 
-/// mysqlbinlog prints a file's head also when it is to leave out all that is in it.
+/// mysqlbinlog prints a file's header even if it excludes all of its transactions.
 #[test]
 fn head_of_a_named_file_comes_whatever_the_client_has() {
     for (busy, count) in [(false, 1), (true, 1), (true, 40), (true, 50)] {
@@ -242,7 +242,8 @@ fn head_of_a_named_file_comes_whatever_the_client_has() {
     }
 }
 
-/// On a `created` replicas drop their temporary tables, so one that has some of the file is not told of it.
+/// A nonzero `created` makes replicas drop their temporary tables, so it is cleared for a replica
+/// that already has part of the file.
 #[test]
 fn replica_is_told_of_a_restart_unless_it_has_a_transaction_from_after_it() {
     let mut binlog = Binlog::new(true);
@@ -266,8 +267,8 @@ fn replica_is_told_of_a_restart_unless_it_has_a_transaction_from_after_it() {
     }
 }
 
-/// MySQL tells a client that begins behind a file's head neither when the source was started nor where the
-/// next event is.
+/// For a client that starts after a file's header, MySQL clears both `created` and the next
+/// position.
 #[test]
 fn format_description_before_the_middle_of_a_file_moves_the_client_nowhere() {
     let (files, store) = stored(&[Shape::Small(3)], 0, false);

@@ -1,4 +1,4 @@
-//! A node with a store, and the disk that answers it.
+//! Provides a node with a stored binlog and a model disk.
 
 use std::collections::BTreeMap;
 
@@ -29,10 +29,10 @@ use raft::eraftpb::Entry;
 use crate::binlog::{self, Binlog};
 
 const REPLICA: ReplicaId = ReplicaId(1);
-/// Where a chunk's body has the connection's number.
+/// Offset of the epoch in a chunk's body.
 const EPOCH_AT: std::ops::Range<usize> = 8..16;
 
-/// A store.
+/// A model of a node's log and index.
 pub(crate) struct Store {
     applied: Applied,
     rows: Vec<Row>,
@@ -42,12 +42,12 @@ pub(crate) struct Store {
     states: Vec<Applied>,
 }
 
-/// What is asked for.
+/// The start of a requested dump.
 #[derive(Clone, Debug)]
 pub(crate) enum Asked {
     Place(Coordinate),
     Lacking(GtidSet),
-    /// By GTID, from a file on.
+    /// By GTID, starting at a file.
     LackingFrom(GtidSet, Coordinate),
 }
 
@@ -70,12 +70,12 @@ impl Asked {
     }
 }
 
-/// What came of a dump.
+/// The result of a dump.
 #[derive(Debug, Default)]
 pub(crate) struct Dump {
-    /// The stored events, and the headers of files from their first byte on.
+    /// The stored events, and file headers that were sent unchanged.
     pub(crate) events: Vec<u8>,
-    /// Events that the node made or altered.
+    /// Events that the node generated or altered.
     pub(crate) made: Vec<Vec<u8>>,
     pub(crate) refused: Option<String>,
     pub(crate) rows: usize,
@@ -83,8 +83,8 @@ pub(crate) struct Dump {
 }
 
 impl Store {
-    /// All that a source sends. Of each transaction in parts, so many parts are there twice. A `busy` store
-    /// gathers transactions in longer chunks.
+    /// Stores everything that a source sends. The first `given_up` parts of each multi-part
+    /// transaction are stored twice. A `busy` store batches transactions into larger chunks.
     pub(crate) fn of(binlog: &Binlog, given_up: usize, busy: bool) -> Store {
         let mut assembler = Assembler::new(Epoch(1), None, History::default());
         let mut chunks: Vec<Vec<u8>> = Vec::new();
@@ -170,7 +170,7 @@ impl Store {
         self.states.push(self.applied.clone());
     }
 
-    /// Looks for a transaction, with a checkpoint after every so many entries.
+    /// Looks up a transaction, with a checkpoint every `checkpoints` entries.
     pub(crate) fn find(
         &self,
         sought: Sought,
@@ -208,7 +208,7 @@ impl Store {
         panic!("{sought:?} has no answer");
     }
 
-    /// The last checkpoint like this, where there is one after every so many entries.
+    /// Returns the last matching checkpoint, given one every `every` entries.
     fn checkpoint(&self, every: usize, is: impl Fn(&Applied) -> bool) -> Option<Box<Checkpoint>> {
         let mut states = self.states.iter().rev();
         let found =
@@ -231,12 +231,12 @@ impl Store {
         self.rows.len()
     }
 
-    /// A dump up to the end of what is there.
+    /// Runs a non-blocking dump to the end.
     pub(crate) fn dump(&self, asked: Asked) -> Dump {
         self.play(asked, None)
     }
 
-    /// What a client that waits for more gets in this time.
+    /// Runs a blocking dump for this long.
     pub(crate) fn dump_for(&self, asked: Asked, ms: u64) -> Dump {
         self.play(asked, Some(ms))
     }
@@ -286,12 +286,13 @@ impl Store {
         }
     }
 
-    /// As after a restart: the index has all, and only the first entry is known to be committed.
+    /// Simulates a restart: the index is complete, but only the first entry is known to be
+    /// committed.
     pub(crate) fn forget_commits(&mut self) {
         self.applied = self.states[0].clone();
     }
 
-    /// The files as an operator is told of them, on one page.
+    /// Returns the admin listing of the files, which must fit on one page.
     pub(crate) fn listed(&self) -> Vec<ListedFile> {
         let mut node = self.node();
         let (token, from) = (1, Index(0));
@@ -355,7 +356,7 @@ impl Store {
                 to,
                 rows_max,
             } => {
-                // What the node wrote since has no binlog.
+                // Entries that the node wrote later contain no binlog.
                 let to = self.rows.len().min(to.0 as usize - 1);
                 let rows = self.rows[to.min(from.0 as usize - 1)..to].iter();
                 let rows: Vec<Row> = rows.take(rows_max).cloned().collect();
@@ -429,7 +430,7 @@ impl Store {
 }
 
 impl Dump {
-    /// Files' headers that come whole are part of the binlog.
+    /// Sorts events into stored and generated ones. Unchanged file headers count as stored.
     pub(crate) fn head(&mut self, mut head: &[u8]) {
         while !head.is_empty() {
             let (event, rest) = head.split_at(event_len(head));
@@ -446,7 +447,7 @@ impl Dump {
     }
 }
 
-/// What came behind the chunk that did not count would leave a gap.
+/// Chunks after the one that was not applied would leave a gap.
 #[test]
 fn a_connection_that_brought_a_chunk_twice_brings_no_more() {
     let mut binlog = Binlog::new(true);

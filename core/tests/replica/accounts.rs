@@ -1,4 +1,4 @@
-//! Accounts of the log: statements about them, and how they log in.
+//! Tests account management statements, and logins with accounts stored in the Raft log.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use crate::logins::said;
 const SSL: u32 = 1 << 11;
 const FULL: &str = "AuthMoreData full authentication needed";
 
-/// A client that has not logged in, over TLS or not.
+/// Connects a client, with or without TLS, but does not log in.
 fn connect(stored: &Arc<StoredAccounts>, tls: bool) -> Client {
     connect_as(stored, tls, None)
 }
 
-/// The same with a certificate.
+/// Like `connect`, with a client certificate.
 fn connect_as(stored: &Arc<StoredAccounts>, tls: bool, subject: Option<&str>) -> Client {
     let offered = if tls { Tls::Offered } else { Tls::None };
     let greeting = Greeting {
@@ -39,7 +39,7 @@ fn connect_as(stored: &Arc<StoredAccounts>, tls: bool, subject: Option<&str>) ->
     client
 }
 
-/// Sends the answer to the greeting, and says what came.
+/// Sends the handshake response and returns the server's reply.
 fn begin(
     client: &mut Client,
     tls: bool,
@@ -60,7 +60,7 @@ fn begin(
     said(client)
 }
 
-/// Logs in by whatever exchange the server asks for; what was said last.
+/// Logs in using whichever exchange the server requests. Also returns the server's last message.
 fn log_in(stored: &Arc<StoredAccounts>, tls: bool, user: &str, password: &str) -> (Client, String) {
     let mut client = connect(stored, tls);
     let mut last = begin(&mut client, tls, user, password, Plugin::CachingSha2);
@@ -82,7 +82,7 @@ fn is_ok(said: &str) -> bool {
     said.starts_with("OK ")
 }
 
-/// The answer to a statement: `OK`, the error, or the rows as they are.
+/// Returns the response to a statement: `OK`, the error, or the raw rows.
 fn ask(client: &mut Client, sql: &str) -> String {
     let packets = client.query(sql);
     match &packets[0].1[..] {
@@ -98,7 +98,7 @@ fn ask(client: &mut Client, sql: &str) -> String {
     }
 }
 
-/// Carries out statements as the operator.
+/// Executes statements as the operator.
 fn operate(stored: &Arc<StoredAccounts>, statements: &[&str]) -> Vec<String> {
     let (mut admin, last) = log_in(stored, false, "admin", "repl");
     assert!(is_ok(&last), "{last}");
@@ -117,7 +117,7 @@ fn account_logs_in_with_its_password_alone() {
     );
     assert!(made.iter().all(|said| is_ok(said)), "{made:?}");
     for tls in [true, false] {
-        // Nobody has logged in with this password yet: it is to be shown as a whole.
+        // Nobody has logged in with this password yet, so full authentication is required.
         stored.set(Default::default());
         operate(&stored, &["CREATE USER dba IDENTIFIED BY 'hunter2'"]);
         let first = begin(
@@ -139,7 +139,7 @@ fn account_logs_in_with_its_password_alone() {
         );
         assert!(again[0].contains("fast auth ok"), "{again:?}");
         assert!(!is_ok(&log_in(&stored, tls, "dba", "hunter3").1));
-        // Nothing tells whether there is such an account.
+        // The reply does not reveal whether the account exists.
         let nobody = begin(
             &mut connect(&stored, tls),
             tls,
@@ -180,7 +180,7 @@ fn old_replicas_have_accounts_of_their_kind() {
         Plugin::Native,
     );
     assert!(is_ok(&native[0]), "{native:?}");
-    // A client of today is asked to answer in the old way.
+    // A modern client is asked to switch to the old plugin.
     let mut client = connect(&stored, false);
     let asked = begin(&mut client, false, "old", "hunter2", Plugin::CachingSha2);
     assert!(asked[0].contains("mysql_native_password"), "{asked:?}");
@@ -267,7 +267,8 @@ fn accounts_change_their_own_password_and_nothing_else() {
 #[test]
 fn account_is_copied_from_another_server() {
     let stored = Arc::default();
-    // Of MySQL 8.0 with print_identified_with_as_hex, for the password `hunter2`; then as it is printed here.
+    // The hash of `hunter2`, first as MySQL 8.0 prints it with print_identified_with_as_hex, then
+    // as kingbus prints it.
     let text = kingbus_core::protocol::auth::crypt::make(b"hunter2", [9; 20]);
     let digits: String = text.bytes().map(|byte| format!("{byte:02X}")).collect();
     let create = format!(

@@ -1,4 +1,4 @@
-//! Bytes of any kind and cut do no harm.
+//! Tests that the session handles arbitrary bytes, split at arbitrary points.
 
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::binlog::gtid::GtidSet;
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use crate::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, packet, response};
 use crate::dumps::dump_command;
 
-/// A whole conversation of a client, and what comes back when it is cut at these places.
+/// Feeds a client's whole byte stream, split at `cuts`, and returns the result.
 fn converse(stream: &[u8], cuts: &[usize]) -> (Vec<u8>, Option<DumpRequest>, Option<String>) {
     let mut client = Client::connect(Ok(greeting()), None);
     let mut from = 0;
@@ -43,7 +43,7 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
         .prop_map(|(first, rest)| [&[first], rest.as_slice()].concat())
 }
 
-/// Texts out of pieces that statements are made of.
+/// Strings assembled from SQL fragments.
 fn sql() -> impl Strategy<Value = String> {
     let pieces = [
         "SET",
@@ -163,7 +163,7 @@ proptest! {
         let mut client = Client::logged_in(PYMYSQL, greeting());
         let packets = client.query(&sql);
         prop_assert!(!packets.is_empty() && packets[0].0 == 1);
-        // All of an answer is there: the next command is number 0 again.
+        // The response is complete, so the next command has sequence ID 0 again.
         client.packet(0, &[&[0x16], sql.as_bytes()].concat());
         prop_assert!(!client.take_packets().is_empty());
         client.packet(0, b"\x17\x01\0\0\0\0\x01\0\0\0");

@@ -1,4 +1,4 @@
-//! A client without a socket: hands bytes to a session and collects what comes back.
+//! A test client without a socket: feeds bytes to a session and collects its output.
 
 use std::sync::{Arc, OnceLock};
 
@@ -27,26 +27,26 @@ pub(crate) const PYMYSQL: u32 = 0x003a_a205;
 
 pub(crate) struct Client {
     pub(crate) session: Session,
-    /// What the session sent.
+    /// Bytes sent by the session.
     pub(crate) sent: Vec<u8>,
     pub(crate) dump: Option<DumpRequest>,
-    /// What came behind its request for encryption.
+    /// Bytes that followed the client's SSL request.
     pub(crate) encrypted: Option<Bytes>,
-    /// What it acknowledged, as the session says.
+    /// The client's semi-sync acknowledgments, as reported by the session.
     pub(crate) acknowledged: Vec<(String, u64)>,
     pub(crate) closed: Option<String>,
-    /// Whether there is a place for it.
+    /// Whether a connection slot is available for the client.
     pub(crate) has_place: bool,
-    /// What the log is told of a login that was refused.
+    /// The server log message for a denied login.
     pub(crate) denied: Option<String>,
-    /// What the node was asked.
+    /// Requests sent to the node.
     pub(crate) asked: Vec<Question>,
-    /// The accounts of the log.
+    /// Accounts stored in the Raft log.
     stored: Arc<StoredAccounts>,
     pub(crate) now: u64,
 }
 
-/// What the sessions of these tests greet with.
+/// Returns the greeting used by these tests.
 pub(crate) fn greeting() -> Greeting {
     Greeting {
         version: "9.7.4-2".to_owned(),
@@ -62,7 +62,7 @@ pub(crate) fn greeting() -> Greeting {
     }
 }
 
-/// A key, the same for all tests.
+/// Returns an RSA key shared by all tests.
 pub(crate) fn server_key() -> Arc<ServerKey> {
     static KEY: OnceLock<Arc<ServerKey>> = OnceLock::new();
     let key = || {
@@ -73,7 +73,7 @@ pub(crate) fn server_key() -> Arc<ServerKey> {
 }
 
 impl Client {
-    /// A new connection; the account is `repl` with the password `repl`.
+    /// Opens a connection. The account is `repl`, with password `repl`.
     pub(crate) fn connect(
         greeting: Result<Greeting, String>,
         key: Option<Arc<ServerKey>>,
@@ -81,7 +81,7 @@ impl Client {
         Client::connect_to("repl", greeting, key)
     }
 
-    /// A new connection to a server whose account has this name.
+    /// Opens a connection to a server whose account has this name.
     pub(crate) fn connect_to(
         user: &str,
         greeting: Result<Greeting, String>,
@@ -90,7 +90,7 @@ impl Client {
         Client::connect_to_accounts(user, Arc::default(), greeting, key)
     }
 
-    /// The same where the log has accounts, too.
+    /// Like `connect_to`, with additional accounts stored in the Raft log.
     pub(crate) fn connect_to_accounts(
         user: &str,
         stored: Arc<StoredAccounts>,
@@ -122,12 +122,12 @@ impl Client {
         client
     }
 
-    /// A client that has logged in, with these capabilities.
+    /// Returns a logged-in client with these capabilities.
     pub(crate) fn logged_in(capabilities: u32, greeting: Greeting) -> Client {
         Client::logged_in_as("repl", capabilities, greeting)
     }
 
-    /// The same as another user.
+    /// Like `logged_in`, as another user.
     pub(crate) fn logged_in_as(user: &str, capabilities: u32, greeting: Greeting) -> Client {
         let mut client = Client::connect(Ok(greeting), None);
         let answer = scramble(Plugin::CachingSha2, &SCRAMBLE, &Password::new("repl"));
@@ -138,7 +138,7 @@ impl Client {
         client
     }
 
-    /// Hands over bytes as they are.
+    /// Feeds raw bytes to the session.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.session.step(Input::Received {
             bytes,
@@ -208,7 +208,7 @@ impl Client {
         }
     }
 
-    /// Numbers and payloads of what was sent since the last time.
+    /// Returns the sequence IDs and payloads of the packets sent since the last call.
     pub(crate) fn take_packets(&mut self) -> Vec<(u8, Vec<u8>)> {
         let sent = std::mem::take(&mut self.sent);
         let mut rest = sent.as_slice();

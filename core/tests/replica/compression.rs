@@ -1,4 +1,4 @@
-//! Clients that compress.
+//! Tests clients that use protocol compression.
 
 use bytes::BytesMut;
 use kingbus_core::binlog::gtid::GtidSet;
@@ -15,7 +15,7 @@ const COMPRESS: u32 = 1 << 5;
 const ZSTD: u32 = 1 << 26;
 const METHODS: [Method; 2] = [Method::Zlib, Method::Zstd { level: 7 }];
 
-/// The greeting of a server that allows only these.
+/// Returns the greeting of a server that allows only these algorithms.
 fn only(algorithms: &str) -> Greeting {
     Greeting {
         compression: algorithms.parse().expect("algorithms"),
@@ -23,7 +23,7 @@ fn only(algorithms: &str) -> Greeting {
     }
 }
 
-/// The answer to the greeting of a client with this level at the end.
+/// Returns a handshake response that ends with this compression level.
 fn login(capabilities: u32, level: Option<u8>) -> Vec<u8> {
     let answer = scramble(Plugin::CachingSha2, &SCRAMBLE, &Password::new("repl"));
     let capabilities = REPLICA_9_7 | capabilities;
@@ -39,7 +39,7 @@ fn login_by(method: Method) -> Vec<u8> {
     }
 }
 
-/// What the server says to this answer, and whether it compresses then.
+/// Returns the server's reply to this handshake response, and the negotiated compression.
 fn logged_in(greeting: Greeting, response: &[u8]) -> (String, Option<Method>) {
     let mut client = Client::connect(Ok(greeting), None);
     client.sent.clear();
@@ -53,7 +53,7 @@ fn compressed(method: Method, packets: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The numbers of compressed packets, and what is in them.
+/// Returns the sequence IDs of the compressed packets, and their decompressed contents.
 fn uncompressed(method: Method, stream: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let (mut input, mut plain) = (BytesMut::from(stream), BytesMut::new());
     let mut numbers = Vec::new();
@@ -115,7 +115,7 @@ fn greeting_offers_what_is_allowed() {
     }
 }
 
-/// Statements, a dump with some events, and its end.
+/// Runs some statements and a dump of a few events through to its end.
 fn converse(method: Option<Method>, cut: usize) -> Vec<u8> {
     let mut client = Client::connect(Ok(greeting()), None);
     let login = method.map_or_else(|| login(0, None), login_by);
@@ -152,8 +152,8 @@ fn converse(method: Option<Method>, cut: usize) -> Vec<u8> {
     all
 }
 
-/// Takes what the server sent at once: with compression it is in one packet, and the first in it has the same
-/// number.
+/// Takes the server's pending output. With compression it is a single compressed packet, and the
+/// first packet inside has the same sequence ID.
 fn take(client: &mut Client, method: Option<Method>, all: &mut Vec<u8>) {
     let sent = std::mem::take(&mut client.sent);
     let Some(method) = method else {

@@ -1,16 +1,16 @@
-//! A server's packets in the notation of the recordings.
+//! Formats server packets in the notation of the recorded conversations.
 
 use kingbus_core::base::reader::Reader;
 
-/// What the packets of a server are read by.
+/// The negotiated state needed to parse server packets.
 #[derive(Clone, Copy)]
 pub(crate) struct Agreed {
     pub(crate) deprecate_eof: bool,
-    /// The login is over.
+    /// Whether login has completed.
     pub(crate) logged_in: bool,
 }
 
-/// One line per packet, and per answer of rows what its packets mean.
+/// Returns one line per packet, decoding the packets of result sets.
 pub(crate) fn describe(packets: &[(u8, Vec<u8>)], agreed: Agreed) -> Vec<String> {
     let mut lines = Vec::new();
     let mut agreed = agreed;
@@ -28,7 +28,7 @@ pub(crate) fn describe(packets: &[(u8, Vec<u8>)], agreed: Agreed) -> Vec<String>
     lines
 }
 
-/// A packet that is not part of a result set.
+/// Describes a packet that is not part of a result set.
 fn single(payload: &[u8], agreed: &mut Agreed) -> String {
     match payload {
         [0, ..] => {
@@ -226,7 +226,7 @@ fn greeting(payload: &[u8]) -> String {
     )
 }
 
-/// A text as Python shows it, the way the recordings were written.
+/// Quotes a string as Python does, to match the recordings.
 fn quoted(text: &str) -> String {
     if text.contains('\'') {
         format!("\"{text}\"")
@@ -235,7 +235,7 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// Describes packets of a session after its login.
+/// Describes the packets that a session sends after login.
 pub(crate) fn answers(packets: &[(u8, Vec<u8>)]) -> String {
     describe(
         packets,

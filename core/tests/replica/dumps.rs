@@ -1,4 +1,4 @@
-//! Dump commands, and the end of dumps.
+//! Tests dump commands and how dumps end.
 
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::base::types::Coordinate;
@@ -8,7 +8,7 @@ use kingbus_core::server::Input;
 use crate::client::{Client, PYMYSQL, REPLICA_9_7, greeting};
 use crate::describe::answers;
 
-/// COM_BINLOG_DUMP_GTID.
+/// Builds a COM_BINLOG_DUMP_GTID command.
 pub(crate) fn dump_command(flags: u16, server_id: u32, set: &GtidSet) -> Vec<u8> {
     let set = set.encode();
     [
@@ -23,7 +23,7 @@ pub(crate) fn dump_command(flags: u16, server_id: u32, set: &GtidSet) -> Vec<u8>
     .concat()
 }
 
-/// The dump that a client gets after this statement.
+/// Returns the dump request of a client that first executed this statement.
 fn dump_after(sql: &str) -> DumpRequest {
     let mut client = Client::logged_in(PYMYSQL, greeting());
     assert!(answers(&client.query(sql)).contains("OK affected=0"));
@@ -31,7 +31,7 @@ fn dump_after(sql: &str) -> DumpRequest {
     client.dump.unwrap_or_else(|| panic!("a dump after {sql}"))
 }
 
-/// A client with a running dump.
+/// Returns a client with a running dump.
 pub(crate) fn dumping() -> Client {
     let mut client = Client::logged_in(REPLICA_9_7, greeting());
     client.packet(0, b"\x03\0\x01SET @source_binlog_checksum = 'CRC32'");

@@ -1,4 +1,4 @@
-//! The way to an encrypted connection.
+//! Tests the TLS upgrade of a client connection.
 
 use kingbus_core::protocol::auth::{Password, Plugin, scramble};
 use kingbus_core::server::{Greeting, Input, Tls};
@@ -15,7 +15,7 @@ fn connect(tls: Tls) -> Client {
     client
 }
 
-/// The answer to the greeting, and the request that it begins with.
+/// Returns the SSL request and the full handshake response, which starts with the same bytes.
 fn login() -> (Vec<u8>, Vec<u8>) {
     let answer = scramble(Plugin::CachingSha2, &SCRAMBLE, &Password::new("repl"));
     let login = response(PYMYSQL | SSL, 255, "repl", &answer, "caching_sha2_password");
@@ -27,7 +27,7 @@ fn client_that_asks_for_it_goes_on_encrypted() {
     for tls in [Tls::Offered, Tls::Required] {
         let mut client = connect(tls);
         let (request, login) = login();
-        // Clients do not wait for an answer to the request.
+        // Clients do not wait for a reply to the SSL request.
         client.bytes(&[&packet(1, &request)[..], b"\x16\x03\x01"].concat());
         assert_eq!(
             client.encrypted.take().expect("asked for")[..],

@@ -1,4 +1,4 @@
-//! Events in packets, read back by one who puts packets together.
+//! Tests that events framed into packets can be reassembled by a client.
 
 use bytes::BytesMut;
 use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX};
@@ -7,15 +7,15 @@ use proptest::prelude::*;
 
 use crate::dumps::dumping;
 
-/// An event of this length; its bytes are made from it.
+/// Returns an event of this length, with contents derived from the length.
 pub(crate) fn event(len: usize) -> Vec<u8> {
     let mut event: Vec<u8> = (0..len).map(|n| (n * 7 + len) as u8).collect();
     event[9..13].copy_from_slice(&(len as u32).to_le_bytes());
     event
 }
 
-/// What a client gets of these events when the stream comes in pieces that end at `cuts`, and is sent in
-/// pieces of `room` bytes.
+/// Returns the events that a client receives when the input is split at `cuts` and sent through a
+/// buffer of `room` bytes.
 fn received(events: &[Vec<u8>], cuts: &[usize], room: usize) -> Vec<Vec<u8>> {
     let stream = events.concat();
     let mut client = dumping();
@@ -61,7 +61,7 @@ fn received(events: &[Vec<u8>], cuts: &[usize], room: usize) -> Vec<Vec<u8>> {
 
 #[test]
 fn events_around_the_size_of_a_packet_come_over() {
-    // With the status byte before it, an event of 2^24 - 2 bytes fills a packet.
+    // With the leading status byte, an event of 2^24 - 2 bytes fills a packet.
     for len in [
         PACKET_BYTES_MAX - 2,
         PACKET_BYTES_MAX - 1,
@@ -87,7 +87,8 @@ fn events_around_the_size_of_a_packet_come_over() {
     }
 }
 
-/// The last piece of an event that fills its packets is short: the empty packet behind it goes along.
+/// When an event fills its packets exactly and its last piece is short, the trailing empty packet
+/// is sent along with that piece.
 #[test]
 fn the_end_of_full_packets_is_not_kept_back() {
     let whole = event(PACKET_BYTES_MAX - 1);
@@ -107,7 +108,8 @@ fn the_end_of_full_packets_is_not_kept_back() {
                 left = framed.rest;
             }
         }
-        // One header and the status byte before it, and the header of an empty packet behind it.
+        // One header and the status byte before the event, and the header of an empty packet after
+        // it.
         assert_eq!(
             sent,
             5 + whole.len() + 4,
@@ -138,7 +140,7 @@ fn long_and_cut_events_are_not_shared() {
 }
 
 proptest! {
-    /// What several clients are sent is what each would be sent by itself.
+    /// Clients that share packets receive the same bytes as they would individually.
     #[test]
     fn shared_packets_have_the_numbers_of_each_client(
         lens in prop::collection::vec(19_usize..200, 1..600),

@@ -1,4 +1,4 @@
-//! Logins that are not in the recordings.
+//! Tests logins that the recorded conversations do not cover.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ const BEFORE: Agreed = Agreed {
     logged_in: false,
 };
 
-/// What the server sent, without numbers and lengths.
+/// Describes the server's packets, without sequence IDs and lengths.
 pub(crate) fn said(client: &mut Client) -> Vec<String> {
     let lines = describe(&client.take_packets(), BEFORE);
     lines
@@ -81,7 +81,7 @@ fn native_password_is_checked_where_the_client_names_it() {
     assert!(client.closed.is_some());
 }
 
-/// MySQL 5.6 does so when the challenge is one for a plugin it does not know.
+/// MySQL 5.6 sends an empty response when the challenge is for a plugin that it does not know.
 #[test]
 fn native_client_without_an_answer_is_asked_for_one() {
     let mut client = connect(true);

@@ -1,5 +1,5 @@
-//! The replica session from the client's side of the connection.
-// Tests read files; the machines under test do not.
+//! Tests the replica session from the client's side of the connection.
+// Tests read files; the state machines under test do not.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod accounts;

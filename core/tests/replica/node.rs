@@ -1,4 +1,5 @@
-//! What the node behind a session says: the source of `operator-queries-9.7.txt`, with one replica.
+//! Provides the node's replies to a session, modeled on the source in `operator-queries-9.7.txt`,
+//! with one replica.
 
 use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
 use kingbus_core::base::types::Coordinate;

@@ -1,5 +1,6 @@
-//! Conversations of real clients with a real MySQL 9.7.4 (`corpus/conversations`): the clients'
-//! packets are made again from them, and the session must answer as that server did.
+//! Replays conversations between real clients and a real MySQL 9.7.4 (`corpus/conversations`). The
+//! client packets are reconstructed from the recordings, and the session must reply as that server
+//! did.
 
 use std::path::Path;
 
@@ -37,7 +38,7 @@ fn replica_of_9_7_comes_back_with_its_set() {
 fn semi_sync_replica_is_answered_as_by_a_semi_sync_source() {
     let client = replay("mysql-9.7-replica-semi-sync.txt", "repl");
     assert!(client.dump.is_some());
-    // What it is sent has the two bytes more.
+    // Its packets carry the two extra semi-sync bytes.
     assert_eq!(client.session.next_event_seq(), None);
 }
 
@@ -100,7 +101,7 @@ fn damaged_commands_are_answered_as_by_mysql() {
     }
 }
 
-/// Plays a recording; the client uses this password.
+/// Replays a recording, with the client using this password.
 fn replay(file: &str, password: &str) -> Client {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../corpus/conversations")
@@ -111,7 +112,7 @@ fn replay(file: &str, password: &str) -> Client {
         .map(|line| line.split_once("] ").expect("[n]").1)
         .collect();
 
-    // Some recordings begin after the login and leave out what is not an error.
+    // Some recordings start after login and omit everything except errors.
     let whole = lines[0].starts_with("S> seq=0");
     let mut greeting = greeting();
     if whole {
@@ -174,8 +175,8 @@ fn replay(file: &str, password: &str) -> Client {
     client
 }
 
-/// A server's line without what may differ: its capabilities, and that MySQL warns of the name
-/// `utf8`.
+/// Strips the parts of a server line that may differ: its capabilities, and MySQL's warning about
+/// the name `utf8`.
 fn comparable(line: &str) -> String {
     let line = line.replace("warnings=1", "warnings=0");
     match line.split_once("caps=") {
@@ -184,7 +185,7 @@ fn comparable(line: &str) -> String {
     }
 }
 
-/// The value after `name`, up to the next blank.
+/// Returns the value after `name`, up to the next space.
 fn field<'a>(line: &'a str, name: &str) -> &'a str {
     let start = line
         .find(name)
@@ -208,8 +209,8 @@ fn number<T: std::str::FromStr>(line: &str, name: &str) -> T {
         .unwrap_or_else(|| panic!("no number in {line}"))
 }
 
-/// The packet of a client's line, of the recorded length; None for a line that only explains the
-/// next one.
+/// Builds the packet for a client line, with the recorded length. Returns `None` for a line that
+/// only annotates the next one.
 fn payload(line: &str, next: &[&str], password: &str) -> Option<(u8, Vec<u8>)> {
     let seq = number(line, "seq=");
     let len: usize = number(line, "len=");
@@ -274,7 +275,7 @@ fn login(line: &str, next: &[&str], password: &str) -> Vec<u8> {
         field(line, "plugin="),
         &attributes,
     );
-    // MySQL's own clients add a byte for a compression level that is not in use.
+    // MySQL's own clients append a compression level byte even when it is unused.
     let len: usize = number(line, "len=");
     payload.resize(len.max(payload.len()), 0);
     payload
@@ -307,7 +308,7 @@ fn unhex(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(digits).collect()
 }
 
-/// The text in quotes at the end of a line.
+/// Returns the quoted text at the end of a line.
 fn python_text(line: &str) -> &str {
     let quote = line.chars().last().expect("a quote");
     let start = line.find(quote).expect("its pair");

@@ -1,4 +1,5 @@
-//! Dumps of semi-synchronous replicas: who is asked for what, and how packets are numbered.
+//! Tests dumps to semi-sync replicas: which events request an acknowledgment, and how packets are
+//! numbered.
 
 use std::path::Path;
 
@@ -12,15 +13,15 @@ use proptest::prelude::*;
 use crate::client::{Client, REPLICA_9_7, greeting, packet};
 use crate::dumps::dump_command;
 
-/// A semi-synchronous replica that is sent events, and numbers packets as mysqld does.
+/// A semi-sync replica that receives events and tracks sequence IDs as mysqld does.
 struct Replica {
     client: Client,
-    /// What came and is not read.
+    /// Bytes received but not yet read.
     sent: BytesMut,
     inbound: Option<Inbound>,
-    /// Number of the next packet.
+    /// Sequence ID of the next packet.
     next: u8,
-    /// Each event that came, and whether it is to be acknowledged.
+    /// Each received event, and whether it requests an acknowledgment.
     got: Vec<(Vec<u8>, bool)>,
 }
 
@@ -47,7 +48,7 @@ impl Replica {
         }
     }
 
-    /// Takes events that come in pieces of `room` bytes.
+    /// Receives events, framed through a buffer of `room` bytes.
     fn take(&mut self, mut events: &[u8], room: usize) {
         let mut room = vec![0; room];
         loop {
@@ -82,13 +83,13 @@ impl Replica {
             };
             self.got.push((event.to_vec(), *asks == 1));
             if *asks == 1 {
-                // mysqld sends its answer as number 0, and waits for number 1.
+                // mysqld sends its acknowledgment with sequence ID 0, then expects 1.
                 self.next = 1;
             }
         }
     }
 
-    /// Positions behind the events that are to be acknowledged.
+    /// Returns the end positions of the events that request an acknowledgment.
     fn asked(&self) -> Vec<u32> {
         let asked = self.got.iter().filter(|(_, asks)| *asks);
         let heads = asked.map(|(event, _)| Header::parse(event).expect("an event"));
@@ -101,7 +102,7 @@ impl Replica {
     }
 }
 
-/// The events of a real file, without its magic number.
+/// Returns the events of a real file, without its magic number.
 fn file(name: &str) -> Vec<u8> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../corpus")
@@ -110,7 +111,7 @@ fn file(name: &str) -> Vec<u8> {
     bytes[4..].to_vec()
 }
 
-/// Where the events of a stream end.
+/// Returns the end offset of each event in a stream.
 fn ends(events: &[u8]) -> Vec<usize> {
     let mut ends = vec![0];
     while let Some(head) = Header::parse(&events[ends[ends.len() - 1]..]) {
@@ -122,7 +123,7 @@ fn ends(events: &[u8]) -> Vec<usize> {
 #[test]
 fn each_transaction_that_comes_alone_is_asked_for() {
     for (name, expected) in [
-        // DDL, rows, a tagged GTID; a ROTATE or STOP behind them.
+        // DDL, rows and a tagged GTID, followed by a ROTATE or STOP.
         ("mysql-9.7/rotation/binlog.000001", vec![340, 539, 806]),
         ("mysql-9.7/rotation/binlog.000004", vec![466, 733]),
         (
@@ -215,7 +216,7 @@ fn acknowledgements_are_heard_and_so_is_quit() {
         client.bytes(&[ack(200, "binlog.000001"), ack(300, "binlog.000001")].concat());
         client.bytes(&ack(4, "binlog.000002")[..9]);
         client.bytes(&ack(4, "binlog.000002")[9..]);
-        // No name, and another command: both are passed over.
+        // An acknowledgment without a file name, and another command: both are ignored.
         client.bytes(&[ack(5, ""), packet(0, b"\x03SELECT 1")].concat());
         let expected = [("binlog.000001", 300), ("binlog.000002", 4)];
         let acknowledged = client.acknowledged.iter();
@@ -263,7 +264,7 @@ fn error_behind_an_event_that_asks_is_number_1() {
 }
 
 proptest! {
-    /// Numbers, bytes and headers are right however the events come.
+    /// Sequence IDs, bytes and headers are correct however the events are split.
     #[test]
     fn any_pieces_of_whole_events_come_over(
         file_name in prop::sample::select(vec!["statement", "row-types", "transaction-payload", "ddl"]),

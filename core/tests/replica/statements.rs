@@ -1,4 +1,4 @@
-//! What statements are answered with, in one table.
+//! Tests the responses to SQL statements, mostly against snapshots.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use kingbus_core::server::{NewSource, Question, Secret};
 use crate::client::{Client, NOW, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting};
 use crate::describe::{Agreed, answers, describe};
 
-/// The answers of one connection to these statements, one after the other.
+/// Executes these statements in order on one connection and returns the responses.
 fn table(sqls: &[&str]) -> String {
     let mut client = Client::logged_in(PYMYSQL, greeting());
     let mut table = String::new();
@@ -279,7 +279,7 @@ fn session_has_variables_of_its_own() {
     );
     row("SET sql_mode = DEFAULT, never_heard_of = 7");
     assert_eq!(row("SELECT @@sql_mode"), "''");
-    // An expression that is not worked out changes nothing, and what follows it counts.
+    // An unsupported expression changes nothing, and the assignments after it still take effect.
     row("SET wait_timeout = 7 * (1 + 2), sql_mode = 'A' 'B', time_zone = '+01:00'");
     assert_eq!(
         row("SELECT @@wait_timeout, @@sql_mode, @@time_zone"),
@@ -327,10 +327,10 @@ fn prepared_statements() {
     let mut client = Client::logged_in(PYMYSQL, greeting());
     client.packet(0, b"\x16SELECT ?, @@server_id, ?, NOW()");
     let told = client.take_packets();
-    // Statement 1, no columns yet, two parameters; each of them, and EOF.
+    // Statement ID 1, no columns yet, two parameters; then each parameter's definition, and EOF.
     assert_eq!(told[0].1, [0, 1, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0]);
     assert_eq!(told.len(), 4);
-    // No flags, one iteration, no NULL; a text and a TINY.
+    // No flags, one iteration, no NULLs; a string and a TINY.
     let values = b"\x17\x01\0\0\0\0\x01\0\0\0\0\x01\xfd\0\x01\0\x02hi\xff";
     client.packet(0, values);
     let told = client.take_packets();
@@ -416,7 +416,7 @@ fn query_attributes_are_read_over() {
         deprecate_eof: true,
         logged_in: true,
     };
-    // Two attributes: a text `a` = "bc" and a number `n` = 7; a third is NULL.
+    // Two attributes, a string `a` = "bc" and an integer `n` = 7, plus a third that is NULL.
     let attributes =
         b"\x03\x03\x01\x04\x01\xfd\x00\x01a\x08\x00\x01n\x06\x00\x00\x02bc\x07\0\0\0\0\0\0\0";
     client.packet(0, &[attributes, &b"SELECT 1"[..]].concat());

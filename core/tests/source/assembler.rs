@@ -1,4 +1,4 @@
-//! The assembler alone: events in, chunks out.
+//! Tests the assembler in isolation: events in, chunks out.
 
 use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
 use kingbus_core::base::types::Epoch;
@@ -17,7 +17,7 @@ use crate::binlog::{Binlog, SERVER_ID, event};
 
 const EPOCH: Epoch = Epoch(9);
 
-/// Takes chunks as they come, and checks what holds for all of them.
+/// Collects chunks and checks the invariants that hold for all of them.
 pub(crate) struct Sink {
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) bytes: Vec<u8>,
@@ -68,7 +68,7 @@ impl Sink {
     }
 }
 
-/// Feeds events and commits each chunk at once.
+/// Passes the pending chunks to the sink and commits each immediately.
 pub(crate) fn drain(assembler: &mut Assembler, sink: &mut Sink) {
     while let Some((seq, body)) = assembler.poll() {
         sink.take(seq, &body);
@@ -120,7 +120,7 @@ fn the_file_is_stored_byte_for_byte() {
     }
 }
 
-/// Feeds a transaction with these rows, and takes the chunk that it goes out in, if it does.
+/// Feeds a transaction with these rows and returns the chunk that it is emitted in, if any.
 fn add(binlog: &mut Binlog, assembler: &mut Assembler, rows: &[usize]) -> Option<(u64, Chunk)> {
     let before = binlog.stream.len();
     binlog.transaction(rows);
@@ -246,7 +246,8 @@ fn a_transaction_of_exactly_one_mebibyte_is_not_cut() {
 #[test]
 fn a_header_is_never_cut() {
     let mut binlog = Binlog::new(true);
-    // Row events of 101 bytes bring every remainder before a header to the end of a part.
+    // With row events of 101 bytes, the space left before a header at the end of a part takes every
+    // possible value.
     binlog.transaction(&vec![101; 3 * CHUNK_BYTES_MAX / 101]);
     let sink = store(&binlog, None);
     assert_eq!(sink.bytes, binlog.bytes);
@@ -365,7 +366,7 @@ fn a_made_up_rotate_may_have_a_checksum_or_not() {
     }
 }
 
-/// Such a source sets `created` to 0 for a client that goes on, and leaves the checksum as it was.
+/// Such a source zeroes `created` for a resuming client without updating the checksum.
 #[test]
 fn a_format_description_without_checksums_may_have_a_wrong_one_of_its_own() {
     for checksum in [false, true] {
@@ -384,7 +385,7 @@ fn a_format_description_without_checksums_may_have_a_wrong_one_of_its_own() {
     }
 }
 
-/// The first error on the way.
+/// Returns the first error that these events cause.
 fn refused(events: &[Vec<u8>]) -> String {
     let mut assembler = Assembler::new(EPOCH, None, History::default());
     let errors: Vec<_> = events
@@ -441,7 +442,7 @@ fn what_cannot_be_followed_is_refused_with_its_reason() {
     huge.event(kind::IGNORABLE, &vec![0; CHUNK_BYTES_MAX]);
     assert!(refused(&huge.stream).contains("too many"));
 
-    // With the format description it would be longer than a chunk.
+    // Together with the format description it would exceed a chunk.
     let huge = with_previous_gtids(CHUNK_BYTES_MAX - 100);
     assert!(refused(&huge.stream).contains("too many"));
 
@@ -449,7 +450,7 @@ fn what_cannot_be_followed_is_refused_with_its_reason() {
     assert!(refused(&[cut_short]).contains("length"));
 }
 
-/// A file whose PREVIOUS_GTIDS has a body of this length.
+/// Returns a file whose PREVIOUS_GTIDS has a body of this length.
 fn with_previous_gtids(len: usize) -> Binlog {
     let mut binlog = Binlog::new(true);
     let short = binlog.stream.pop().expect("PREVIOUS_GTIDS");
@@ -459,7 +460,7 @@ fn with_previous_gtids(len: usize) -> Binlog {
     binlog
 }
 
-/// Clients put packets around events by their headers, chunk by chunk.
+/// Dumps frame events into packets chunk by chunk, and need each whole header to do so.
 #[test]
 fn no_chunk_ends_inside_of_a_header() {
     for (room, len) in
@@ -487,7 +488,7 @@ fn long_control_events_are_stored_and_skipped_like_short_ones() {
     let mut binlog = Binlog::new(true);
     binlog.event(kind::IGNORABLE, &vec![1; 200_000]);
     assert_eq!(store(&binlog, None).bytes, binlog.bytes);
-    // A PREVIOUS_GTIDS of that length where the store has the file's head.
+    // A PREVIOUS_GTIDS of that length when the store already has the file header.
     let mut binlog = with_previous_gtids(200_000);
     let from = binlog.bytes.len();
     binlog.transaction(&[40]);

@@ -1,4 +1,4 @@
-//! Makes binlog files as a MySQL 9.7 source writes and sends them.
+//! Generates binlog files as a MySQL 9.7 source writes and sends them.
 
 use kingbus_core::binlog::event::{FileMark, Header, kind, make_rotate};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
@@ -12,25 +12,25 @@ const LENGTHS: [u8; 42] = [
     10, 10, 42, 42, 0, 18, 52, 0, 10, 40, 0, 0,
 ];
 
-/// A source's file being written; `stream` is what the source sends of it.
+/// A source's binlog file being written. `stream` holds the events that the source sends.
 pub(crate) struct Binlog {
     pub(crate) file: String,
     pub(crate) position: u64,
     checksum: bool,
     number: u64,
-    /// When the server was started whose first file comes next.
+    /// Start time of the server whose first file is generated next.
     pub(crate) started: u32,
     pub(crate) executed: GtidSet,
-    /// When the transaction of a number is committed. Before MySQL 8.0 no event says that.
+    /// Maps a transaction number to its commit time. Before MySQL 8.0, no event records it.
     pub(crate) committed_us: fn(u64) -> Option<u64>,
-    /// The events sent, made-up ones too.
+    /// The events sent, including artificial ones.
     pub(crate) stream: Vec<Vec<u8>>,
     /// The bytes of the file's events, from position 4 on.
     pub(crate) bytes: Vec<u8>,
 }
 
 impl Binlog {
-    /// The first file, up to its PREVIOUS_GTIDS.
+    /// Creates the first file, up to and including its PREVIOUS_GTIDS.
     pub(crate) fn new(checksum: bool) -> Binlog {
         let mut binlog = Binlog {
             file: String::new(),
@@ -47,7 +47,7 @@ impl Binlog {
         binlog
     }
 
-    /// Begins another file, without a ROTATE at the end of the present one.
+    /// Starts a new file without writing a ROTATE at the end of the current one.
     pub(crate) fn next_file(&mut self) {
         self.number += 1;
         self.file = format!("binlog.{:06}", self.number);
@@ -66,12 +66,12 @@ impl Binlog {
         self.put(kind::PREVIOUS_GTIDS, &previous, self.checksum);
     }
 
-    /// The mark of the first file.
+    /// Returns the fingerprint of the first file.
     pub(crate) fn mark(&self) -> FileMark {
         FileMark::of_format(&self.stream[1]).and_previous(&self.stream[2])
     }
 
-    /// Ends the file with ROTATE and begins another one.
+    /// Ends the file with a ROTATE and starts a new one.
     pub(crate) fn rotate(&mut self) {
         let next = format!("binlog.{:06}", self.number + 1);
         let body = [&4u64.to_le_bytes()[..], next.as_bytes()].concat();
@@ -79,7 +79,7 @@ impl Binlog {
         self.next_file();
     }
 
-    /// A transaction with row events of these lengths, checksum and header included.
+    /// Writes a transaction with row events of these lengths, including header and checksum.
     pub(crate) fn transaction(&mut self, rows: &[usize]) -> Gtid {
         let gtid = self.begin();
         for &len in rows {
@@ -89,14 +89,14 @@ impl Binlog {
         gtid
     }
 
-    /// GTID and BEGIN.
+    /// Writes GTID and BEGIN.
     pub(crate) fn begin(&mut self) -> Gtid {
         let gtid = self.gtid();
         self.query("BEGIN");
         gtid
     }
 
-    /// The next GTID.
+    /// Writes the next GTID event.
     pub(crate) fn gtid(&mut self) -> Gtid {
         let gno = self.executed.count() + 1;
         let mut body = vec![0];
@@ -117,7 +117,7 @@ impl Binlog {
         gtid
     }
 
-    /// A row event of this length.
+    /// Writes a row event of this length.
     pub(crate) fn row(&mut self, len: usize) {
         let around = 19 + if self.checksum { 4 } else { 0 };
         let body: Vec<u8> = (0..len - around).map(|i| (i * 7 / 3) as u8).collect();
@@ -131,7 +131,7 @@ impl Binlog {
         self.event(kind::QUERY, &body);
     }
 
-    /// An event of the file.
+    /// Appends an event to the file.
     pub(crate) fn event(&mut self, kind: u8, body: &[u8]) {
         self.put(kind, body, self.checksum);
     }
@@ -144,7 +144,7 @@ impl Binlog {
     }
 }
 
-/// An event that begins at `position`.
+/// Builds an event that starts at `position`.
 pub(crate) fn event(kind: u8, body: &[u8], position: u64, checksum: bool) -> Vec<u8> {
     let len = 19 + body.len() + if checksum { 4 } else { 0 };
     let head = Header {

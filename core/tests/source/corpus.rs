@@ -1,4 +1,4 @@
-//! Real binlog files go through the assembler unchanged.
+//! Tests that real binlog files pass through the assembler unchanged.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use kingbus_core::source::{Assembler, History};
 
 use crate::assembler::Sink;
 
-/// Not to be followed, or not readable as they are.
+/// Files that cannot be replicated, or cannot be read as they are.
 const OTHERS: [&str; 7] = [
     "anonymous",
     "anonymous-and-gtids-mixed",
@@ -31,11 +31,11 @@ fn events(file: &[u8]) -> Vec<&[u8]> {
     events
 }
 
-// The ban on files is for the library; tests read the corpus.
+// The ban on file I/O applies to the library; tests read the corpus.
 #[allow(clippy::disallowed_methods)]
 fn goes_through(path: &Path) {
     let file = std::fs::read(path).unwrap();
-    // A store that begins with this file never had what was before it.
+    // A store that starts with this file never had the earlier transactions.
     let format = FormatDescription::parse(events(&file)[0]).unwrap();
     let previous = parse_previous_gtids(events(&file)[1], format.checksum).unwrap();
     let history = History::new(Uuid::default(), previous, GtidSet::new(), None);

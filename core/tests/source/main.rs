@@ -1,4 +1,4 @@
-//! The connection to a source, against bytes made by hand and real binlog files.
+//! Tests the source connection against handcrafted bytes and real binlog files.
 
 mod assembler;
 mod binlog;

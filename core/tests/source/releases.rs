@@ -1,4 +1,4 @@
-//! Sources of other releases: what each answers, is asked for, and sends.
+//! Tests sources running other MySQL releases: what each replies, is asked for, and sends.
 
 use kingbus_core::binlog::event::{kind, make_heartbeat_v2};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
@@ -8,11 +8,11 @@ use kingbus_core::source::{Finding, Input, Retry};
 use crate::binlog::{Binlog, SERVER_ID};
 use crate::server::{FACTS, OK, UNKNOWN_VARIABLE, Wire, dump, greeting, settings, stream};
 
-/// A release, and what is special about it.
+/// A MySQL release and its quirks.
 struct Source {
     version: &'static str,
     plugin: Plugin,
-    /// The variable that says that semi-sync is there.
+    /// The variable that shows that semi-sync is available.
     semi_sync: &'static str,
     heartbeat_ms: u64,
     reads_any_acknowledgement: bool,
@@ -56,7 +56,8 @@ const SOURCES: [Source; 9] = [
     source("26.4.1.1", Plugin::CachingSha2, SOURCE),
 ];
 
-/// Logged in at this source and set up; with what was said of heartbeats.
+/// Logs in to this source and completes setup. Also returns the statement that set the heartbeat
+/// period.
 fn set_up(source: &Source) -> (Wire, String) {
     let mut settings = settings();
     settings.heartbeat_ms = 250;
@@ -114,7 +115,7 @@ fn each_release_is_asked_for_what_it_can_do() {
             source.version
         );
 
-        // Heartbeats that come less often are waited for longer.
+        // A longer heartbeat period means a longer timeout.
         let silence_ms = if source.heartbeat_ms == 250 {
             5_000
         } else {
@@ -142,8 +143,8 @@ fn source_is_given_a_minute_to_find_the_place() {
     assert!(wire.failure().contains("very many binlog files"));
 }
 
-/// Events of a member of a group: transactions have the group's UUID, and a change of the members is one,
-/// too.
+/// In Group Replication, transactions carry the group's UUID, and a view change is also a
+/// transaction.
 #[test]
 fn members_of_a_group_are_followed() {
     let group = Uuid([0x91; 16]);
@@ -154,7 +155,7 @@ fn members_of_a_group_are_followed() {
         binlog.event(kind::GTID, &gtid);
         binlog.query("BEGIN");
         match gno {
-            // As long as the certification information of a busy group.
+            // The size of a busy group's certification information.
             2 => binlog.event(kind::VIEW_CHANGE, &vec![7; 300_000]),
             _ => binlog.row(60),
         }

@@ -1,4 +1,4 @@
-//! The other side of a session: what a MySQL server says, as in recordings of 9.7.4 and 5.6.24.
+//! A mock MySQL server for session tests, based on recordings of 9.7.4 and 5.6.24.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kingbus_core::api::facts::SourceFacts;
@@ -45,7 +45,7 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
-/// The order to dump all but these, into an empty store.
+/// Returns the input that starts a dump of everything except `executed` into an empty store.
 pub(crate) fn dump(executed: GtidSet) -> Input {
     Input::Dump {
         executed,
@@ -54,7 +54,8 @@ pub(crate) fn dump(executed: GtidSet) -> Input {
     }
 }
 
-/// The order to dump what follows a store with one transaction, which the source is to send once more or not.
+/// Returns the input that resumes a dump after a store with one transaction, optionally asking the
+/// source to resend it.
 pub(crate) fn dump_behind(once_more: bool) -> Input {
     let tsid = Tsid::untagged(UUID);
     let last = once_more.then_some(LastTransaction {
@@ -76,26 +77,26 @@ pub(crate) fn dump_behind(once_more: bool) -> Input {
     }
 }
 
-/// A session, and what it said.
+/// A session and its collected output.
 pub(crate) struct Wire {
     pub(crate) session: Session,
     said: BytesMut,
-    /// What the session wants the connection to be compressed by, and gets.
+    /// The compression that the session requests and is granted.
     wanted: Option<Method>,
-    /// The same, from the login's OK on.
+    /// The compression in effect, starting with the login's OK.
     pub(crate) method: Option<Method>,
     inbound: Inbound,
-    /// How much it had said when it wanted to be encrypted.
+    /// Number of bytes that the session had sent when it requested TLS.
     pub(crate) encrypted_at: Option<usize>,
     pub(crate) established: Option<SourceFacts>,
     pub(crate) chunks: Vec<(u64, Bytes)>,
     pub(crate) begun: bool,
-    /// Whether all statements were carried out.
+    /// Whether all statements were executed.
     pub(crate) ran: bool,
-    /// Whether the source waits, whenever that changed.
+    /// Each change in whether the source waits for acknowledgments.
     pub(crate) waits: Vec<bool>,
     pub(crate) failed: Option<String>,
-    /// The end with all that was said of it.
+    /// The full failure that ended the session.
     pub(crate) why: Option<Failure>,
 }
 
@@ -127,7 +128,8 @@ impl Wire {
         }
     }
 
-    /// Logged in by the fast exchange, set up, and dumping.
+    /// Returns a session that has logged in with fast authentication, completed setup and started a
+    /// dump.
     pub(crate) fn dumping(settings: Settings) -> Wire {
         let mut wire = Wire::new(settings);
         wire.log_in();
@@ -150,7 +152,7 @@ impl Wire {
         self.says(3, OK);
     }
 
-    /// Packets of the server as they go over the wire.
+    /// Encodes server packets for the wire, compressing them if negotiated.
     pub(crate) fn packed(&self, packets: Vec<u8>) -> Vec<u8> {
         let Some(method) = self.method else {
             return packets;
@@ -160,7 +162,7 @@ impl Wire {
         out
     }
 
-    /// Answers the statements, as a source with the semi-sync plugin.
+    /// Answers the setup statements as a source with the semi-sync plugin would.
     pub(crate) fn set_up(&mut self, facts: &[&str]) {
         while self.established.is_none() && self.failed.is_none() {
             let command = self.next().1;
@@ -172,7 +174,7 @@ impl Wire {
         }
     }
 
-    /// The next packet of the session.
+    /// Returns the next packet sent by the session.
     pub(crate) fn next(&mut self) -> (u8, Bytes) {
         let payload = self.inbound.feed(&mut self.said);
         let payload = payload.expect("the session said something").unwrap();
@@ -183,24 +185,24 @@ impl Wire {
         self.said.is_empty()
     }
 
-    /// One payload of the server.
+    /// Sends one payload from the server.
     pub(crate) fn says(&mut self, mut seq: u8, payload: &[u8]) {
         let mut out = Vec::new();
         write_packet(&mut out, &mut seq, payload);
         let out = self.packed(out);
         if payload == OK {
-            // The session says the first thing after it compressed.
+            // The session's first packet after the OK is already compressed.
             self.method = self.wanted;
         }
         self.receives(&out);
     }
 
-    /// A result of one row.
+    /// Sends a result set with one row.
     pub(crate) fn row(&mut self, values: &[&str]) {
         self.rows(&[values]);
     }
 
-    /// A result, in the way without DEPRECATE_EOF.
+    /// Sends a result set in the format without DEPRECATE_EOF.
     pub(crate) fn rows(&mut self, rows: &[&[&str]]) {
         const EOF: &[u8] = &[0xfe, 0, 0, 2, 0];
         self.says(1, &[rows[0].len() as u8]);
@@ -261,14 +263,14 @@ impl Wire {
         }
     }
 
-    /// The text of the end.
+    /// Returns the session's failure message.
     #[track_caller]
     pub(crate) fn failure(&self) -> &str {
         self.failed.as_deref().expect("the session ended")
     }
 }
 
-/// The greeting of a server with this default plugin.
+/// Builds the greeting of a server with this default plugin.
 pub(crate) fn greeting(version: &str, plugin: Plugin) -> Vec<u8> {
     let mut out = vec![10];
     out.extend_from_slice(version.as_bytes());
@@ -283,7 +285,7 @@ pub(crate) fn greeting(version: &str, plugin: Plugin) -> Vec<u8> {
     out
 }
 
-/// Plugin and answer in a handshake response of ours.
+/// Extracts the plugin and the authentication response from our handshake response.
 pub(crate) fn of_response(response: &[u8]) -> (Plugin, Vec<u8>) {
     let rest = response[32..].strip_prefix(b"repl\0").unwrap();
     let (answer, rest) = rest[1..].split_at(rest[0] as usize);
@@ -293,8 +295,8 @@ pub(crate) fn of_response(response: &[u8]) -> (Plugin, Vec<u8>) {
     (plugin, answer.to_vec())
 }
 
-/// The stream of these events, each in its packets; with the bytes of semi-sync, which ask for an
-/// acknowledgement at the end of each transaction.
+/// Frames these events into packets. With `semi_sync`, adds the semi-sync header, which requests an
+/// acknowledgment at the end of each transaction.
 pub(crate) fn stream(events: &[Vec<u8>], semi_sync: bool) -> Vec<u8> {
     let (mut out, mut seq) = (Vec::new(), 1);
     for event in events {

@@ -1,4 +1,4 @@
-//! Login, set-up and failures of a session.
+//! Tests login, setup and failures of a source session.
 
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::protocol::auth::{self, Password, Plugin, Verifier};
@@ -28,7 +28,7 @@ fn what_is_said_is_what_a_replica_says() {
         }
     }
     assert!(said[0].starts_with("\u{3}SELECT VERSION(), @@GLOBAL.SERVER_ID"));
-    // What a replica need not know, and other readers ask kingbus for.
+    // Variables that a replica does not need, but that other clients query kingbus for.
     let shown = said.remove(1);
     assert!(
         shown.starts_with("\u{3}SHOW GLOBAL VARIABLES WHERE Variable_name IN ('binlog_format', ")
@@ -56,7 +56,7 @@ fn what_is_said_is_what_a_replica_says() {
     wire.step(dump(set));
     let (seq, dump) = wire.next();
     let hex: String = dump.iter().map(|byte| format!("{byte:02x}")).collect();
-    // As recorded, but for the server id.
+    // As recorded, except for the server ID.
     let recorded = "1e02002e81000000000000040000000000000030000000\
                     01000000000000008bc176b8e51011f1b9c402fc00000001\
                     010000000000000001000000000000000400000000000000";
@@ -188,7 +188,7 @@ fn any_cut_greeting_is_refused() {
         wire.says(0, &whole[..len]);
         assert!(wire.failed.is_some(), "{len}");
     }
-    // A length of the nonce with which a signed byte would overflow.
+    // A nonce length that would overflow a signed byte.
     let mut odd = whole;
     odd[8 + 5 + 8 + 1 + 2 + 3 + 2] = 0x80;
     let mut wire = Wire::new(settings());
@@ -275,12 +275,12 @@ fn no_semi_sync_is_asked_for_when_it_is_not_wanted() {
 
 #[test]
 fn silence_ends_the_connection_in_every_phase_but_one() {
-    // A source that looks up the name of an address greets late.
+    // A source that does a reverse DNS lookup sends its greeting late.
     let mut wire = Wire::new(settings());
     wire.step(Input::Tick(30_000));
     assert_eq!(wire.failed, None);
     wire.says(0, &greeting("9.7.4-2", Plugin::CachingSha2));
-    // One with connection_control answers late after wrong passwords.
+    // A source with connection_control delays its reply after failed logins.
     wire.step(Input::Tick(60_000));
     assert_eq!(wire.failed, None);
     wire.step(Input::Tick(60_001));
@@ -322,7 +322,7 @@ fn a_lost_connection_says_where() {
     let mut wire = Wire::dumping(settings());
     wire.step(Input::ConnectionLost("closed by the source".to_owned()));
     assert!(wire.failure().contains("closed by the source"));
-    // Whatever comes after the end is not looked at.
+    // Input after the failure is ignored.
     wire.step(Input::Received);
     wire.step(Input::Tick(1_000_000));
     wire.step(Input::Committed { seq: 0 });
@@ -330,7 +330,7 @@ fn a_lost_connection_says_where() {
 
 #[test]
 fn first_wanted_algorithm_that_the_source_has_is_taken() {
-    // What this source does not have: the bits of zlib and of zstd in its greeting.
+    // The zlib and zstd capability bits to clear in this source's greeting.
     for (lacks_zlib, lacks_zstd, taken) in [
         (0, 0, Some(Method::Zstd { level: 3 })),
         (0, 4, Some(Method::Zlib)),
@@ -358,7 +358,7 @@ fn first_wanted_algorithm_that_the_source_has_is_taken() {
     }
 }
 
-/// Where the bits of a greeting are that offer TLS.
+/// Clears the TLS capability bit in a greeting.
 fn without_tls(mut greeting: Vec<u8>) -> Vec<u8> {
     let capabilities = 1 + "9.7.4\0".len() + 4 + 8 + 1;
     greeting[capabilities + 1] &= !0x08;
@@ -386,7 +386,8 @@ fn login_is_encrypted_where_the_source_can_and_the_mode_asks_for_it() {
             assert_eq!((wire.encrypted_at, first.1[1] & 0x08), (None, 0));
             continue;
         }
-        // The request alone goes out in clear: no user, no answer to the challenge.
+        // Only the SSL request is sent in cleartext, without the user name or the authentication
+        // response.
         assert_eq!(
             (first.0, first.1.len(), wire.encrypted_at),
             (1, 32, Some(36))
@@ -394,7 +395,7 @@ fn login_is_encrypted_where_the_source_can_and_the_mode_asks_for_it() {
         let (seq, answer) = wire.next();
         assert_eq!((seq, &answer[..32]), (2, &first.1[..]));
         assert!(answer[1] & 0x08 != 0 && answer[32..].starts_with(b"repl\0"));
-        // Who can read the password may have it: no key is asked for.
+        // Over TLS the password is sent as is, so no public key is requested.
         wire.says(3, &[1, 4]);
         assert_eq!(wire.next().1, b"repl\0"[..]);
 

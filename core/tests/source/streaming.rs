@@ -1,4 +1,4 @@
-//! The stream of events through a session.
+//! Tests streaming events through a source session.
 
 use bytes::BufMut;
 use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
@@ -12,7 +12,7 @@ use crate::assembler::Sink;
 use crate::binlog::{Binlog, SERVER_ID};
 use crate::server::{Wire, settings, stream};
 
-/// A packet holds this many bytes at most.
+/// Maximum payload of a packet, in bytes.
 const PACKET: usize = (1 << 24) - 1;
 
 fn plain() -> Settings {
@@ -22,8 +22,8 @@ fn plain() -> Settings {
     }
 }
 
-/// Feeds the stream in pieces and commits every chunk; returns what came out, and the most bytes
-/// that the session held.
+/// Feeds the stream in pieces and commits every chunk. Returns the output and the peak number of
+/// bytes that the session held.
 fn feed(
     wire: &mut Wire,
     mut bytes: &[u8],
@@ -50,7 +50,7 @@ fn feed(
     (sink, held_max)
 }
 
-/// What a session makes of all that this source sends, and why it ended.
+/// Runs this source's whole stream through a session. Returns the output and the failure, if any.
 pub(crate) fn all_of(binlog: &Binlog) -> (Sink, Option<String>) {
     let mut wire = Wire::dumping(plain());
     let (sink, _) = feed(&mut wire, &stream(&binlog.stream, false), []);
@@ -59,7 +59,7 @@ pub(crate) fn all_of(binlog: &Binlog) -> (Sink, Option<String>) {
 
 #[test]
 fn events_around_the_length_of_a_packet_arrive_whole() {
-    // The status byte is in the packet too: an event of 2^24 - 2 bytes fills one exactly.
+    // The packet also holds the status byte, so an event of 2^24 - 2 bytes fills one exactly.
     for semi_sync in [false, true] {
         for len in [
             PACKET - 4,
@@ -105,7 +105,8 @@ fn an_event_of_forty_megabytes_is_never_held_whole() {
     );
 }
 
-/// Up to the end of the event, or of the chunk: what follows belongs elsewhere.
+/// Direct reads stop at the end of the event or of the chunk, because the following bytes belong
+/// elsewhere.
 #[test]
 fn the_rest_of_a_long_event_is_read_into_its_chunk() {
     const LONG: usize = 300_000;
@@ -143,7 +144,7 @@ fn without_commits_the_socket_is_left_alone() {
         at += 50_000;
     }
     assert!(at < UNCOMMITTED_BYTES_MAX + 2 * CHUNK_BYTES_MAX);
-    // However long the store takes, that is no silence of the source.
+    // Time spent waiting for the store does not count toward the source timeout.
     wire.step(Input::Tick(100_000));
     assert_eq!(wire.failed, None);
     wire.step(Input::Committed { seq: 5 });
@@ -196,7 +197,7 @@ fn whether_the_source_waits_is_told_when_it_changes() {
         let events = &binlog.stream[before..];
         for event in events {
             let mut packet = stream(std::slice::from_ref(event), true);
-            // Behind the header, an OK and the mark of semi-sync.
+            // The flag follows the packet header, the OK byte and the semi-sync magic byte.
             packet[6] &= u8::from(waits);
             wire.receives(&packet);
         }
@@ -219,8 +220,8 @@ fn a_transaction_in_parts_is_acknowledged_with_its_last() {
     assert_eq!(wire.next().1[1..9], binlog.position.to_le_bytes());
 }
 
-/// The acknowledgement of a transaction may be lost with a connection. The next one leaves it out, and
-/// the commit that waits for it would wait for ever.
+/// A transaction's acknowledgment can be lost with a connection. The next connection skips that
+/// transaction, so the commit waiting for it would block forever.
 #[test]
 fn a_heartbeat_is_acknowledged_once_all_before_it_is_committed() {
     let mut binlog = Binlog::new(true);
@@ -234,7 +235,7 @@ fn a_heartbeat_is_acknowledged_once_all_before_it_is_committed() {
     assert!(wire.silent(), "not before the file's header is committed");
     wire.step(Input::Committed { seq: 0 });
     assert_eq!(wire.next().1[1..9], ack(left_out));
-    // Once for each place: a source that waits for nobody may not read them.
+    // Only once per position: a source that is not waiting may not read acknowledgments.
     wire.receives(&stream(&[beat], true));
     assert!(wire.silent());
     let beat = make_heartbeat_v2(SERVER_ID, &binlog.file, left_out + 100, true);
@@ -294,7 +295,7 @@ fn packets_that_do_not_fit_the_event_are_malformed() {
     let mut binlog = Binlog::new(true);
     binlog.transaction(&[PACKET + 100]);
     let bytes = stream(&binlog.stream, false);
-    // The header of the second packet of the long event says one byte more, or less.
+    // The header of the long event's second packet claims one byte too many or too few.
     let second = bytes.len() - (4 + 1 + 31) - (4 + 101);
     assert_eq!(bytes[second..second + 3], [101, 0, 0]);
     for wrong in [100, 102] {

@@ -1,4 +1,5 @@
-//! What becomes of files when the store goes on from another source, or from one that lost something.
+//! Tests how binlog files are handled when the store resumes from another source, or from one that
+//! has lost data.
 
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::event::{
@@ -22,7 +23,7 @@ fn stored(name: &str, raise: u64, of_source: bool) -> Option<StoredFile> {
     })
 }
 
-/// Names of the files that begin in the store, with their numbers.
+/// Returns the name, ordinal and number offset of each file started in the store.
 fn files(sink: &Sink) -> Vec<(String, u64, u64)> {
     let begins = sink.chunks.iter().filter(|chunk| chunk.begins_file);
     begins
@@ -30,7 +31,7 @@ fn files(sink: &Sink) -> Vec<(String, u64, u64)> {
         .collect()
 }
 
-/// The ROTATE events of files, as stored.
+/// Returns the file names in the stored ROTATE events.
 fn rotates(mut bytes: &[u8], checksum: Checksum) -> Vec<String> {
     let mut names = Vec::new();
     while let Some(head) = Header::parse(bytes) {
@@ -111,12 +112,12 @@ fn acknowledgements_name_the_sources_own_file() {
     assert_eq!(assembler.place(), ("binlog.000001", binlog.position));
 }
 
-/// Behind `position` in the first file of `stored`, as `binlog` goes on with it.
+/// Resumes after `position` in the first file of `stored`, with the events that `binlog` sends.
 fn go_on(stored: &Binlog, position: u64, binlog: &Binlog) -> Result<Sink, Failure> {
     go_on_with(stored, position, binlog, History::default())
 }
 
-/// The same for a store with these GTIDs.
+/// Like `go_on`, for a store with these GTIDs.
 fn go_on_with(
     stored: &Binlog,
     position: u64,
@@ -166,7 +167,7 @@ fn a_file_does_not_end_where_the_store_has_something_else() {
         Ok::<_, Failure>(sink.bytes.len() as u64 - (binlog.position - 4))
     };
     assert_eq!(rotates(ends_at).unwrap(), rotated_at - ends_at);
-    // It came already; the connection broke before the next file did.
+    // The ROTATE is already stored; the connection was lost before the next file arrived.
     assert_eq!(rotates(rotated_at).unwrap(), 0);
     is_lost(go_on(&binlog, rotated_at + 1, &binlog));
     is_lost(go_on(&binlog, ends_at + 1, &binlog));
@@ -183,7 +184,8 @@ fn a_control_event_that_the_store_has_is_not_stored_again() {
     assert_eq!(sink.bytes, binlog.bytes[from..]);
 }
 
-/// What a source sends that has one file, which begins behind these transactions, with one more.
+/// Returns the stream of a source with a single file, which starts after `before` transactions and
+/// contains one more.
 fn begun_behind(before: u64) -> Binlog {
     let mut binlog = Binlog::new(true);
     for _ in 0..before {
@@ -214,7 +216,7 @@ fn a_source_whose_file_begins_without_its_own_transactions_has_lost_them() {
         assert!(failure.text.contains(&lost.to_string()), "{}", failure.text);
         assert_eq!(failure.finding, Some(Finding::Lost(lost)));
     }
-    // Another source may begin anywhere.
+    // A different source may start anywhere.
     let has = History::new(Uuid([1; 16]), own(1, 2), GtidSet::new(), None);
     assert!(go_on_with(&stored, 4, &begun_behind(0), has).is_ok());
 }
@@ -227,7 +229,7 @@ fn a_file_that_was_replaced_without_a_loss_is_stored_behind_the_old_one() {
     let sink = go_on_with(&stored, 4, &binlog, history).unwrap();
     assert_eq!(files(&sink), [("binlog.000002".to_owned(), 2, 1)]);
     assert_eq!(sink.whole, own(3, 3));
-    // From the file's first byte on.
+    // Starting from the file's first byte.
     let header = [&binlog.stream[1][..], &binlog.stream[2]].concat();
     assert!(sink.bytes.starts_with(&header));
 }

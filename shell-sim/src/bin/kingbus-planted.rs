@@ -1,4 +1,4 @@
-//! `kingbus-planted`: plays seeds with each of the core's planted defects until it is caught.
+//! Runs seeds with each of the core's injected bugs enabled until an oracle catches the bug.
 
 use std::fs;
 use std::path::PathBuf;

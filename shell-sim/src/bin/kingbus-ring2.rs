@@ -1,4 +1,4 @@
-//! `kingbus-ring2`: plays seeds of the shell in a model of the operating system.
+//! Runs seeds of the shell simulation: the production shell on a simulated operating system.
 
 #![allow(clippy::print_stdout)]
 

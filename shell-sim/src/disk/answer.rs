@@ -1,4 +1,4 @@
-//! What the index answers to a node's questions.
+//! Answers a node's read requests from the simulated index.
 
 use kingbus_core::node::port::{DiskEffect, DiskInput};
 
@@ -6,7 +6,7 @@ use super::Disk;
 use crate::schedule::Settings;
 
 impl Disk {
-    /// The answer to a question. None: it is none, or not one for the index.
+    /// Answers a read request. Returns `None` if the effect is not a read of the index.
     pub fn answer(&self, question: &DiskEffect, world: &Settings) -> Option<DiskInput> {
         let index = &self.index;
         Some(match *question {

@@ -1,4 +1,5 @@
-//! Each harm in each stored structure, so that no pair is left to chance.
+//! Injects each kind of corruption into each on-disk structure, so that no combination is left to
+//! chance.
 
 use kingbus_core::base::types::{Index, SegmentId};
 use kingbus_core::log::state::index::IndexOp;
@@ -10,7 +11,8 @@ use crate::rng::Rng;
 use crate::schedule::{Harm, Structure};
 
 impl Disk {
-    /// Harms one such structure. False: there is none, or it is as before.
+    /// Corrupts one instance of `structure`. Returns false if there is none or the bytes did not
+    /// change.
     pub fn rot(&mut self, rng: &mut Rng, structure: Structure, harm: Harm) -> bool {
         let known = self.segments.known(SegmentId(0));
         if known.is_empty() {
@@ -25,7 +27,7 @@ impl Disk {
             .iter()
             .filter_map(|record| part(*record, structure))
             .collect();
-        // One of the same kind is the hardest to tell from the right one.
+        // A structure of the same kind is the hardest to distinguish from the correct one.
         let other = read(rng.pick(if parts.len() > 1 { &parts } else { &known }));
         match structure {
             Structure::Index => self.index.rot(rng),
@@ -50,7 +52,7 @@ impl Disk {
         }
     }
 
-    /// A sound bookmark of a log that has another entry in that place.
+    /// Returns a valid bookmark from a log that has a different entry at that position.
     fn foreign_bookmark(&self, rng: &Rng) -> Option<Vec<u8>> {
         let mut checkpoint = self.index.last_checkpoint()?;
         match rng.clone().chance(500_000) {
@@ -63,7 +65,8 @@ impl Disk {
         Bookmarks::default().next(&[IndexOp::Checkpoint(Box::new(checkpoint))])
     }
 
-    /// Zeros are read from the index's last entry on, which is returned. None: it is not in the last segment.
+    /// Zeroes the log from the last indexed entry onward and returns that entry's index. Returns
+    /// `None` if the entry is not in the last segment.
     pub fn lose_end(&mut self) -> Option<Index> {
         let row = self.index.last_row()?;
         let (segment, from) = record_start(row.span);
@@ -76,7 +79,7 @@ impl Disk {
     }
 }
 
-/// The bytes of a record that are this structure.
+/// Returns the byte range of `record` that holds `structure`.
 fn part(record: Known, structure: Structure) -> Option<Known> {
     let body = record.from + RECORD_HEADER_LEN;
     match (structure, record.kind) {

@@ -1,4 +1,4 @@
-//! The disk as the core's chores see it, and as an oracle sees what they leave.
+//! Runs the core's maintenance jobs on the simulated disk and lets oracles check the result.
 
 use bytes::Bytes;
 use kingbus_core::base::types::{Index as EntryIndex, SegmentId};
@@ -10,18 +10,19 @@ use super::open::Begin;
 use super::{Disk, FAILING_PPM, INPUT_OUTPUT_ERROR, Index};
 use crate::schedule::{BadReads, CLUSTER, Settings};
 
-/// What a read of the index says that meets a rotten item.
+/// The error returned when an index read hits a corrupt item.
 pub const ROTTEN: &str = "an item is not what was written";
 
 impl Disk {
-    /// Carries out a chore at once. A crash before the node has the answer may tear what it wrote.
+    /// Executes a job immediately. A crash before the node receives the result may tear the job's
+    /// write.
     pub fn chore(&mut self, chore: Chore, log: &Settled) -> Done {
         self.has_checked |= matches!(chore, Chore::Check(..));
         self.segments.patches_are_durable();
         chore.carry_out(log, self)
     }
 
-    /// Whether an applied entry is there, and can be read.
+    /// Whether an applied entry is present and readable.
     pub fn has_sound(&self, entry: EntryIndex) -> bool {
         self.index.rows(entry, entry.next(), 1).iter().any(|row| {
             let (head, body) = self.segments.read_record(row.span);
@@ -29,7 +30,8 @@ impl Disk {
         })
     }
 
-    /// Why the segments alone do not give the log that was written.
+    /// Returns the reason why the segments alone do not reproduce the log as written, if they do
+    /// not.
     pub fn unsound(&self, world: &Settings) -> Option<String> {
         if !self.segments.is_flawed() {
             return None;

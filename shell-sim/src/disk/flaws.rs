@@ -1,8 +1,10 @@
-//! What a disk does to bytes that it said were durable: it gives others in their place. The files keep
-//! what was written, so that a disk can be mended, and a flaw lies over them. So does what a repair writes.
+//! Models corruption of bytes that the disk reported as durable. The files keep the bytes as
+//! written, so that the disk can be restored; corruption and repair writes are overlays on top of
+//! them.
 //!
-//! Only what the log can know to be missing is taken away: records of which a later one, itself durable,
-//! says that they were. What was written last and lost without such a witness is a torn tail to any log.
+//! Only detectable loss is injected: a record is corrupted only if a later durable record states
+//! that it was durable. Without such a record, no log can distinguish the loss of its last writes
+//! from a torn tail.
 
 use kingbus_core::base::types::{SegmentId, Span};
 use kingbus_core::log::{ALIGNMENT, Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
@@ -11,13 +13,13 @@ use super::segments::{Pending, SECTOR_BYTES, Segments};
 use crate::rng::Rng;
 use crate::schedule::Harm;
 
-/// Of the records, so many of the last ones are struck as often as all others together.
+/// The last `RECENT` records are corrupted as often as all other records together.
 const RECENT: usize = 12;
 
-/// Bytes that are read in place of those that were written.
+/// Bytes that reads return instead of the bytes that were written.
 #[derive(Clone, Debug)]
 pub struct Flaw {
-    /// A repair wrote them.
+    /// Whether a repair wrote these bytes.
     is_patch: bool,
     segment: SegmentId,
     from: u64,
@@ -25,12 +27,12 @@ pub struct Flaw {
 }
 
 impl Flaw {
-    /// Whether it lies over this segment.
+    /// Whether the overlay is in `segment`.
     pub(super) fn is_of(&self, segment: SegmentId) -> bool {
         self.segment == segment
     }
 
-    /// Whether it lies over any of the bytes `from..to`.
+    /// Whether the overlay overlaps the bytes `from..to`.
     pub(super) fn touches(&self, segment: SegmentId, from: u64, to: u64) -> bool {
         self.segment == segment && from < self.to() && self.from < to
     }
@@ -40,33 +42,31 @@ impl Flaw {
     }
 }
 
-/// A record, or a segment's header, that the log knows to have been durable: from its first byte to the
-/// last before its padding.
+/// A record or segment header that the log knows was durable. The range excludes padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Known {
-    /// The segment.
     pub segment: SegmentId,
-    /// Its first byte.
+    /// Start offset.
     pub from: u64,
-    /// One past its last.
+    /// End offset, exclusive.
     pub to: u64,
-    /// None: the segment's header.
+    /// `None` for the segment header.
     pub kind: Option<Kind>,
 }
 
 impl Segments {
-    /// What is read is what was written.
+    /// Removes all corruption, so that reads return what was written.
     pub fn mend(&mut self) {
         self.flaws.clear();
         self.lose_no_more();
     }
 
-    /// Each `fdatasync` keeps all sectors from now on.
+    /// Cancels a pending lost write, so that `fdatasync` persists every sector.
     pub fn lose_no_more(&mut self) {
         self.lose_next = None;
     }
 
-    /// A repair writes these bytes.
+    /// Applies a repair write.
     pub(super) fn patch(&mut self, (segment, from): (SegmentId, u64), bytes: Vec<u8>) {
         self.flaws.push(Flaw {
             is_patch: true,
@@ -77,12 +77,12 @@ impl Segments {
         self.is_patching = true;
     }
 
-    /// No crash tears them any more.
+    /// Marks repair writes as durable, so that a crash no longer tears them.
     pub fn patches_are_durable(&mut self) {
         self.is_patching = false;
     }
 
-    /// A crash keeps any of the sectors of a patch that is under way.
+    /// Simulates a crash during a repair write: a random subset of its sectors survives.
     pub(super) fn tear_patch(&mut self, rng: &mut Rng) {
         let is_patching = std::mem::take(&mut self.is_patching);
         let Some(mut patch) = self.flaws.pop_if(|last| is_patching && last.is_patch) else {
@@ -101,17 +101,17 @@ impl Segments {
         }
     }
 
-    /// Whether a repair wrote anything.
+    /// Whether a repair has written anything.
     pub fn is_patched(&self) -> bool {
         self.flaws.iter().any(|flaw| flaw.is_patch)
     }
 
-    /// Whether anything is not what was written.
+    /// Whether any overlay hides the bytes that were written.
     pub fn is_flawed(&self) -> bool {
         !self.flaws.is_empty()
     }
 
-    /// What the log knows to have been durable, from a segment on.
+    /// Returns the records that the log knows were durable, starting at segment `from`.
     pub fn known(&self, from: SegmentId) -> Vec<Known> {
         let begun = |file: &super::segments::File| file.durable.end() > 0;
         let last = self.files.iter().rfind(|(_, file)| begun(file));
@@ -119,14 +119,15 @@ impl Segments {
         let mut known = Vec::new();
         for (id, file) in self.files.range(from..) {
             let (records, durable) = records(*id, &file.durable.get(0, u64::MAX));
-            // A segment is begun only when all before it is durable.
+            // A segment is started only after all earlier segments are durable.
             let is_known = |record: &Known| record.from < durable || Some(*id) != last;
             known.extend(records.into_iter().filter(is_known));
         }
         known
     }
 
-    /// Does this to known bytes, at `count` places or in `count` sectors. False: there are none.
+    /// Corrupts `count` bits or sectors that are known to be durable. Returns false if there are
+    /// none.
     pub fn corrupt(&mut self, rng: &mut Rng, harm: Harm, count: u64) -> bool {
         let known = self.known(SegmentId(0));
         let recent = known.len().saturating_sub(RECENT);
@@ -134,7 +135,7 @@ impl Segments {
         self.corrupt_one(rng, &known[from..], &known, harm, count)
     }
 
-    /// The same, to something from this segment on.
+    /// Like `corrupt`, but only in segment `from` or later.
     pub fn corrupt_from(&mut self, rng: &mut Rng, from: SegmentId, harm: Harm, count: u64) -> bool {
         let known = self.known(from);
         self.corrupt_one(rng, &known, &known, harm, count)
@@ -179,7 +180,7 @@ impl Segments {
         true
     }
 
-    /// So many bytes of some place, from the beginning of a sector.
+    /// Returns `len` bytes from the start of a random sector.
     fn sectors_of(&self, rng: &mut Rng, known: &[Known], len: usize) -> Option<Vec<u8>> {
         let place = rng.pick(known);
         let from = place.from / SECTOR_BYTES * SECTOR_BYTES;
@@ -196,7 +197,7 @@ impl Segments {
         });
     }
 
-    /// Puts the flaws over bytes that were read.
+    /// Applies the overlays to bytes that were read.
     pub(super) fn overlay(&self, segment: SegmentId, offset: u64, bytes: &mut [u8]) {
         let end = offset + bytes.len() as u64;
         for flaw in self.flaws.iter().filter(|flaw| flaw.segment == segment) {
@@ -209,7 +210,8 @@ impl Segments {
         }
     }
 
-    /// A known record, from a segment on, that is not read as it was written.
+    /// Returns a known-durable record, in segment `from` or later, that does not read back as
+    /// written.
     pub fn visible_flaw(&self, from: SegmentId) -> Option<Known> {
         if self.flaws.is_empty() {
             return None;
@@ -223,13 +225,13 @@ impl Segments {
         self.known(from).into_iter().find(differs)
     }
 
-    /// The next `fdatasync` says that a sector is durable which keeps its old bytes; `elsewhere`: the new
-    /// ones land in another place.
+    /// Makes the next `fdatasync` report a sector as durable although it keeps its old bytes. With
+    /// `elsewhere`, the new bytes are written to the wrong location.
     pub fn lose_next(&mut self, rng: Rng, elsewhere: bool) {
         self.lose_next = Some((rng, elsewhere));
     }
 
-    /// Before a write becomes durable: a sector of it may be lost, if that is due.
+    /// Loses one sector of a write that is about to become durable, if that fault is pending.
     pub(super) fn lose_sector(&mut self, write: &Pending) {
         let Some((mut rng, elsewhere)) = self.lose_next.take() else {
             return;
@@ -259,7 +261,7 @@ impl Segments {
         self.flaw(write.segment, from, old);
     }
 
-    /// A sector that is written again is whole.
+    /// Clears the corruption in sectors that are rewritten.
     pub(super) fn rewritten(&mut self, write: &Pending) {
         let from = write.offset / SECTOR_BYTES * SECTOR_BYTES;
         let to = (write.offset + write.len).next_multiple_of(SECTOR_BYTES);
@@ -267,7 +269,7 @@ impl Segments {
             .retain(|flaw| !flaw.touches(write.segment, from, to));
     }
 
-    /// After a crash: a flaw that nobody could notice was none.
+    /// Discards, after a crash, any corruption that the log could not detect.
     pub(super) fn forgive(&mut self) {
         if self.flaws.is_empty() {
             return;
@@ -288,7 +290,7 @@ impl Segments {
             .collect();
     }
 
-    /// The header and the body of a record, as the disk gives them now.
+    /// Returns the header and body of a record as the disk currently reads them.
     pub fn read_record(&self, span: Span) -> (Vec<u8>, Vec<u8>) {
         let head = self.read(
             span.segment,
@@ -299,7 +301,7 @@ impl Segments {
         (head.to_vec(), body.to_vec())
     }
 
-    /// A sector of a record gives another one's bytes, this once.
+    /// Reads a record with one sector replaced by another's bytes. Affects only this read.
     pub fn read_misdirected(&self, rng: &mut Rng, span: Span) -> (Vec<u8>, Vec<u8>) {
         let (head, body) = self.read_record(span);
         let start = span.offset - RECORD_HEADER_LEN;
@@ -319,7 +321,8 @@ impl Segments {
     }
 }
 
-/// The records at the beginning of a segment, and up to where they say that it was durable.
+/// Parses the valid records at the start of a segment. Also returns the highest offset that they
+/// declare durable.
 fn records(segment: SegmentId, file: &[u8]) -> (Vec<Known>, u64) {
     let mut records = Vec::new();
     let mut durable = 0;
@@ -351,7 +354,7 @@ fn records(segment: SegmentId, file: &[u8]) -> (Vec<Known>, u64) {
         });
         durable = durable.max(header.durable);
         if header.kind == Kind::Seal {
-            // What a crash left behind it is dead.
+            // Anything that a crash left after the seal is garbage.
             break;
         }
         at = to.next_multiple_of(ALIGNMENT);
@@ -359,7 +362,7 @@ fn records(segment: SegmentId, file: &[u8]) -> (Vec<Known>, u64) {
     (records, durable)
 }
 
-/// Where what is known of a segment ends, at most `to`.
+/// Returns the end of a segment's known-durable records, capped at `to`.
 fn known_end(known: &[Known], segment: SegmentId, to: u64) -> Option<u64> {
     let of = known.iter().filter(|known| known.segment == segment);
     of.map(|known| known.to).max().map(|end| end.min(to))

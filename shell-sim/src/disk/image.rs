@@ -1,27 +1,28 @@
-//! The bytes of a file.
+//! Stores the contents of a simulated file.
 
 use bytes::Bytes;
 
-/// The bytes of a file, in pieces as they were written: a copy shares them, and so does what is read.
+/// The contents of a file, kept in the pieces in which they were written. Clones and reads share
+/// the pieces.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
-    /// With the places where they begin, ascending. What lies between them reads as 0.
+    /// The pieces with their start offsets, in ascending order. Gaps read as zeros.
     pieces: Vec<(u64, Bytes)>,
     end: u64,
 }
 
 impl Image {
-    /// The last byte that was ever written, and one.
+    /// Returns the offset after the highest byte ever written.
     pub(super) fn end(&self) -> u64 {
         self.end
     }
 
-    /// Makes it reach up to here.
+    /// Extends the image to at least `end`.
     pub(super) fn reach(&mut self, end: u64) {
         self.end = self.end.max(end);
     }
 
-    /// Writes a piece over what is there.
+    /// Writes a piece at offset `at`, overwriting existing bytes.
     pub(super) fn put(&mut self, at: u64, piece: Bytes) {
         let end = at + piece.len() as u64;
         self.reach(end);
@@ -42,7 +43,7 @@ impl Image {
             .splice(under, before.into_iter().chain(piece).chain(after));
     }
 
-    /// Writes what another one has between two places, and nothing where it has nothing.
+    /// Copies the range `from..to` from `other`, skipping its gaps.
     pub(super) fn put_from(&mut self, other: &Image, from: u64, to: u64) {
         for (at, piece) in &other.pieces[other.touched(from, to)] {
             let (first, last) = (from.max(*at), to.min(at + piece.len() as u64));
@@ -53,7 +54,7 @@ impl Image {
         }
     }
 
-    /// So many bytes, fewer at its end.
+    /// Reads `len` bytes, or fewer at the end of the image.
     pub(super) fn get(&self, from: u64, len: u64) -> Bytes {
         let to = from.saturating_add(len).min(self.end);
         if to <= from {
@@ -76,7 +77,7 @@ impl Image {
         bytes.into()
     }
 
-    /// The pieces that have bytes between two places.
+    /// Returns the indexes of the pieces that overlap `from..to`.
     fn touched(&self, from: u64, to: u64) -> std::ops::Range<usize> {
         let is_before = |(at, piece): &(u64, Bytes)| at + piece.len() as u64 <= from;
         let first = self.pieces.partition_point(is_before);
@@ -90,7 +91,7 @@ mod tests {
     use super::*;
     use crate::rng::Rng;
 
-    /// What a file would be that is one row of bytes.
+    /// Compares an image with a flat byte vector.
     #[test]
     fn pieces_read_as_the_bytes_that_were_written_last() {
         for seed in 0..200 {

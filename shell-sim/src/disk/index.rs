@@ -1,4 +1,5 @@
-//! The index: rows, binlog files, checkpoints. A crash may take its last batches away.
+//! Models the index of rows, binlog files and checkpoints. A crash may lose its most recent
+//! batches.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,9 +17,9 @@ pub struct Index {
     rows: BTreeMap<EntryIndex, Row>,
     files: BTreeMap<EntryIndex, BinlogFile>,
     checkpoints: BTreeMap<EntryIndex, Box<Checkpoint>>,
-    /// For each batch since the last flush: what was there before it.
+    /// An undo log for each batch since the last flush.
     undo: Vec<Vec<Undo>>,
-    /// The entry whose row fails its checksum, whatever became of its bytes.
+    /// The entry whose row fails its checksum, regardless of the row's actual bytes.
     rotten: Option<EntryIndex>,
 }
 
@@ -30,7 +31,7 @@ enum Undo {
     Forget(Box<Forgotten>),
 }
 
-/// What was deleted.
+/// The items that a purge deleted.
 #[derive(Debug)]
 struct Forgotten {
     rows: BTreeMap<EntryIndex, Row>,
@@ -39,7 +40,7 @@ struct Forgotten {
 }
 
 impl Index {
-    /// Puts a batch.
+    /// Writes a batch.
     pub fn put(&mut self, ops: Vec<IndexOp>) {
         let undo = ops.into_iter().map(|op| match op {
             IndexOp::Row(row) => {
@@ -66,12 +67,12 @@ impl Index {
         self.undo.push(undo);
     }
 
-    /// All batches so far are on the disk.
+    /// Makes all batches so far durable.
     pub fn flush(&mut self) {
         self.undo.clear();
     }
 
-    /// A crash takes some of the last batches away.
+    /// Simulates a crash that loses a random number of the most recent batches.
     pub fn lose_suffix(&mut self, rng: &mut Rng) {
         let lost = rng.below(self.undo.len() as u64 + 1);
         for _ in 0..lost {
@@ -92,27 +93,27 @@ impl Index {
         self.undo.clear();
     }
 
-    /// A row goes bad. False: there is none.
+    /// Corrupts a random row. Returns false if there are no rows.
     pub fn rot(&mut self, rng: &mut Rng) -> bool {
         let nth = rng.below(self.rows.len().max(1) as u64);
         self.rotten = self.rows.keys().nth(nth as usize).copied();
         self.rotten.is_some()
     }
 
-    /// Whether that row is among `from..to`.
+    /// Whether the corrupt row is in `from..to`.
     pub fn is_rotten(&self, from: EntryIndex, to: EntryIndex) -> bool {
         self.rotten
             .is_some_and(|at| (from..to).contains(&at) && self.rows.contains_key(&at))
     }
 
-    /// Rows of `from..to`.
+    /// Returns up to `rows_max` rows in `from..to`.
     pub fn rows(&self, from: EntryIndex, to: EntryIndex, rows_max: usize) -> Vec<Row> {
         let to = to.max(from);
         let rows = self.rows.range(from..to).take(rows_max);
         rows.map(|(_, row)| row.clone()).collect()
     }
 
-    /// The last checkpoint at or before an entry.
+    /// Returns the last checkpoint at or before an entry.
     pub fn checkpoint(&self, at: EntryIndex) -> Option<Box<Checkpoint>> {
         self.checkpoints
             .range(..=at)
@@ -120,7 +121,7 @@ impl Index {
             .map(|(_, c)| c.clone())
     }
 
-    /// The last checkpoint of the entries `from..to` whose executed set lies in `has`.
+    /// Returns the last checkpoint in `from..to` whose executed set is a subset of `has`.
     pub fn checkpoint_within(
         &self,
         has: &GtidSet,
@@ -131,23 +132,21 @@ impl Index {
         found
     }
 
-    /// The last binlog file that begins at or before an entry.
+    /// Returns the last binlog file that starts at or before an entry.
     pub fn file(&self, at: EntryIndex) -> Option<BinlogFile> {
         self.files.range(..=at).next_back().map(|(_, f)| f.clone())
     }
 
-    /// The last row.
     pub fn last_row(&self) -> Option<&Row> {
         self.rows.values().next_back()
     }
 
-    /// The binlog files that begin at or after an entry.
+    /// Returns the binlog files that start at or after an entry.
     pub fn files(&self, from: EntryIndex, files_max: usize) -> Vec<BinlogFile> {
         let files = self.files.range(from..).take(files_max);
         files.map(|(_, file)| file.clone()).collect()
     }
 
-    /// The last checkpoint of all.
     pub fn last_checkpoint(&self) -> Option<Checkpoint> {
         self.checkpoints
             .values()
@@ -156,7 +155,8 @@ impl Index {
     }
 }
 
-/// A shell's index only grows. What is put again, at a start, is what was there.
+/// Asserts that the index is append-only, as in a real shell. An item that is rewritten at startup
+/// must be unchanged.
 fn comes_in_order<T: PartialEq + std::fmt::Debug>(
     table: &BTreeMap<EntryIndex, T>,
     before: Option<&T>,
@@ -169,7 +169,7 @@ fn comes_in_order<T: PartialEq + std::fmt::Debug>(
     );
 }
 
-/// Takes off what is before an entry.
+/// Removes and returns the items before an entry.
 fn cut<T>(table: &mut BTreeMap<EntryIndex, T>, before: EntryIndex) -> BTreeMap<EntryIndex, T> {
     let kept = table.split_off(&before);
     std::mem::replace(table, kept)

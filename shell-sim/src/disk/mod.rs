@@ -1,4 +1,4 @@
-//! A node's disk: segment files whose writes are pending until they are synced, and an index that
+//! Models a node's disk: segment files, whose writes are pending until synced, and an index, which
 //! is never synced.
 
 mod answer;
@@ -21,52 +21,50 @@ pub use self::segments::Segments;
 use crate::rng::Rng;
 use crate::schedule::{BadReads, IndexLoss, Settings};
 
-/// Longest read of a disk without faults, in microseconds.
+/// Maximum read latency of a disk without faults, in microseconds.
 const READ_US_HEALED: u64 = 1_000;
 
-/// Reads that fail, or give something else, while some do.
+/// The share of reads that fail or return wrong data while a read fault is active.
 const FAILING_PPM: u64 = 500_000;
 const MISDIRECTED_PPM: u64 = 300_000;
 const INDEX_FAILING_PPM: u64 = 100_000;
 
-/// What a disk says of a read that fails.
+/// The error message of a failed read.
 const INPUT_OUTPUT_ERROR: &str = "input/output error";
 
-/// A disk.
+/// The simulated disk of one node.
 #[derive(Debug)]
 pub struct Disk {
-    /// Segment files.
     pub segments: Segments,
-    /// The index.
     pub index: Index,
     rng: Rng,
-    /// An `fdatasync` that is under way: the last write it covers.
+    /// The last write covered by the `fdatasync` in progress.
     syncing: Option<u64>,
-    /// Added to each `fdatasync`.
+    /// Extra latency of each `fdatasync`.
     pub slow_us: u64,
-    /// No space: writes wait.
+    /// The disk is full, so writes wait.
     pub full: bool,
-    /// `fdatasync` does not come back, by so many faults.
+    /// The number of active faults that make `fdatasync` hang.
     pub stuck: u32,
-    /// Reads fail, or give something else.
+    /// Makes reads fail or return wrong data.
     pub bad_reads: Option<BadReads>,
-    /// The index failed: it takes and answers nothing before it is made anew.
+    /// The index has failed. It accepts no writes or reads until it is rebuilt.
     pub index_gone: bool,
-    /// What the node noted of damage and of its scrub.
+    /// The node's stored notes on corruption and scrub progress.
     notes: Vec<u8>,
-    /// The last bookmark, and what the running process knows of it.
+    /// The last stored bookmark, and the running process's bookmark state.
     bookmark: Vec<u8>,
     bookmarks: Bookmarks,
-    /// Whether the node has ever read back some of its log.
+    /// Whether the node has ever read back part of its log to verify it.
     pub has_checked: bool,
-    /// Reads are fast.
+    /// Faults have ended, so reads are fast.
     pub healed: bool,
-    /// Answer before the bytes are durable: a planted defect.
+    /// Injected bug: acknowledges writes before they are durable.
     pub lies: bool,
 }
 
 impl Disk {
-    /// The empty disk of a node.
+    /// Creates an empty disk for a node.
     pub fn new(seed: u64, node: u64) -> Disk {
         Disk {
             segments: Segments::default(),
@@ -87,7 +85,7 @@ impl Disk {
         }
     }
 
-    /// Takes a write; its bytes can be read at once.
+    /// Accepts a write. Its bytes are readable immediately.
     pub fn write(
         &mut self,
         seq: u64,
@@ -99,7 +97,7 @@ impl Disk {
         self.segments.write(seq, segment, offset, parts, sync);
     }
 
-    /// Begins an `fdatasync`, if one is wanted and none is under way: how long it takes.
+    /// Starts an `fdatasync` if one is needed and none is in progress. Returns its duration.
     pub fn begin_sync(&mut self, world: &Settings) -> Option<u64> {
         if self.syncing.is_some() || self.full {
             return None;
@@ -109,7 +107,7 @@ impl Disk {
         Some(us + self.slow_us)
     }
 
-    /// The `fdatasync` is done: the last write that is durable now.
+    /// Completes the `fdatasync`. Returns the last write that is now durable.
     pub fn end_sync(&mut self) -> Option<u64> {
         let seq = self.syncing.take()?;
         if !self.lies {
@@ -120,13 +118,13 @@ impl Disk {
         Some(seq)
     }
 
-    /// Whether an `fdatasync` is under way.
+    /// Whether an `fdatasync` is in progress.
     pub fn is_syncing(&self) -> bool {
         self.syncing.is_some()
     }
 
-    /// The body of a record, for somebody else: from memory, or from the disk and then checked as a shell
-    /// checks it. None: its segment was deleted. The error says what is wrong.
+    /// Reads a record body for sending, either from memory or from disk with the same checks as a
+    /// real shell. Returns `None` if the segment was deleted.
     pub fn read_body(&mut self, span: Span, world: &Settings) -> Result<Option<Bytes>, String> {
         if self.segments.is_deleted(span.segment) {
             return Ok(None);
@@ -156,7 +154,7 @@ impl Disk {
         Ok(Some(body.into()))
     }
 
-    /// Whether a read of the index fails now; then it is given up, as a shell does it.
+    /// Whether this index read fails. A failed index is abandoned, as in a real shell.
     pub fn index_fails(&mut self) -> bool {
         let fails = self.bad_reads == Some(BadReads::Failing)
             && !self.index_gone
@@ -165,7 +163,7 @@ impl Disk {
         fails
     }
 
-    /// The body of an entry in the index, as it was written.
+    /// Returns the body of an indexed entry as it was written.
     pub fn row_body(&self, row: &Row) -> Bytes {
         match row.content {
             Content::Empty => Bytes::new(),
@@ -175,7 +173,7 @@ impl Disk {
         }
     }
 
-    /// Puts a batch into the index.
+    /// Writes a batch to the index.
     pub fn put(&mut self, ops: Vec<IndexOp>, world: &Settings) {
         if let Some(bookmark) = self.bookmarks.next(&ops) {
             self.bookmark = bookmark;
@@ -189,14 +187,14 @@ impl Disk {
         }
     }
 
-    /// Deletes the segments before this one. How many there were.
+    /// Deletes the segments before `before` and returns their count.
     pub fn forget(&mut self, before: SegmentId) -> usize {
         let list = self.segments.list().into_iter();
         let gone = list.filter(|(id, _)| *id < before);
         gone.map(|(id, _)| self.segments.delete(id)).count()
     }
 
-    /// How long a read takes.
+    /// Returns the latency of a read.
     pub fn read_us(&mut self, world: &Settings) -> u64 {
         let longest = if self.healed {
             READ_US_HEALED
@@ -206,7 +204,7 @@ impl Disk {
         self.rng.range(1, longest.max(1))
     }
 
-    /// Everything on it is gone; its hardware stays as it is.
+    /// Wipes the disk. Hardware faults remain.
     pub fn lose_all(&mut self, seed: u64, number: u64) {
         self.stop();
         *self = Disk {
@@ -217,20 +215,21 @@ impl Disk {
         };
     }
 
-    /// What a process that died wrote is durable from now on, as a shell sees to before it reads it.
+    /// Syncs what a dead process wrote, as a real shell does before reading it.
     pub fn sync_all(&mut self) {
         self.segments.sync_all();
     }
 
-    /// The process ends, the machine goes on. Returns how many writes are not durable.
+    /// Stops the process while the machine keeps running. Returns the number of writes that are not
+    /// durable.
     pub fn stop(&mut self) -> u64 {
         self.syncing = None;
         (self.full, self.index_gone) = (false, false);
         self.segments.stop()
     }
 
-    /// The machine dies, or the process alone. Returns how many writes were unsynced, and how many of them
-    /// were lost or torn.
+    /// Crashes the machine or only the process. Returns the number of unsynced writes and how many
+    /// of them were lost or torn.
     pub fn crash(&mut self, world: &Settings, loss: IndexLoss) -> (u64, u64) {
         if loss == IndexLoss::AllKept {
             return (self.stop(), 0);

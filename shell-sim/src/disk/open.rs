@@ -1,5 +1,5 @@
-//! Opening a disk as a shell does: recovery reads the segments that the index's last checkpoint
-//! does not cover, and the index gets what it lacks.
+//! Opens a simulated disk as a real shell does: recovery reads the segments that the last index
+//! checkpoint does not cover and adds the missing items to the index.
 
 use kingbus_core::base::types::{Index as EntryIndex, SegmentId};
 use kingbus_core::base::version::Version;
@@ -10,18 +10,19 @@ use kingbus_core::log::{Bookmarks, Damage, Recovered, Recovery, beginning};
 use super::{Disk, INPUT_OUTPUT_ERROR};
 use crate::schedule::BadReads;
 
-/// What was recovered, and what it put into the index.
+/// The result of recovery, with its index updates.
 pub struct Opened {
-    /// For the node.
+    /// The state to start the node with.
     pub recovered: Recovered,
-    /// Batches for the index, in order; they are in it already, unless it is far behind.
+    /// Index batches, in order. They are already applied unless the index lags too far.
     pub ops: Vec<Vec<IndexOp>>,
-    /// Bytes other than 0 behind the last record: a torn tail that was cut.
+    /// The number of nonzero bytes after the last record: a torn tail that was truncated.
     pub cut_bytes: u64,
 }
 
 impl Opened {
-    /// The rows from an entry to the last applied one, as far as the index or the recovery has them.
+    /// Returns the rows from `from` to the last applied entry, as far as the index or recovery has
+    /// them.
     pub fn rows(&self, disk: &Disk, from: EntryIndex) -> Vec<Row> {
         let to = self.recovered.applied.index.next();
         let mut rows = disk.index.rows(from, to, usize::MAX);
@@ -34,17 +35,18 @@ impl Opened {
     }
 }
 
-/// Where a recovery begins.
+/// The starting point of a recovery.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Begin {
-    /// As at a start: at the index's last checkpoint, or at the bookmark.
+    /// The last index checkpoint or the bookmark, as at a normal startup.
     Late,
-    /// Where the log does.
+    /// The start of the log.
     Early,
 }
 
 impl Disk {
-    /// The first segment that an opening reads, when the log's beginning is what was written.
+    /// Returns the first segment that recovery reads, assuming that the record of the log's start
+    /// is intact.
     pub fn read_from(&self, cluster: Uuid, checkpoint_bytes: u64) -> SegmentId {
         let segments = &self.segments;
         let mut read = |id, offset, len| Ok(segments.read_as_written(id, offset, len));
@@ -57,7 +59,7 @@ impl Disk {
         recovery.from_segment()
     }
 
-    /// The first segment of the log, as what is durable says.
+    /// Returns the first segment of the log according to durable data.
     pub fn first_segment(&self, cluster: Uuid) -> SegmentId {
         let segments = &self.segments;
         let mut read = |id, offset, len| Ok(segments.read_durable(id, offset, len));
@@ -70,7 +72,7 @@ impl Disk {
         list.map(|(id, _)| id).collect()
     }
 
-    /// What a recovery gives, and what it has for the index. Changes nothing.
+    /// Runs recovery without changing anything. Returns the recovered state and the index batches.
     pub fn recover(
         &self,
         cluster: Uuid,
@@ -107,8 +109,8 @@ impl Disk {
         Ok((recovery.finish(self.index.last_row())?, ops))
     }
 
-    /// Recovers, with a program that knows so many versions. An error where nothing but unsynced writes was
-    /// lost is a defect.
+    /// Recovers with a binary that supports versions up to `knows`. If only unsynced writes were
+    /// lost, an error indicates a bug.
     pub fn open(
         &mut self,
         cluster: Uuid,

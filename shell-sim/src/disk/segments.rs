@@ -1,4 +1,4 @@
-//! Segment files: what has been written, and what of it is durable.
+//! Models segment files, tracking which written bytes are durable.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +10,7 @@ use super::flaws::Flaw;
 use super::image::Image;
 use crate::rng::Rng;
 
-/// A disk writes so many bytes as a whole or not at all.
+/// The unit that a disk writes atomically.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
 /// The segment files of one node.
@@ -18,34 +18,35 @@ pub(super) const SECTOR_BYTES: u64 = 512;
 pub struct Segments {
     pub(super) files: BTreeMap<SegmentId, File>,
     pending: VecDeque<Pending>,
-    /// The last write that was answered.
+    /// The last acknowledged write.
     answered: u64,
-    /// What lies over the files.
+    /// Corruption and repair writes that overlay the files.
     pub(super) flaws: Vec<Flaw>,
-    /// The last of them is a patch that is not durable yet.
+    /// The last overlay is a repair write that is not yet durable.
     pub(super) is_patching: bool,
-    /// The next `fdatasync` loses a sector; true: it lands in another place.
+    /// If set, the next `fdatasync` loses a sector. True means that the sector is written to the
+    /// wrong location.
     pub(super) lose_next: Option<(Rng, bool)>,
-    /// A sector was lost; true: it landed in another place.
+    /// Set once a sector was lost. True means that it was written to the wrong location.
     pub struck: Option<bool>,
-    /// What was written before this place was written before the last start.
+    /// The end of the log at the last startup.
     begun: (SegmentId, u64),
     /// The end of the last write.
     end: (SegmentId, u64),
-    /// Deleted files, which a crash may bring back.
+    /// Deleted files, which may reappear after a crash.
     deleted: BTreeMap<SegmentId, File>,
 }
 
 /// A segment file.
 #[derive(Debug)]
 pub(super) struct File {
-    /// Its length; what was never written reads as 0.
+    /// The file length. Unwritten ranges read as zeros.
     pub(super) len: u64,
-    /// What a read sees.
+    /// The contents that reads see.
     cache: Image,
-    /// What a crash leaves.
+    /// The contents that survive a crash.
     pub(super) durable: Image,
-    /// Whether a crash leaves the file at all.
+    /// Whether the file itself is sure to survive a crash.
     exists: bool,
 }
 
@@ -60,7 +61,7 @@ pub(super) struct Pending {
 }
 
 impl Segments {
-    /// Makes a file of this length.
+    /// Creates a file of `len` bytes.
     pub fn create(&mut self, segment: SegmentId, len: u64) {
         let file = File {
             len,
@@ -72,7 +73,7 @@ impl Segments {
         assert!(old.is_none(), "segment {segment} is made once");
     }
 
-    /// Takes a write.
+    /// Accepts a write.
     pub fn write(
         &mut self,
         seq: u64,
@@ -105,7 +106,7 @@ impl Segments {
         });
     }
 
-    /// The last write that asks to be synced and was not answered.
+    /// Returns the last unacknowledged write that requests a sync.
     pub fn wants_sync(&self) -> Option<u64> {
         let unanswered = self
             .pending
@@ -115,7 +116,7 @@ impl Segments {
         unanswered.map(|write| write.seq)
     }
 
-    /// All writes up to `seq` are durable from now on.
+    /// Makes all writes up to `seq` durable.
     pub fn synced(&mut self, seq: u64) {
         while let Some(write) = self.pending.front().filter(|write| write.seq <= seq) {
             let write = *write;
@@ -136,23 +137,24 @@ impl Segments {
         self.answered(seq);
     }
 
-    /// All writes up to `seq` were answered.
+    /// Marks all writes up to `seq` as acknowledged.
     pub fn answered(&mut self, seq: u64) {
         self.answered = self.answered.max(seq);
     }
 
-    /// The bytes of a record's body.
+    /// Returns the body of a record.
     pub fn bytes(&self, span: Span) -> Bytes {
         self.range(span.segment, span.offset, u64::from(span.len))
     }
 
-    /// Bytes of a file, fewer where it was never written.
+    /// Returns a range of a file as written. The result is short if the end of the range was never
+    /// written.
     pub fn range(&self, segment: SegmentId, offset: u64, len: u64) -> Bytes {
         let file = self.files.get(&segment);
         file.map_or_else(Bytes::new, |file| file.cache.get(offset, len))
     }
 
-    /// Headers and bodies of the records in these bytes, which were written at once.
+    /// Parses the headers and bodies of the records in a range that was written by a single write.
     pub fn records(&self, segment: SegmentId, offset: u64, len: u64) -> Vec<(RecordHeader, Bytes)> {
         let mut records = Vec::new();
         let mut at = if offset == 0 {
@@ -171,7 +173,7 @@ impl Segments {
         records
     }
 
-    /// Bytes of a file, fewer only at its end.
+    /// Reads a range of a file. The result is short only at the end of the file.
     pub fn read(&self, segment: SegmentId, offset: u64, len: u64) -> Bytes {
         let file_len = self.files.get(&segment).map_or(0, |file| file.len);
         let len = len.min(file_len.saturating_sub(offset));
@@ -190,7 +192,7 @@ impl Segments {
         bytes.into()
     }
 
-    /// Each file with its length, ascending.
+    /// Lists the files with their lengths, in ascending order.
     pub fn list(&self) -> Vec<(SegmentId, u64)> {
         self.files
             .iter()
@@ -198,7 +200,8 @@ impl Segments {
             .collect()
     }
 
-    /// Whether a body is in memory: written since the last start, and among the last so many bytes.
+    /// Whether a body is cached in memory: written since the last startup, and either pending or
+    /// within the last `hot_bytes`.
     pub fn is_hot(&self, span: Span, hot_bytes: u64) -> bool {
         let at = (span.segment, span.offset);
         let is_pending = |write: &Pending| (write.segment, write.offset) <= at;
@@ -207,12 +210,12 @@ impl Segments {
                 || (span.segment == self.end.0 && span.offset + hot_bytes >= self.end.1))
     }
 
-    /// The machine starts: nothing is in memory.
+    /// Records a startup: nothing before this position is cached.
     pub fn begun(&mut self, segment: SegmentId, offset: u64) {
         self.begun = (segment, offset);
     }
 
-    /// Whether the first segment is being made, and nothing is durable.
+    /// Whether the first segment is being created and nothing is durable yet.
     pub fn is_unborn(&self) -> bool {
         !self.files.is_empty() && self.files.values().all(|file| file.durable.end() == 0)
     }
@@ -225,36 +228,36 @@ impl Segments {
         }
     }
 
-    /// Whether a segment was deleted since the last start.
+    /// Whether a segment was deleted since the last startup.
     pub fn is_deleted(&self, segment: SegmentId) -> bool {
         self.deleted.contains_key(&segment)
     }
 
-    /// The same as [`read`](Self::read), whatever the disk makes of it now.
+    /// Like [`read`](Self::read), but ignores injected corruption.
     pub fn read_as_written(&self, segment: SegmentId, offset: u64, len: usize) -> Bytes {
         self.range(segment, offset, len as u64)
     }
 
-    /// Deletes a file for good.
+    /// Deletes a file so that a crash cannot bring it back.
     pub fn delete_durably(&mut self, segment: SegmentId) {
         self.delete(segment);
         self.deleted.remove(&segment);
     }
 
-    /// The process ends and the machine goes on: everything that was written is there, and not durable before
-    /// somebody syncs it. Returns how many writes that are.
+    /// Stops the process while the machine keeps running. Pending writes remain readable but are
+    /// not durable until synced. Returns their count.
     pub fn stop(&mut self) -> u64 {
         self.lose_next = None;
         self.answered = 0;
         for write in &mut self.pending {
-            // The next process numbers its own from 1 on, and waits for none of these.
+            // The next process numbers its writes from 1 and does not wait for these.
             write.seq = 0;
         }
         self.forgive();
         self.pending.len() as u64
     }
 
-    /// Everything is durable, files and their names too. Nothing is lost in this.
+    /// Makes all file contents and directory entries durable. Never injects a lost write.
     pub fn sync_all(&mut self) {
         let lose_next = self.lose_next.take();
         self.synced(u64::MAX);
@@ -264,14 +267,14 @@ impl Segments {
         self.files.values_mut().for_each(|file| file.exists = true);
     }
 
-    /// Bytes of a file that a crash leaves for sure.
+    /// Reads the bytes of a file that are sure to survive a crash.
     pub fn read_durable(&self, segment: SegmentId, offset: u64, len: usize) -> Bytes {
         let file = self.files.get(&segment).filter(|file| file.exists);
         file.map_or_else(Bytes::new, |file| file.durable.get(offset, len as u64))
     }
 
-    /// Any part of the unsynced writes may survive: some whole, the rest not at all or by sectors.
-    /// `keep_later`: the first one not, and all others.
+    /// Simulates a crash. Each unsynced write survives whole, survives in some sectors, or is lost.
+    /// With `keep_later`, the first write is lost and all others survive.
     pub fn crash(&mut self, rng: &mut Rng, survive_ppm: u64, keep_later: bool) -> (u64, u64) {
         self.tear_patch(rng);
         let mut lost = 0;

@@ -1,5 +1,5 @@
-//! A client of a node, together with the node's [`Session`] for it. Errors say what a real client would stop
-//! at.
+//! Models a MySQL client of a node, paired with the node's [`Session`] for it. Errors describe what
+//! would make a real client fail.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use super::{
 use crate::rng::Rng;
 use crate::schedule::CLUSTER;
 
-/// Name and password of the account for replicas.
+/// User name and password of the replication account.
 pub const REPLICA: (&str, &str) = ("repl", "of replicas");
-/// The same for operators.
+/// User name and password of the operator account.
 pub const OPERATOR: (&str, &str) = ("admin", "of operators");
 
-/// What the clocks of sessions show.
+/// The fixed wall-clock time that sessions see.
 pub const UNIX_TIME: u64 = 1_700_000_000;
 
 const IDENTITY: Identity = Identity {
@@ -45,26 +45,26 @@ pub struct Client {
     packets: Packets,
     capabilities: u32,
     semi_sync: bool,
-    /// What the session wants of its node.
+    /// Pending requests from the session to its node.
     pub wanted: VecDeque<Output>,
     rng: Rng,
 }
 
-/// An answer of the node.
+/// A reply from the node.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// OK.
+    /// An OK packet.
     Done,
-    /// A result; NULL is an empty text.
+    /// A result set. NULL is returned as an empty string.
     Rows(Vec<Vec<String>>),
-    /// An error, by its number.
+    /// An error packet, with its error code.
     Refused(u16),
-    /// An event of a dump, and whether it asks for an acknowledgement.
+    /// A binlog event, and whether it requests a semi-sync acknowledgement.
     Event(Bytes, bool),
 }
 
 impl Client {
-    /// Connects to a node that has this version and checksum algorithm.
+    /// Connects to a node that reports this server version and checksum algorithm.
     pub fn new(
         (version, binlog_checksum): (String, String),
         stored: Arc<StoredAccounts>,
@@ -102,7 +102,7 @@ impl Client {
         }
     }
 
-    /// Whether the node lets this user in.
+    /// Authenticates as this user. Returns whether the node accepted the login.
     pub fn log_in(&mut self, (user, password): (&str, &str)) -> Result<bool, String> {
         let greeting = self.poll();
         self.receive(&greeting);
@@ -155,7 +155,7 @@ impl Client {
         self.command([&[COM_QUERY], attributes, text.as_bytes()].concat());
     }
 
-    /// Reads the answer to a command.
+    /// Reads the reply to a command.
     pub fn reply(&mut self) -> Result<Reply, String> {
         let columns = match self.payload()?[..] {
             [0, _, _, _, _, _, _, ..] => return Ok(Reply::Done),
@@ -168,7 +168,7 @@ impl Client {
         for _ in 0..columns {
             let column = self.payload()?;
             let mut reader = Reader::new(&column);
-            // Six names, and the rest with its length.
+            // Six names, then the length-prefixed fixed fields.
             (0..7)
                 .try_for_each(|_| reader.lenenc_bytes().map(drop))
                 .ok_or("a malformed column")?;
@@ -187,8 +187,8 @@ impl Client {
         }
     }
 
-    /// Says what a replica says up to its dump, in the words of an old or a new version. Returns what the
-    /// session asks its node for.
+    /// Sends a replica's setup statements and its dump command, using either the old or the new
+    /// variable names. Returns the dump request that the session passes to its node.
     pub fn dump(&mut self, request: &DumpRequest, semi_sync: bool) -> Result<DumpRequest, String> {
         let (source, replica) = *self.rng.pick(&[("source", "replica"), ("master", "slave")]);
         let (checksum, ns) = (
@@ -229,7 +229,7 @@ impl Client {
         }
     }
 
-    /// What the node's socket gets for these events.
+    /// Returns the bytes that the node writes to its socket for these events.
     pub fn frame(&mut self, mut events: &[u8]) -> Vec<u8> {
         let mut room = vec![
             0;
@@ -251,18 +251,18 @@ impl Client {
         }
     }
 
-    /// Tells the session something. Returns what the node's socket gets.
+    /// Feeds an input to the session. Returns the bytes that the node writes to its socket.
     pub fn tell(&mut self, input: Input<'_>) -> Vec<u8> {
         self.session.step(input);
         self.poll()
     }
 
-    /// Bytes of the node arrive.
+    /// Receives bytes from the node.
     pub fn receive(&mut self, bytes: &[u8]) {
         self.packets.receive(bytes);
     }
 
-    /// What has arrived next of a dump.
+    /// Returns the next packet of the dump, if it has arrived.
     pub fn event(&mut self) -> Result<Option<Reply>, String> {
         let Some(payload) = self.packets.read()? else {
             return Ok(None);
@@ -277,7 +277,7 @@ impl Client {
         }))
     }
 
-    /// Answers an event that asks for it.
+    /// Sends a semi-sync acknowledgement for an event that requested one.
     pub fn acknowledge(&mut self, at: &Coordinate) -> Result<(), String> {
         if self.packets.has_unpacked() {
             return Err("a compressed packet goes on behind an event that asks".to_owned());
@@ -370,7 +370,7 @@ impl Client {
     }
 }
 
-/// The answer to a greeting, with these capabilities besides those that every client has.
+/// Builds the handshake response, adding `more` to the basic client capabilities.
 pub fn response(
     greeting: &[u8],
     (user, password): (&str, &str),
@@ -403,7 +403,7 @@ pub fn response(
     )
 }
 
-/// The command that asks for a dump.
+/// Builds the dump command.
 pub fn dump_command(request: &DumpRequest) -> Vec<u8> {
     let flags = u16::from(request.heartbeat_v2) << 1 | u16::from(request.non_block);
     let head = [&flags.to_le_bytes()[..], &request.server_id.to_le_bytes()].concat();

@@ -1,4 +1,5 @@
-//! Payloads in packets, which may be compressed. One that comes with a wrong number ends the connection.
+//! Reads and writes MySQL packets, optionally compressed. A wrong sequence number ends the
+//! connection.
 
 use bytes::{Bytes, BytesMut};
 use kingbus_core::protocol::compression::{Method, pack, unpack};
@@ -7,9 +8,10 @@ use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header, wr
 /// One end of a connection.
 #[derive(Debug)]
 pub struct Packets {
-    /// How both ends compress.
+    /// The negotiated compression method.
     pub method: Option<Method>,
-    /// Number of the next packet in either direction. Where they are compressed, only the outer ones count.
+    /// The next sequence number in either direction. With compression, only the outer packets are
+    /// counted.
     pub seq: u8,
     packed: BytesMut,
     plain: BytesMut,
@@ -30,7 +32,7 @@ impl Default for Packets {
 }
 
 impl Packets {
-    /// The bytes that carry these payloads.
+    /// Encodes payloads as packets.
     pub fn write(&mut self, payloads: &[Vec<u8>]) -> Vec<u8> {
         let (mut seq, mut plain, mut packed) = (self.seq, Vec::new(), Vec::new());
         for payload in payloads {
@@ -44,7 +46,7 @@ impl Packets {
         packed
     }
 
-    /// Bytes arrive.
+    /// Buffers received bytes.
     pub fn receive(&mut self, bytes: &[u8]) {
         match self.method {
             Some(_) => self.packed.extend_from_slice(bytes),
@@ -52,12 +54,12 @@ impl Packets {
         }
     }
 
-    /// Whether something was unpacked and not read.
+    /// Whether decompressed bytes are still unread.
     pub fn has_unpacked(&self) -> bool {
         self.method.is_some() && !self.plain.is_empty()
     }
 
-    /// The next payload, if all of it is there.
+    /// Returns the next payload if it is complete.
     pub fn read(&mut self) -> Result<Option<Bytes>, String> {
         loop {
             if let Some(payload) = self.inbound.feed(&mut self.plain) {

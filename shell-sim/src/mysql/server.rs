@@ -1,4 +1,5 @@
-//! What a source answers on one connection, from its greeting to the acknowledgements of a dump.
+//! Models the source's side of one connection, from the handshake to the semi-sync acknowledgements
+//! of a dump.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +13,9 @@ use kingbus_core::protocol::compression::Method;
 use super::{COM_BINLOG_DUMP_GTID, COM_QUERY, COM_REGISTER_REPLICA, SEMI_SYNC, TLS, ZLIB, ZSTD};
 use crate::source::Source;
 
-/// The account.
+/// The replication user on the source.
 pub const USER: &str = "kingbus";
-/// Its password.
+/// The replication user's password.
 pub const PASSWORD: &str = "of the source";
 
 const NONCE: Nonce = *b"NR3HP:qIYa_9=db?Sd{`";
@@ -23,27 +24,27 @@ const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 const EOF: &[u8] = &[0xfe, 0, 0, 2, 0];
 const COLUMN: &[u8] = b"\x03def\0\0\0\x01a\0\x0c\x3f\0\x15\0\0\0\x08\0\0\0\0\0";
 
-/// What servers differ in.
+/// The server settings that vary between runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Setup {
-    /// It has a certificate, and has not seen the password since its start.
+    /// The server has a certificate and has not cached the password since it started.
     pub tls: bool,
-    /// The account has `mysql_native_password`.
+    /// The account uses `mysql_native_password`.
     pub native: bool,
-    /// Its plugin for semi-sync is the one that says `master` and `slave`.
+    /// The server uses the old semi-sync plugin, with `master` and `slave` in its variable names.
     pub old_plugin: bool,
 }
 
-/// A connection.
+/// The server side of one connection.
 #[derive(Debug, Default)]
 pub struct Server {
     setup: Setup,
     phase: Phase,
     encrypted: bool,
     compression: Option<Method>,
-    /// User variables, with their `@`.
+    /// User variables, keyed by name including the `@`.
     variables: BTreeMap<String, String>,
-    /// The server id that the client has registered.
+    /// The server ID that the client registered.
     registered: Option<u32>,
 }
 
@@ -57,19 +58,19 @@ enum Phase {
     Dumps,
 }
 
-/// What a payload of the client leads to.
+/// The result of handling a client payload.
 #[derive(Debug)]
 pub enum Answer {
-    /// These go back.
+    /// Payloads to send to the client.
     Say(Vec<Vec<u8>>),
-    /// It wants all transactions but these.
+    /// The client requests all transactions that are not in this set.
     Dump(GtidSet),
-    /// It has all transactions before this one.
+    /// The client acknowledges all transactions before this one.
     Acknowledged(usize),
 }
 
 impl Server {
-    /// With its greeting.
+    /// Returns a new connection and its handshake packet.
     pub fn new(setup: Setup, source: &Source) -> (Server, Vec<u8>) {
         let capabilities = (0xdfff_f7ff | if setup.tls { TLS } else { 0 }).to_le_bytes();
         let version = source.describes_itself().0;
@@ -105,23 +106,24 @@ impl Server {
         )
     }
 
-    /// Whether the login is over.
+    /// Whether authentication is complete.
     pub fn is_logged_in(&self) -> bool {
         matches!(self.phase, Phase::Commands | Phase::Dumps)
     }
 
-    /// How both sides compress from now on.
+    /// Returns the compression method now in effect.
     pub fn compression(&self) -> Option<Method> {
         self.compression.filter(|_| self.is_logged_in())
     }
 
-    /// Silence after which the client wants a heartbeat; 0: never.
+    /// Returns the heartbeat period that the client requested, or 0 for no heartbeats.
     pub fn heartbeat_ms(&self) -> u64 {
         let ns = self.variables.get("@source_heartbeat_period");
         ns.and_then(|ns| ns.parse().ok()).unwrap_or(0) / 1_000_000
     }
 
-    /// The payload with an event of the dump, which `asks` for an acknowledgement if the client gives any.
+    /// Builds the payload for a dump event. If the client uses semi-sync, `asks` requests an
+    /// acknowledgement.
     pub fn event(&self, event: &[u8], asks: bool) -> Vec<u8> {
         let name = if self.setup.old_plugin {
             "@rpl_semi_sync_slave"
@@ -134,7 +136,7 @@ impl Server {
         }
     }
 
-    /// Takes a payload. Error: no replica says that.
+    /// Handles a client payload. Fails on anything that a real replica would not send.
     pub fn hear(&mut self, payload: &[u8], source: &Source) -> Result<Answer, String> {
         let answer = match self.phase {
             Phase::Greeted | Phase::Switched | Phase::WantsPassword => {
@@ -208,7 +210,7 @@ impl Server {
                 self.variables
                     .get("@source_binlog_checksum")
                     .and(self.variables.get("@replica_uuid"))?;
-                // Flags, server id, no file, and its first position.
+                // Flags, server ID, an empty file name, and the start position.
                 let head = (reader.u16()?, reader.u32()?, reader.u32()?, reader.u64()?);
                 let len = reader.u32()?;
                 let executed = GtidSet::decode(reader.bytes(len as usize)?).ok()?;
@@ -286,7 +288,7 @@ impl Server {
     }
 }
 
-/// The payload of an error.
+/// Builds an error payload.
 pub fn error(code: u16, text: &str) -> Vec<u8> {
     [&[0xff], &code.to_le_bytes()[..], b"#HY000", text.as_bytes()].concat()
 }
@@ -307,8 +309,8 @@ fn result(rows: &[Vec<String>]) -> Vec<Vec<u8>> {
     payloads
 }
 
-/// The transactions up to the place that an acknowledgement names. None: the place is inside of one, or is
-/// not in the binlog.
+/// Returns the number of transactions that an acknowledgement covers, or `None` if its position is
+/// inside a transaction or outside the binlog.
 pub fn acknowledged(payload: &[u8], source: &Source) -> Option<usize> {
     let mut reader = Reader::new(payload.strip_prefix(&[SEMI_SYNC])?);
     let position = reader.u64()?;

@@ -1,5 +1,5 @@
-//! A program that reads changes of rows, and keeps the number of each transaction that it has whole, gets the
-//! rows of the store: all of them, once, in order (docs/internals/changes.md).
+//! Checks that a row change consumer that saves the SCN of each complete transaction receives every
+//! stored row exactly once, in order (docs/internals/changes.md).
 
 use std::io::BufRead;
 
@@ -10,14 +10,14 @@ use serde::Deserialize;
 use super::one_history::Stored;
 use super::{OneHistory, Violation};
 
-/// What it has.
+/// The progress of a consumer.
 #[derive(Debug, Default)]
 pub struct Consumed {
-    /// Its last transaction.
+    /// The SCN of its last complete transaction.
     pub scn: Scn,
-    /// Rows of the next one.
+    /// The number of rows received of the next transaction.
     rows: usize,
-    /// The beginning of a line.
+    /// An incomplete line.
     rest: Vec<u8>,
 }
 
@@ -32,7 +32,7 @@ struct Line<'a> {
 }
 
 impl Consumed {
-    /// A new process, which has nothing but this number.
+    /// Creates a restarted consumer that resumes after `scn`.
     pub fn behind(scn: Scn) -> Consumed {
         Consumed {
             scn,
@@ -40,7 +40,7 @@ impl Consumed {
         }
     }
 
-    /// More of its lines arrive.
+    /// Checks the next bytes of the consumer's stream.
     pub fn feed(&mut self, mut bytes: &[u8], history: &OneHistory) -> Result<(), Violation> {
         while bytes
             .read_until(b'\n', &mut self.rest)
@@ -86,7 +86,7 @@ impl Consumed {
         Ok(())
     }
 
-    /// A node has looked for its last transaction.
+    /// Checks a node's lookup of the consumer's last transaction.
     pub fn found(&self, found: &FoundTransaction, history: &OneHistory) -> Result<(), Violation> {
         let due = stored(history, self.scn.number()).map_err(wrong)?;
         let is = (found.scn.number(), found.gtid, found.bytes);
@@ -99,7 +99,7 @@ impl Consumed {
         )))
     }
 
-    /// Its last transaction, if that is in the store.
+    /// Returns the consumer's last transaction, if it is in the store.
     pub fn last<'a>(&self, history: &'a OneHistory) -> Option<&'a Stored> {
         stored(history, self.scn.number()).ok()
     }

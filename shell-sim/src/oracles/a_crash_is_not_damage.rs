@@ -1,17 +1,17 @@
-//! Promise 8, the other way round: a node trusts a disk on which a crash has only left out or torn what
-//! was not durable. It would else be lost with the first power cut.
+//! Promise 8, conversely: checks that a node accepts a disk on which a crash only lost or tore
+//! unsynced writes. Otherwise the first power failure would take the node out.
 
 use kingbus_core::api::status::Status;
 
 use super::{Violation, number};
 
-/// A node refuses a sound disk.
+/// Reports that a node rejected an intact disk.
 pub fn a_crash_is_not_damage<T>(node: usize, damage: &str) -> Result<T, Violation> {
     let text = format!("node {} refuses its disk: {damage}", number(node));
     Err(Violation::new("a_crash_is_not_damage", text))
 }
 
-/// A node says how it is, and its disk is sound.
+/// Checks that a node with an intact disk does not report it as corrupt.
 pub fn a_sound_disk_is_trusted(status: &Status) -> Result<(), Violation> {
     match status.disk.state.as_str() {
         "damaged" => a_crash_is_not_damage(

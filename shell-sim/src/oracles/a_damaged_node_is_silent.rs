@@ -1,8 +1,8 @@
-//! Promise 8: a node that cannot trust its disk takes no part in anything.
+//! Promise 8: checks that a node with a corrupt disk does not participate in the cluster.
 
 use super::{Violation, number};
 
-/// A node with a damaged disk does something.
+/// Fails if a node acts although its disk is corrupt.
 pub fn a_damaged_node_is_silent(node: usize, damaged: bool, does: &str) -> Result<(), Violation> {
     if !damaged {
         return Ok(());

@@ -1,10 +1,10 @@
-//! Promise 8: a node that cannot trust its disk says so, and does not serve.
+//! Promise 8: checks that a node with a corrupt disk reports it and does not serve.
 
 use kingbus_core::api::status::Status;
 
 use super::Violation;
 
-/// A node with a damaged disk says how it is.
+/// Checks the status of a node with a corrupt disk.
 pub fn a_damaged_node_says_so(status: &Status) -> Result<(), Violation> {
     if status.disk.state == "damaged" && !status.serving {
         return Ok(());

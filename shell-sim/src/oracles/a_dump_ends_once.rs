@@ -1,8 +1,9 @@
-//! Promise 4: nothing is sent behind the error or the end of a dump, so nothing is served across a hole.
+//! Promise 4: checks that nothing is sent after a dump has failed or ended, so no client reads
+//! across a gap.
 
 use super::{Violation, number};
 
-/// A node sends to a client, whose dump it `has_ended` or not.
+/// Fails if a node sends to a client whose dump it has ended.
 pub fn a_dump_ends_once(node: usize, has_ended: bool) -> Result<(), Violation> {
     match has_ended {
         true => {

@@ -1,10 +1,11 @@
-//! A leader that was asked to hand over says that it has only when another one leads
-//! (docs/internals/raft.md, "Handing over"): who stops a node then stops no leader.
+//! Checks that a leadership transfer reports success only once another node is leader
+//! (docs/internals/raft.md, "Handing over"), so that stopping the node afterwards does not stop a
+//! leader.
 
 use super::election_safety::ElectionSafety;
 use super::{Violation, number};
 
-/// A node says that it has handed over.
+/// Checks a node's report that it has transferred leadership.
 pub fn hands_over_to_another(node: usize, elections: &ElectionSafety) -> Result<(), Violation> {
     if elections.leader() != Some(node) {
         return Ok(());

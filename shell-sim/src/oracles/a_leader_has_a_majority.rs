@@ -1,10 +1,10 @@
-//! A leader was voted for by a majority (Raft, section 5.2); while voters change, by one of the old and
-//! by one of the new ones (section 6).
+//! Checks that a leader was elected by a quorum (Raft, section 5.2), and in a joint configuration
+//! by quorums of both the old and the new voters (section 6).
 
 use super::configurations::{Configurations, id, text};
 use super::{OneVoteATerm, Violation};
 
-/// A node speaks as the leader of a term for the first time.
+/// Checks a node's first message as leader of a term.
 pub(super) fn a_leader_has_a_majority(
     node: usize,
     term: u64,

@@ -1,10 +1,10 @@
-//! A leader is a voter of the configuration that it goes by, or was one of the old voters of a change
-//! that is under way (Raft, section 6): a learner counts for nothing.
+//! Checks that a leader is a voter in its own configuration, or an outgoing voter in a joint one
+//! (Raft, section 6). A learner never leads.
 
 use super::Violation;
 use super::configurations::{Configurations, id, text};
 
-/// A node speaks as the leader of a term for the first time.
+/// Checks a node's first message as leader of a term.
 pub(super) fn a_leader_is_a_voter(
     node: usize,
     term: u64,

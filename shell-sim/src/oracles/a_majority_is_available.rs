@@ -1,24 +1,24 @@
-//! While faults last: a majority that is well and connected gets a leader, and each of its nodes that has the
-//! log serves replicas (docs/internals/raft.md).
+//! Checks availability during faults: a healthy, connected quorum elects a leader, and each of its
+//! nodes that has the log serves replicas (docs/internals/raft.md).
 
 use super::{Violation, number};
 
-/// Several elections with split votes, by clocks that may be slow.
+/// Allows for several elections with split votes, on clocks that may run slow.
 const OUTAGE_US_MAX: u64 = 9_000_000;
 
-/// A time in which the same majority was well.
+/// A period during which the same quorum was healthy.
 #[derive(Debug, Default)]
 pub struct Calm {
-    /// Its nodes, each with its life.
+    /// The healthy nodes, each with its incarnation.
     nodes: Vec<(usize, u64)>,
-    /// When one of them led last, or it began.
+    /// When one of them was last leader, or when the period started.
     led_us: u64,
-    /// When each of them served last, or had a reason not to.
+    /// When each of them last served or had a valid reason not to.
     served_us: Vec<u64>,
 }
 
 impl Calm {
-    /// These nodes are well now; none, if they are no majority.
+    /// Checks the nodes that are healthy now. `nodes` is empty if they are not a quorum.
     pub fn watch(
         &mut self,
         now_us: u64,

@@ -1,13 +1,13 @@
-//! A node serves only while it is current (docs/internals/readers.md, "When a node serves"): a
-//! replica never leaves a source that is connected and stale.
+//! Checks that a node serves only while it is up to date (docs/internals/readers.md, "When a node
+//! serves"), because a replica never disconnects from a stale source on its own.
 
 use super::Violation;
 
-/// A leader that hears nothing steps down within 1 s, and a node without a leader serves 2 s more,
-/// both by a clock that may be slow by a tenth.
+/// An isolated leader steps down within 1 s and a leaderless node serves for another 2 s, both on a
+/// clock that may run 10% slow.
 const SILENCE_US_MAX: u64 = 3_600_000;
 
-/// A node serves, and has heard nothing of the others since `heard_us`.
+/// Checks a serving node whose last message from a peer arrived at `heard_us`.
 pub fn serves_while_current(node: usize, now_us: u64, heard_us: u64) -> Result<(), Violation> {
     let silence_us = now_us.saturating_sub(heard_us);
     if silence_us <= SILENCE_US_MAX {

@@ -1,4 +1,4 @@
-//! Promise 6, for the operator: a node that does not follow its source says why.
+//! Promise 6, from the operator's side: checks that a node that refuses its source reports why.
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::api::status::Status;
@@ -6,34 +6,34 @@ use kingbus_core::binlog::gtid::GtidSet;
 
 use super::{Violation, number};
 
-/// How a node begins to say that it cannot follow a source.
+/// The error prefix for a source that is missing stored GTIDs.
 pub const LACKS: &str = "the source lacks transactions that the store has";
-/// The other reason, which comes first.
+/// The error prefix for a source that has purged required GTIDs. Takes precedence.
 pub const PURGED: &str = "the source purged transactions that the store needs";
 
-/// What it says of a source that it does not follow before an operator names one.
+/// Part of the error for a source that stays refused until an operator configures one.
 pub const IS_ITS_OWN: &str = "They are its own";
 
-/// A source that is not refused may have to wait.
+/// The error for a source that is accepted but has to wait.
 const NOT_NOW: &str = "nothing new is taken now";
 
-/// What a source said of itself to a node that has something already.
+/// The GTID state that a source reported to a node that already has data.
 #[derive(Debug)]
 pub struct Told {
     purged: GtidSet,
-    /// Some of `purged` the node had not said that it has. It may have them when it judges: the last chunks
-    /// of a connection before count first.
+    /// The node had not reported having all of `purged`. It may have them by the time it validates
+    /// the source, because the last chunks of the previous connection are applied first.
     needed: bool,
-    /// Some that the node had the source does not have.
+    /// The source is missing some GTIDs that the node had.
     lacking: bool,
-    /// The cluster spoke the first version when the node was told: what is in `gtid_purged` counts as purged
-    /// then.
+    /// The cluster version was 1 at the time. In that version everything in `gtid_purged` is
+    /// treated as purged.
     first: bool,
 }
 
 impl Told {
-    /// To a node that said last that it has these and `speaks` this version, by a source that had `purged` in
-    /// its files once.
+    /// Compares a source's `facts` with a node's last reported executed set and cluster version.
+    /// `purged` contains the purged GTIDs that were once in the source's binlog files.
     pub fn new((executed, speaks): (&GtidSet, u8), facts: &SourceFacts, purged: GtidSet) -> Told {
         let mut lacking = executed.minus(&facts.executed);
         lacking.subtract(&facts.owned);
@@ -45,21 +45,21 @@ impl Told {
         }
     }
 
-    /// What a node must say, if it refuses the source: one of these. `stored` has all that any node has by
-    /// now.
+    /// Returns the errors of which a node must report one if it refuses the source. `stored`
+    /// contains everything that any node has by now.
     fn due(&self, stored: &GtidSet) -> &'static [&'static str] {
         let needed = !self.purged.minus(stored).is_empty();
         match (needed, self.needed, self.lacking) {
-            // What it lacked when it was called may be more by now.
+            // The source may be missing more GTIDs now than when the node connected.
             (true, _, _) => &[PURGED, LACKS],
             (false, false, true) => &[LACKS],
-            // It depends on what came in between.
+            // The result depends on what was applied in between.
             (false, true, _) | (false, false, false) => &[],
         }
     }
 }
 
-/// A node says how it is.
+/// Checks the source error in a node's status.
 pub fn a_refused_source_is_reported(
     status: &Status,
     told: &Told,
@@ -80,7 +80,7 @@ pub fn a_refused_source_is_reported(
     Err(Violation::new("a_refused_source_is_reported", text))
 }
 
-/// A node connects to its source, which it has `refused` for good before, or not.
+/// Fails if a node connects to a source that it has permanently refused.
 pub fn a_refusal_stays(node: usize, refused: bool) -> Result<(), Violation> {
     if !refused {
         return Ok(());

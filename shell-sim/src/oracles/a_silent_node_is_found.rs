@@ -1,14 +1,16 @@
-//! What operators are told (docs/internals/health.md): each node says which members say nothing.
+//! Checks that each node raises an alert for every unreachable member (docs/internals/health.md).
 
 use kingbus_core::api::finding::Kind;
 use kingbus_core::api::status::Status;
 
 use super::Violation;
 
-/// A member is missed after 4 s, which are looked for once a second, by a clock that may be slow by a tenth.
+/// A member is considered unreachable after 4 s. This is checked once a second, on a clock that may
+/// run 10% slow.
 const MISSED_US_MAX: u64 = 6_600_000;
 
-/// A node says how the cluster is. Since the given times it could know that these members say nothing.
+/// Checks a node's alerts. `silent` lists the unreachable members, each with the time from which
+/// the node could have noticed.
 pub fn a_silent_node_is_found(
     status: &Status,
     now_us: u64,

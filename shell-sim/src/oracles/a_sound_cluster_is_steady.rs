@@ -1,23 +1,25 @@
-//! Where nothing goes wrong, no time-out strikes: the leader stays, connections stay, no node has a finding,
-//! and no transaction waits for a heartbeat to carry it on (docs/internals/raft.md). One slow disk of three
-//! or more changes nothing of that, but for the replicas of its own node.
+//! Checks that no timeout fires in a run without faults: the leader and all connections are stable,
+//! no node raises an alert, and no transaction waits for a heartbeat to make progress
+//! (docs/internals/raft.md). With three or more nodes, one slow disk affects only that node's
+//! replicas.
 
 use std::collections::BTreeMap;
 
 use super::{Violation, number};
 use crate::trace::Note;
 
-/// By then the cluster is founded, and has its source and its replicas.
+/// By this time the cluster is bootstrapped and its source and replicas are connected.
 const BEGUN_US: u64 = 8_000_000;
 
-/// From a commit to a replica or to the acknowledgement, where each way and each sync takes under 3 ms.
+/// The maximum latency from a commit to a replica or to the acknowledgement, given that each hop
+/// and each sync takes under 3 ms.
 const WAY_US_MAX: u64 = 50_000;
 
-/// A run in which nothing goes wrong.
+/// Checks a run without faults.
 #[derive(Debug, Default)]
 pub struct Steady {
     is_due: bool,
-    /// When the source committed its transactions.
+    /// When the source committed each transaction.
     committed_us: BTreeMap<u64, u64>,
     /// The node whose disk is slow.
     pub slow: Option<usize>,
@@ -25,7 +27,7 @@ pub struct Steady {
 }
 
 impl Steady {
-    /// It judges only where that `is_due`.
+    /// Creates the oracle. It is enabled only if `is_due` is true.
     pub fn new(is_due: bool) -> Steady {
         Steady {
             is_due,
@@ -33,7 +35,7 @@ impl Steady {
         }
     }
 
-    /// Something happens.
+    /// Records a trace event.
     pub fn note(&mut self, now_us: u64, note: &Note) {
         if !self.is_due || now_us < BEGUN_US {
             return;
@@ -55,7 +57,7 @@ impl Steady {
         }
     }
 
-    /// A replica gets a transaction from this node.
+    /// Records that a replica received a transaction from this node.
     pub fn served(&mut self, now_us: u64, node: usize, transaction: u64) {
         if self.slow != Some(node) && self.is_late(now_us, transaction) {
             let (ms, node) = (now_us / 1_000, number(node));
@@ -69,7 +71,7 @@ impl Steady {
         committed_us.is_some_and(|us| us + WAY_US_MAX < now_us)
     }
 
-    /// A node has these findings.
+    /// Fails if a node has an alert or a violation was recorded earlier.
     pub fn watch(&mut self, now_us: u64, findings: &[String]) -> Result<(), Violation> {
         let found = findings
             .first()

@@ -1,18 +1,19 @@
-//! A leader whose disk does not answer hands over (docs/internals/raft.md, "Handing over"): it applies
-//! nothing, and the cluster would soon wait for it.
+//! Checks that a leader with a hung disk transfers leadership (docs/internals/raft.md, "Handing
+//! over"). Such a leader applies nothing and would soon stall the cluster.
 
 use kingbus_core::node::config::DISK_STUCK_MS;
 
 use super::Violation;
 
-/// A node notices a stuck disk in this time, by a clock that may be slow by a tenth.
+/// The time a node takes to detect a hung disk, on a clock that may run 10% slow.
 const NOTICED_US: u64 = DISK_STUCK_MS * 1_100;
 
-/// Then come tries of a second each, of which the network may lose some, and an election.
+/// Adds time for one-second transfer attempts, some of which the network may lose, and for an
+/// election.
 const HAND_OVER_US_MAX: u64 = NOTICED_US + 4_000_000;
 
-/// What a leader had when it noticed that its disk is stuck. Over a slow link it takes its time to reach a
-/// follower, which cannot lead before.
+/// The entries that a leader had when it detected its hung disk. On a slow link they take time to
+/// reach a follower, which cannot become leader before then.
 #[derive(Debug, Default)]
 pub struct Backlog {
     last: u64,
@@ -20,8 +21,8 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// The leader's log ends with `last`, and the longest of another node with `furthest`. Returns from when
-    /// the leader's time counts in the place of `since_us`.
+    /// Returns the time from which the transfer deadline runs, in place of `since_us`. `last` is
+    /// the leader's last entry, and `furthest` is the last entry of the longest other log.
     pub fn excuses(&mut self, now_us: u64, since_us: u64, last: u64, furthest: u64) -> u64 {
         if now_us <= since_us + NOTICED_US {
             self.last = last;
@@ -33,8 +34,8 @@ impl Backlog {
     }
 }
 
-/// A node has led since `since_us` without an answer of its disk, and nothing kept the others from taking
-/// over.
+/// Checks a node that has been leader with a hung disk since `since_us`, although nothing prevented
+/// another node from taking over.
 pub fn hands_over_when_stuck(node: usize, now_us: u64, since_us: u64) -> Result<(), Violation> {
     let stuck_us = now_us.saturating_sub(since_us);
     if stuck_us <= HAND_OVER_US_MAX {

@@ -1,11 +1,11 @@
-//! Promise 1, where another server takes the source's place: it has all that was ever acknowledged, and the
-//! one before gets no more acknowledgements from then on.
+//! Promise 1, across a failover: checks that the new source has every transaction that was ever
+//! acknowledged, and the old source receives no further acknowledgements.
 
 use kingbus_core::binlog::gtid::GtidSet;
 
 use super::{Violation, number};
 
-/// A server is made writable that was not the source; it lacks these of the store's.
+/// Checks a server that is being promoted. `lacks` contains the stored GTIDs that it is missing.
 pub fn a_successor_has_everything(server: u64, lacks: &GtidSet) -> Result<(), Violation> {
     if lacks.is_empty() {
         return Ok(());
@@ -14,7 +14,7 @@ pub fn a_successor_has_everything(server: u64, lacks: &GtidSet) -> Result<(), Vi
     Err(Violation::new("a_successor_has_everything", text))
 }
 
-/// A node connects to a source that the store has left, as the log says.
+/// Fails if a node connects to a source that, according to the log, has been failed over.
 pub fn a_left_source_is_left(node: usize, left: bool) -> Result<(), Violation> {
     if !left {
         return Ok(());

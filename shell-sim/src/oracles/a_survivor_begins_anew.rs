@@ -1,12 +1,12 @@
-//! After a lost majority (docs/internals/members.md): the node that goes on counts all that was in its log,
-//! and is the only member of another cluster.
+//! Checks recovery from quorum loss (docs/internals/members.md): the surviving node applies its
+//! whole log and becomes the only member of a new cluster.
 
 use kingbus_core::log::Recovered;
 
 use super::Violation;
 use super::configurations::{id, text};
 
-/// A node's log before and after `kingbus recover`.
+/// Compares a node's log before and after `kingbus recover`.
 pub fn a_survivor_begins_anew(
     node: usize,
     before: &Recovered,

@@ -1,8 +1,9 @@
-//! A learner is promoted only when it has read back what it was given (docs/internals/repair.md).
+//! Checks that a learner is promoted only after it has read back and verified its log
+//! (docs/internals/repair.md).
 
 use super::Violation;
 
-/// The learner with this number has become a voter.
+/// Checks a learner that has become a voter.
 pub fn a_voter_has_checked_its_log(id: u64, has_checked: bool) -> Result<(), Violation> {
     match has_checked {
         true => Ok(()),

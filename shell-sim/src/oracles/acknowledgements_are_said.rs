@@ -1,12 +1,12 @@
-//! The status says up to where a semi-synchronous replica has everything, which is what its node was told
-//! last (docs/internals/sending.md, "Semi-synchronous replicas").
+//! Checks that the status shows the last position that each semi-sync replica acknowledged
+//! (docs/internals/sending.md, "Semi-synchronous replicas").
 
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Coordinate;
 
 use super::Violation;
 
-/// A node says who reads from it, and this client has told it so much.
+/// Checks a node's status against the position `told` that `client` acknowledged.
 pub fn acknowledgements_are_said(
     status: &Status,
     client: &str,

@@ -1,4 +1,4 @@
-//! All oracles together: each is told what it must know of what happens.
+//! Combines the stateful oracles and dispatches each event to those that need it.
 
 use bytes::Bytes;
 use kingbus_core::api::status::Status;
@@ -36,20 +36,20 @@ use crate::disk::Disk;
 use crate::schedule::CLUSTER;
 use crate::source::{Sources, Transaction};
 
-/// All that remember something, and what they go by.
+/// All stateful oracles and the state that they share.
 #[derive(Debug)]
 pub struct Oracles {
     /// The nodes' logs.
     pub logs: Logs,
-    /// Who belongs to the cluster.
+    /// The membership history.
     pub members: Configurations,
-    /// At most one leader a term.
+    /// At most one leader per term.
     pub elections: ElectionSafety,
-    /// At most one vote a term and node.
+    /// At most one vote per node and term.
     pub votes: OneVoteATerm,
     matching: LogMatching,
     committed: Committed,
-    /// The same entries everywhere.
+    /// All nodes apply the same entries.
     pub state: StateMachineSafety,
     terms: TermAndCommit,
     clock: OneClock,
@@ -57,16 +57,16 @@ pub struct Oracles {
     pub history: OneHistory,
     acknowledged: Acknowledged,
     executed: Executed,
-    /// What is gone.
+    /// The purge history.
     pub purges: Purges,
-    /// What operators have set.
+    /// The settings that operators have made.
     pub commands: Commands,
-    /// Bytes of all entries that were applied.
+    /// The total size of all applied entries.
     pub log_bytes: u64,
 }
 
 impl Oracles {
-    /// For so many nodes, of which these are members at the beginning.
+    /// Creates the oracles for `nodes` nodes, with `founders` as the initial members.
     pub fn new(nodes: usize, founders: Members) -> Oracles {
         Oracles {
             logs: Logs::new(nodes),
@@ -87,7 +87,7 @@ impl Oracles {
         }
     }
 
-    /// A node starts with what it recovered, and these batches went into its index.
+    /// Checks a node's recovered state and the index batches that recovery produced.
     pub fn recovered(
         &mut self,
         node: usize,
@@ -111,7 +111,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// A node lost its disk: it remembers nothing.
+    /// Records that a node's disk was wiped.
     pub fn wiped(&mut self, node: usize) {
         self.votes.wiped(node);
         self.logs.wiped(node);
@@ -125,12 +125,12 @@ impl Oracles {
         is_member && self.state.last().is_some_and(has) && self.acknowledged.is_applied()
     }
 
-    /// What is in the log of this node counts, without a majority.
+    /// Treats this node's whole log as committed, because it forces a new cluster without a quorum.
     pub fn goes_on_alone(&mut self, node: usize) {
         self.committed.last = self.last_written(node);
     }
 
-    /// The last entry that a node has written.
+    /// Returns the index of the last entry that a node has written.
     pub fn last_written(&self, node: usize) -> u64 {
         self.logs.of(node).written.terms.len() as u64
     }
@@ -142,7 +142,8 @@ impl Oracles {
             .any(|members| members.get(id(node)).is_some())
     }
 
-    /// A node writes these records at `offset` of a segment. Some: they are a snapshot, and replace its log.
+    /// Checks records that a node writes at `offset` of a segment. Returns the base if they are a
+    /// snapshot that replaces its log.
     pub fn wrote(
         &mut self,
         node: usize,
@@ -182,12 +183,13 @@ impl Oracles {
         }
     }
 
-    /// A node tells the leader of a term that it has everything up to an entry.
+    /// Checks a node's append response to the leader of `term`, which acknowledges entries up to
+    /// `index`.
     pub fn answers(&self, node: usize, index: Index, term: u64) -> Result<(), Violation> {
         answers_are_durable(node, index, term, &self.logs)
     }
 
-    /// A node speaks as the leader of a term. Whether it is the first time.
+    /// Checks a message that a node sends as leader of `term`. Returns whether it is the first.
     pub fn leads(&mut self, node: usize, term: u64) -> Result<bool, Violation> {
         if !self.elections.leads(node, term)? {
             return Ok(false);
@@ -200,13 +202,14 @@ impl Oracles {
         Ok(true)
     }
 
-    /// A node knows in this step what is committed; it may say so, or apply it, in a later one.
+    /// Records the commit index that a node learns in this step. The node may announce or apply it
+    /// in a later step.
     pub fn knows_committed(&mut self, node: usize, index: Index) {
         let known = (&self.logs, &self.members);
         self.committed.knows(node, index, known);
     }
 
-    /// A leader says what is committed.
+    /// Checks a commit index that a leader announces.
     pub fn leader_commits(
         &mut self,
         node: usize,
@@ -217,7 +220,7 @@ impl Oracles {
         self.committed.leader_commits(node, (index, term), known)
     }
 
-    /// A running node applies an entry.
+    /// Checks an entry that a running node applies.
     pub fn applied(
         &mut self,
         node: usize,
@@ -246,7 +249,7 @@ impl Oracles {
         }
     }
 
-    /// If it purges, the base must be what the log says.
+    /// Checks that the base of a purge command matches the log.
     fn command_applied(&mut self, node: usize, entry: Index, body: &[u8]) -> Result<(), Violation> {
         let Ok(Command::Purge { base, .. }) = Command::decode(body, Version::LAST) else {
             return Ok(());
@@ -255,7 +258,8 @@ impl Oracles {
         self.purges.applied(node, entry, &base, known)
     }
 
-    /// A node deletes the segments before one; they are still there.
+    /// Checks a node's request to delete the segments before `before`. Must be called before they
+    /// are deleted.
     pub fn forgets(&self, node: usize, before: SegmentId, disk: &Disk) -> Result<(), Violation> {
         if disk.lies {
             return Ok(());
@@ -266,7 +270,8 @@ impl Oracles {
         self.purges.segments_forgotten(node, before, named, &rows)
     }
 
-    /// A node refuses a replica that has so much. What the node does not have any more.
+    /// Checks a node's refusal of a replica that has `executed`. Returns the GTIDs that the node no
+    /// longer has.
     pub fn refuses(
         &self,
         node: usize,
@@ -279,7 +284,7 @@ impl Oracles {
         Ok(purged)
     }
 
-    /// A node refuses a replica that has so much, since the source has less.
+    /// Checks a node's refusal of a replica with errant GTIDs.
     pub fn refuses_what_is_ahead(
         &self,
         node: usize,
@@ -289,14 +294,15 @@ impl Oracles {
         honestly_ahead(node, executed, self.history.executed(), text)
     }
 
-    /// Whether some node has applied all that a source was told to be safe.
+    /// Whether every transaction acknowledged to a source has been applied on some node.
     pub fn has_applied_the_acknowledged(&self) -> bool {
         self.acknowledged.is_applied()
     }
 
-    /// A source takes these to be safe. `by_itself`: because it passes over what a request names; MySQL
-    /// takes a place behind all it has sent for an acknowledgement of it, when it passes over something
-    /// there. Whether it told itself of some that the store does not have.
+    /// Checks transactions that a source treats as acknowledged. `by_itself` means that the source
+    /// acknowledged them implicitly: when MySQL skips transactions that a dump request already
+    /// contains, it treats that as an acknowledgement of everything sent before them. Returns
+    /// whether this covered transactions that the store does not have.
     pub fn source_acknowledges(
         &mut self,
         transactions: &[Transaction],
@@ -315,12 +321,12 @@ impl Oracles {
         Ok(to_itself)
     }
 
-    /// A replica has a transaction.
+    /// Checks a transaction that a replica received.
     pub fn replica_got(&self, replica: usize, transaction: usize) -> Result<(), Violation> {
         only_what_is_committed_is_served(replica, transaction, &self.history)
     }
 
-    /// A node says how it is; `life` counts its starts.
+    /// Checks a node's status. `life` is the node's incarnation.
     pub fn status(&mut self, node: usize, life: u64, status: &Status) -> Result<(), Violation> {
         self.executed.status(status)?;
         self.terms.status(life, status)?;

@@ -1,5 +1,5 @@
-//! When everything is everywhere and all time-outs have passed, a node leaves its disk alone and holds
-//! nothing. Promise 7 needs that: what stays behind adds up.
+//! Promise 7: checks that a node does no disk I/O and its queues are empty once the cluster has
+//! converged and all timeouts have expired. Anything left over would accumulate.
 
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
@@ -9,7 +9,8 @@ use kingbus_core::node::port::DiskEffect;
 
 use super::{Violation, number};
 
-/// What a node keeps for as long as it has a log, members and clients. Other bounds are of work under way.
+/// The bounds that stay in use as long as a node has a log, members and clients. All other bounds
+/// cover work in progress.
 const KEPT: [&str; 8] = [
     "applied entries in memory",
     "terms",
@@ -21,7 +22,7 @@ const KEPT: [&str; 8] = [
     "bytes on their way to a replica",
 ];
 
-/// An idle node wants something of its disk. Only the scrub and limits of retention are reasons for that.
+/// Checks a disk request from an idle node. Only the scrub and retention limits justify one.
 pub fn uses_no_disk(node: usize, effect: &DiskEffect, has_limits: bool) -> Result<(), Violation> {
     let scrubs = matches!(effect, DiskEffect::Chore(given)
         if matches!(given.0, Chore::Check(..) | Chore::Note(_)));
@@ -35,7 +36,7 @@ pub fn uses_no_disk(node: usize, effect: &DiskEffect, has_limits: bool) -> Resul
     }
 }
 
-/// The least that an idle node's queues and buffers held.
+/// Checks the minimum usage of an idle node's queues and buffers.
 pub fn holds_nothing(node: usize, least: &[Bound]) -> Result<(), Violation> {
     match least
         .iter()
@@ -48,8 +49,9 @@ pub fn holds_nothing(node: usize, least: &[Bound]) -> Result<(), Violation> {
     }
 }
 
-/// An idle node says how it is, and has written that so much is `committed`. That tells its last entries from
-/// a torn tail. Replicas that have everything keep no binlog from being purged.
+/// Checks an idle node's status. The commit index in its log, `committed`, must cover its last
+/// entries, which distinguishes them from a torn tail. Replicas that are caught up must not block a
+/// purge.
 pub fn has_settled(status: &Status, committed: Option<Index>) -> Result<(), Violation> {
     if let Some(committed) = committed.filter(|committed| committed.0 < status.applied) {
         return wrong(format!(

@@ -1,14 +1,14 @@
-//! A follower answers for what is on its disk (Raft, section 5.3 and figure 2): what it has said it
-//! has, it must not lose.
+//! Checks that a follower acknowledges only entries that are durable on its disk (Raft, section 5.3
+//! and figure 2).
 
 use kingbus_core::base::types::Index;
 
 use super::logs::Logs;
 use super::{Violation, number};
 
-/// A node tells the leader of a term that its log matches up to an entry. A leader whose term is over by
-/// what is on this disk may be told of what a later leader has replaced meanwhile: that leader was elected
-/// without it, so nobody can count it as committed.
+/// Checks a node's acknowledgement of entries up to `index` to the leader of `term`. If the node's
+/// durable term is higher, the acknowledgement may cover entries that a later leader has since
+/// replaced. That leader was elected without them, so they cannot be considered committed.
 pub(super) fn answers_are_durable(
     node: usize,
     index: Index,

@@ -1,12 +1,13 @@
-//! The stored form of the state leaves nothing out (docs/internals/state.md). The model's index keeps values
-//! and not bytes, so no start would show that.
+//! Checks that serializing a checkpoint loses nothing (docs/internals/state.md). The simulated
+//! index stores values rather than bytes, so a restart would not reveal this.
 
 use kingbus_core::base::version::Version;
 use kingbus_core::log::state::index::Checkpoint;
 
 use super::Violation;
 
-/// A node puts this one into its index. The first version has no place for much of it.
+/// Round-trips a checkpoint that a node writes to its index. Version 1 is exempt, because it cannot
+/// represent many of the fields.
 pub fn checkpoints_read_back(put: &Checkpoint) -> Result<(), Violation> {
     match Checkpoint::decode(&put.encode()) {
         Ok(read) if read == *put || put.applied.speaks == Version::FIRST => Ok(()),

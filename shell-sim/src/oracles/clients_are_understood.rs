@@ -1,8 +1,9 @@
-//! Promise 3, in packets: a node understands what MySQL's clients say, and they understand its answers.
+//! Promise 3, at the protocol level: checks that a node and MySQL clients can parse each other's
+//! packets.
 
 use super::Violation;
 
-/// One of them does not.
+/// Reports a protocol error on either side.
 pub fn clients_are_understood(text: String) -> Violation {
     Violation::new("clients_are_understood", text)
 }

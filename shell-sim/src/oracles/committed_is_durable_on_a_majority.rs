@@ -1,5 +1,5 @@
-//! What is committed is durable on a majority (Raft, sections 5.3 and 5.4.2); while voters change, on
-//! one of the old and on one of the new ones (section 6).
+//! Checks that committed entries are durable on a quorum (Raft, sections 5.3 and 5.4.2), and in a
+//! joint configuration on quorums of both the old and the new voters (section 6).
 
 use kingbus_core::base::types::Index;
 
@@ -7,17 +7,18 @@ use super::Violation;
 use super::configurations::{Configurations, text};
 use super::logs::Logs;
 
-/// What is known to be committed.
+/// The highest index that is known to be committed.
 #[derive(Debug, Default)]
 pub struct Committed {
     pub(super) last: u64,
 }
 
 impl Committed {
-    /// A node knows that entry `index` is committed, before it carries out what that brings. By a majority
-    /// of the present members it is so for good, whatever members come into force until the node says it.
-    /// What is short of that may be committed by members that come into force in this very step, and is
-    /// judged when the node acts on it.
+    /// Records that a node considers entry `index` committed, before the node acts on it. If a
+    /// quorum of the current members has the entry, it is committed for good, even if the
+    /// membership changes before the node announces it. Otherwise it may be committed by a
+    /// configuration that takes effect in this same step, so it is checked when the node acts on
+    /// it.
     pub(super) fn knows(
         &mut self,
         node: usize,
@@ -36,7 +37,7 @@ impl Committed {
         }
     }
 
-    /// The leader of a term says that entry `index` is committed.
+    /// Checks that the leader of `term` may announce entry `index` as committed.
     pub(super) fn leader_commits(
         &mut self,
         node: usize,
@@ -46,13 +47,14 @@ impl Committed {
         if index.0 <= self.last {
             return Ok(());
         }
-        // An entry that it has not written yet is its own, and waits for the next segment.
+        // An entry that the leader has not written yet is from its own term and is waiting for the
+        // next segment.
         let term = logs.of(node).written.term_at(index.0).unwrap_or(term);
         let until = members.applied_by(node);
         self.commits(node, (index, term), until, (logs, members))
     }
 
-    /// A node is the first to apply an entry.
+    /// Checks an entry when the first node applies it.
     pub(super) fn first_applied(
         &mut self,
         node: usize,

@@ -1,9 +1,8 @@
-//! Who belongs to the cluster, as the applied entries say: what oracles go by that ask for a majority.
-//! While voters change it takes one of the old and one of the new ones, and a learner counts for
-//! nothing.
+//! Tracks cluster membership from applied entries, for the oracles that check quorums. A joint
+//! configuration requires quorums of both the old and the new voters. Learners do not count.
 //!
-//! A configuration is in force on a node from when the node has applied its entry. What happened inside
-//! of one step of a node may go by any that was in force during the step.
+//! A configuration takes effect on a node when the node applies its entry. Anything that happens
+//! within one step of a node may rely on any configuration that was in effect during that step.
 
 use std::collections::BTreeMap;
 
@@ -18,23 +17,23 @@ use super::{Violation, number};
 pub struct Configurations {
     founders: Members,
     nobody: Members,
-    /// By the entry that made them.
+    /// Keyed by the index of the entry that created them.
     changes: BTreeMap<u64, Members>,
     nodes: Vec<Seen>,
-    /// What an operator made founders, after a lost majority.
+    /// Founder disk IDs that an operator chose when recovering from quorum loss.
     new_founders: Vec<DiskId>,
 }
 
-/// What a node has applied.
+/// A node's applied index.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
-    /// When its step began.
+    /// The applied index at the start of the current step.
     before: u64,
     now: u64,
 }
 
 impl Configurations {
-    /// These are the members at the beginning, of so many nodes.
+    /// Creates the history for `nodes` nodes, with `founders` as the initial members.
     pub(super) fn new(nodes: usize, founders: Members) -> Configurations {
         Configurations {
             founders,
@@ -45,7 +44,7 @@ impl Configurations {
         }
     }
 
-    /// A node starts with this entry as its last applied one.
+    /// Records a node's applied index at startup.
     pub fn recovered(&mut self, node: usize, applied: Index) {
         self.nodes[node] = Seen {
             before: applied.0,
@@ -53,23 +52,23 @@ impl Configurations {
         };
     }
 
-    /// The log may get this founder.
+    /// Allows `founder` to become the log's new founder.
     pub fn may_found(&mut self, founder: DiskId) {
         self.new_founders.push(founder);
     }
 
-    /// All that there were.
+    /// Returns every configuration so far.
     pub(super) fn all(&self) -> impl Iterator<Item = &Members> {
         std::iter::once(&self.founders).chain(self.changes.values())
     }
 
-    /// A node is about to take an input.
+    /// Records that a node is about to process an input.
     pub fn step(&mut self, node: usize) {
         self.nodes[node].before = self.nodes[node].now;
     }
 
-    /// A node applies an entry; `body` if it is one that changes the members. The members if it is the
-    /// first node to do so.
+    /// Records that a node applies an entry. `body` is given for a membership change. Returns the
+    /// new members if this node is the first to apply it.
     pub fn applied(
         &mut self,
         node: usize,
@@ -94,7 +93,7 @@ impl Configurations {
         Ok(self.changes.get(&index.0))
     }
 
-    /// The members after an entry; before the first change a node outside knows of nobody.
+    /// Returns the members after an entry. Before the first change, a non-member knows no members.
     pub(super) fn after(&self, node: usize, applied: u64) -> &Members {
         match self.changes.range(..=applied).next_back() {
             Some((_, members)) => members,
@@ -103,34 +102,34 @@ impl Configurations {
         }
     }
 
-    /// The last entry that a node has applied.
+    /// Returns a node's applied index.
     pub(super) fn applied_by(&self, node: usize) -> u64 {
         self.nodes[node].now
     }
 
-    /// The members as a node knows them now.
+    /// Returns a node's current view of the membership.
     pub fn of(&self, node: usize) -> &Members {
         self.after(node, self.nodes[node].now)
     }
 
-    /// Whether the log says anything of the members.
+    /// Whether the log contains a membership entry.
     pub fn have_begun(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    /// The members after the last change that any node has applied.
+    /// Returns the members after the latest change that any node has applied.
     pub fn last(&self) -> &Members {
         let last = self.changes.values().next_back();
         last.unwrap_or(&self.founders)
     }
 
-    /// Whether a node is the only voter, as it knows.
+    /// Whether a node is the only voter in its own configuration.
     pub fn is_alone(&self, node: usize) -> bool {
         let members = self.of(node);
         !members.is_joint() && members.voters().eq([id(node)])
     }
 
-    /// Whether a leader can be elected without a node, as it knows.
+    /// Whether the other nodes form a quorum in this node's configuration.
     pub fn can_do_without(&self, node: usize) -> bool {
         let members = self.of(node);
         let others: Vec<NodeId> = members
@@ -141,20 +140,21 @@ impl Configurations {
         members.is_quorum(&others)
     }
 
-    /// Whether a node is a learner, as it knows.
+    /// Whether a node is a learner in its own configuration.
     pub fn is_learner(&self, node: usize) -> bool {
         let member = self.of(node).get(id(node));
         member.is_some_and(|member| member.role == Role::Learner && !member.outgoing)
     }
 
-    /// Those that entries behind this one have made.
+    /// Returns the configurations created after `entry`.
     pub(super) fn since(&self, entry: Index) -> impl Iterator<Item = &Members> {
         self.changes
             .range(entry.0 + 1..)
             .map(|(_, members)| members)
     }
 
-    /// Those that were in force on a node in its present step, up to entry `until`.
+    /// Returns the configurations that were in effect on a node during its current step, up to
+    /// entry `until`.
     pub(super) fn in_step(&self, node: usize, until: u64) -> impl Iterator<Item = &Members> {
         let seen = self.nodes[node];
         let changes = self
@@ -164,8 +164,8 @@ impl Configurations {
         std::iter::once(first).chain(changes.map(|(_, members)| members))
     }
 
-    /// Whether these nodes are a majority by a configuration that was in force when entry `index` was
-    /// committed, or later.
+    /// Whether these nodes form a quorum in a configuration that was in effect when entry `index`
+    /// was committed, or later.
     pub(super) fn were_quorum(&self, index: Index, nodes: &[NodeId]) -> bool {
         let earlier = self.changes.range(..index.0).rev().take(2);
         let later = self.changes.range(index.0..);
@@ -175,7 +175,7 @@ impl Configurations {
     }
 }
 
-/// On one line.
+/// Formats the members on one line.
 pub fn text(members: &Members) -> String {
     let one = |member: &kingbus_core::log::members::Member| {
         let outgoing = if member.outgoing { "*" } else { "" };
@@ -185,7 +185,7 @@ pub fn text(members: &Members) -> String {
     members.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// A node's name in a configuration.
+/// Converts a zero-based node index to a node ID.
 pub(super) fn id(node: usize) -> NodeId {
     NodeId(number(node))
 }

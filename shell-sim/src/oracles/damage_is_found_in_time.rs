@@ -1,14 +1,15 @@
-//! Promise 8: the scrub finds any damage in its time, and a restart forgets none (docs/internals/repair.md).
+//! Promise 8: checks that the scrub finds all corruption within its period, and known corruption is
+//! remembered across restarts (docs/internals/repair.md).
 
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 
 use super::{Violation, number};
 
-/// A simulated scrub is so fast that the ticks between its chores, and a slow clock, count.
+/// A simulated scrub is so short that the ticks between its jobs and a slow clock are significant.
 const SLACK_US: u64 = 4_000_000;
 
-/// A node has been well for so long, and has said nothing of damage.
+/// Checks a node that has been healthy for `for_us` without reporting corruption.
 pub fn damage_is_found_in_time(
     node: usize,
     for_us: u64,
@@ -24,7 +25,7 @@ pub fn damage_is_found_in_time(
     }
 }
 
-/// A node starts, whose notes have so many flaws.
+/// Checks that a starting node knows as many corrupt ranges as it had recorded.
 pub fn damage_is_remembered(node: usize, noted: usize, known: usize) -> Result<(), Violation> {
     match noted == known {
         true => Ok(()),
@@ -39,26 +40,27 @@ fn wrong(text: String) -> Result<(), Violation> {
     Err(Violation::new("damage_is_found_in_time", text))
 }
 
-/// What a node has to write into its notes, so that its next start knows it.
+/// Tracks what a node has yet to persist in its notes for its next startup.
 #[derive(Debug, Default)]
 pub struct Unnoted {
-    /// How far its scrub was at the last look, and whether it knew of damage.
+    /// The scrub progress at the last check, and whether the node knew of corruption.
     last: Option<((u64, u64), bool)>,
-    /// The tick by which it has to.
+    /// The tick by which the node must write its notes.
     due: Option<u64>,
 }
 
 impl Unnoted {
-    /// New damage is noted within so many ticks, and the place of the scrub within so many.
+    /// The deadlines for persisting new corruption and the scrub position.
     const DAMAGE_TICKS: u64 = 3_000 / TICK_MS;
     const SCRUB_TICKS: u64 = 65_000 / TICK_MS;
 
-    /// The node writes its notes.
+    /// Records that the node wrote its notes.
     pub fn noted(&mut self) {
         *self = Unnoted::default();
     }
 
-    /// It says how it is at this tick. Unless it `is_free`, its disk has other work.
+    /// Checks a node's status at `tick`. The deadline applies only while the disk has no other work
+    /// (`is_free`).
     pub fn watch(&mut self, tick: u64, status: &Status, is_free: bool) -> Result<(), Violation> {
         let (scrub, has_damage) = (&status.disk.scrub, !status.disk.damage.is_empty());
         let now = ((scrub.passes, scrub.percent), has_damage);

@@ -1,8 +1,8 @@
-//! Promise 8: a node does not start from a disk that it cannot trust.
+//! Promise 8: checks that a node does not start from a corrupt disk.
 
 use super::{Violation, number};
 
-/// A node starts; what it reads at that has this flaw.
+/// Fails if a node starts although the data that it read contains `flaw`.
 pub fn damage_is_noticed(node: usize, flaw: Option<String>) -> Result<(), Violation> {
     let Some(flaw) = flaw else { return Ok(()) };
     let text = format!("node {} starts in spite of {flaw}", number(node));

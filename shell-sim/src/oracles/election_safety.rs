@@ -1,17 +1,17 @@
-//! Election safety (Raft, section 5.2): at most one leader in a term.
+//! Checks election safety (Raft, section 5.2): at most one leader per term.
 
 use std::collections::BTreeMap;
 
 use super::{Violation, number};
 
-/// Who led.
+/// The leader of each term.
 #[derive(Debug, Default)]
 pub struct ElectionSafety {
     leaders: BTreeMap<u64, usize>,
 }
 
 impl ElectionSafety {
-    /// A node speaks as the leader of `term`. Whether it is the first time.
+    /// Checks a message that a node sends as leader of `term`. Returns whether it is the first.
     pub(super) fn leads(&mut self, node: usize, term: u64) -> Result<bool, Violation> {
         match self.leaders.insert(term, node) {
             None => Ok(true),
@@ -24,12 +24,12 @@ impl ElectionSafety {
         }
     }
 
-    /// The leader of the highest term.
+    /// Returns the leader of the highest term.
     pub fn leader(&self) -> Option<usize> {
         self.leaders.values().next_back().copied()
     }
 
-    /// The highest term with a leader, and its leader.
+    /// Returns the highest term that has a leader, and that leader.
     pub fn last(&self) -> Option<(u64, usize)> {
         let last = self.leaders.iter().next_back();
         last.map(|(term, node)| (*term, *node))

@@ -1,5 +1,6 @@
-//! Promise 2, in GTIDs: executed and purged set are functions of the log. At the same applied index all
-//! nodes have executed the same, and where their logs begin with the same entry they lack the same.
+//! Promise 2, for GTIDs: checks that the executed and purged sets are functions of the log. At the
+//! same applied index all nodes have the same executed set, and also the same purged set if their
+//! logs start at the same entry.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +9,17 @@ use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Violation;
 
-/// What nodes said of themselves.
+/// The GTID sets that nodes have reported.
 #[derive(Debug, Default)]
 pub struct Executed {
-    /// By applied index.
+    /// Keyed by applied index.
     executed: BTreeMap<u64, GtidSet>,
-    /// By the log's first entry and the applied index.
+    /// Keyed by the log's first entry and the applied index.
     purged: BTreeMap<(u64, u64), GtidSet>,
 }
 
 impl Executed {
-    /// A node says what it has.
+    /// Checks the GTID sets in a node's status.
     pub(super) fn status(&mut self, status: &Status) -> Result<(), Violation> {
         let executed = self.executed.entry(status.applied);
         let executed = executed.or_insert_with(|| status.executed.clone());

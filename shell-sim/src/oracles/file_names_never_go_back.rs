@@ -1,6 +1,6 @@
-//! Promise 2, in coordinates: names of binlog files never come twice and never go backwards, whichever
-//! source is followed. Where another source is at a lower number, all of its files are raised by the
-//! same number.
+//! Promise 2, for binlog coordinates: checks that file names never repeat or go backwards, even
+//! when the source changes. If a new source has lower file numbers, the same offset is added to all
+//! of them.
 
 use bytes::Bytes;
 use kingbus_core::binlog::event::without_created;
@@ -11,24 +11,24 @@ use kingbus_core::source::{number, raised};
 use super::Violation;
 use crate::source::Source;
 
-/// The files of the store, in their order.
+/// The store's binlog files, in order.
 #[derive(Debug, Default)]
 pub struct ServedFiles {
-    /// Whether the source was refused since the last file began. If it is named again, it is like a new one.
+    /// Whether the source was refused since the last file started. If it is configured again, it is
+    /// treated as a new source.
     pub(super) was_refused: bool,
-    /// Whether that has happened.
+    /// Whether the refused source has been configured again.
     pub(super) is_named_again: bool,
     all: Vec<ServedFile>,
-    /// Files that a source wrote anew under their old names.
+    /// The number of files that a source rewrote under their old names.
     pub replaced: u64,
 }
 
 /// A binlog file of the store.
 #[derive(Debug)]
 pub struct ServedFile {
-    /// Its name.
     pub name: String,
-    /// The name that the file behind it must have, if the source ends it with ROTATE.
+    /// The required name of the next file, if the source ends this one with ROTATE.
     pub next: String,
     /// Whether its events have checksums.
     pub checksum: bool,
@@ -39,52 +39,51 @@ pub struct ServedFile {
     /// The number of its source.
     source: u64,
     raise: u64,
-    /// Behind its last complete transaction.
+    /// The position after its last complete transaction.
     end: u64,
 }
 
 impl ServedFiles {
-    /// Whether there is none yet.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// The name of the last file but so many.
+    /// Returns the name of the newest file after skipping `but` files.
     pub fn newest(&self, but: u64) -> Option<String> {
         let at = (self.all.len() as u64).checked_sub(1 + but)?;
         Some(self.all[at as usize].name.clone())
     }
 
-    /// The latest file of this name.
+    /// Returns the latest file with this name.
     pub fn named(&self, name: &str) -> Option<&ServedFile> {
         self.all.iter().rev().find(|file| file.name == name)
     }
 
-    /// The number of that file, from 1.
+    /// Returns the one-based ordinal of the latest file with this name.
     pub fn ordinal_of(&self, name: &str) -> Option<u64> {
         let at = self.all.iter().rposition(|file| file.name == name);
         at.map(|at| at as u64 + 1)
     }
 
-    /// The file with this number, from 1.
+    /// Returns the file with this one-based ordinal.
     pub fn by_ordinal(&self, ordinal: u64) -> Option<&ServedFile> {
         self.all.get(ordinal as usize - 1)
     }
 
-    /// Whether the file with this number and the last one came from this source.
+    /// Whether both the file with this ordinal and the last file came from this source.
     pub fn are_of(&self, source: &Source, ordinal: u64) -> bool {
         let file = self.by_ordinal(ordinal);
         file.is_some_and(|file| file.source == source.number) && self.ends_in_one_of(source)
     }
 
-    /// Whether the last one came from this source, and that is not like a new one.
+    /// Whether the last file came from this source, and the source is not being treated as new.
     fn ends_in_one_of(&self, source: &Source) -> bool {
         let last = self.all.last().filter(|_| !self.is_named_again);
         last.is_some_and(|file| file.source == source.number)
     }
 
-    /// Whether a dump of what a store lacks that has these shows by the head of a file that the source lost
-    /// something.
+    /// Whether a dump for a store with `executed` would reveal, from a file header, that the source
+    /// lost transactions.
     pub fn shows_a_loss(&self, source: &Source, executed: &GtidSet) -> bool {
         let mut files = source.files().iter().enumerate().rev();
         let first = files.find(|(_, file)| executed.contains_set(&file.previous));
@@ -93,7 +92,8 @@ impl ServedFiles {
         match first {
             // Its files are new to the store.
             _ if !self.ends_in_one_of(source) => false,
-            // A file that the store does not have tells by PREVIOUS_GTIDS alone, whatever its name.
+            // A file that the store does not have reveals a loss only through PREVIOUS_GTIDS,
+            // regardless of its name.
             Some((at, file)) if Some(at) > last || !self.goes_on_in(source) => {
                 let own = executed.of_uuid(source.uuid());
                 !own.minus(&file.previous).is_empty()
@@ -102,13 +102,13 @@ impl ServedFiles {
         }
     }
 
-    /// Whether the last one is in this source, as far as its head says.
+    /// Whether the last file still exists on this source, judging by its header.
     fn goes_on_in(&self, source: &Source) -> bool {
         let last = self.all.last();
         last.is_some_and(|file| file.source == source.number && file.is_as_in(source))
     }
 
-    /// A chunk counts, which is of this source.
+    /// Checks an applied chunk from this source.
     pub(super) fn chunk(&mut self, chunk: &Chunk, source: &Source) -> Result<(), Violation> {
         self.takes(chunk, source).map_err(violation)
     }
@@ -145,7 +145,7 @@ impl ServedFiles {
         Ok(())
     }
 
-    /// All files of this source are served, under their own names.
+    /// Records all files of this source as served under their own names.
     #[cfg(feature = "ring2")]
     pub(super) fn follow(&mut self, source: &Source) {
         for (at, file) in source.files().iter().enumerate().skip(self.all.len()) {
@@ -212,8 +212,8 @@ impl ServedFiles {
 }
 
 impl ServedFile {
-    /// Whether this is the source's file, as far as it tells a client that goes on: not whether the file is
-    /// the first one after a start.
+    /// Whether this file matches the source's, as far as a resuming client can tell. Ignores
+    /// whether it is the first file after a server start.
     fn is_as_in(&self, source: &Source) -> bool {
         let at = source.file_named(&raised_back(&self.name, self.raise));
         at.is_some_and(|at| {
@@ -225,14 +225,14 @@ impl ServedFile {
     }
 }
 
-/// The source's own name for a file that is raised so far.
+/// Returns the source's own name for a file whose number was raised by `by`.
 fn raised_back(name: &str, by: u64) -> String {
     let (base, digits) = name.rsplit_once('.').unwrap_or((name, "0"));
     let number = digits.parse::<u64>().unwrap_or(0).saturating_sub(by);
     format!("{base}.{number:06}")
 }
 
-/// The name at the end of a file is that of the file behind it.
+/// Checks that the ROTATE at the end of a file names the next file.
 pub(super) fn check_rotate(file: &ServedFile, names: &str) -> Result<(), Violation> {
     if file.next == names {
         return Ok(());

@@ -1,42 +1,43 @@
-//! A node looks at itself each second. What was wrong at three looks in a row is a finding, and nothing else
-//! is (docs/internals/health.md).
+//! Checks that alerts match the status. A node checks its health once a second and raises an alert
+//! exactly for conditions seen in three consecutive checks (docs/internals/health.md).
 
 use kingbus_core::api::finding::Kind;
 use kingbus_core::api::status::Status;
 
 use super::Violation;
 
-/// So many looks in a row make a finding.
+/// The number of consecutive failed checks that raises an alert.
 const LOOKS: u32 = 3;
 
-/// What a status says of one kind of finding.
+/// The state of one alert condition according to a status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Sign {
-    /// It is wrong, and the finding has these words.
+    /// The condition is present, and the alert must contain this text.
     Wrong(String),
     Right,
-    /// The status does not tell.
+    /// The status does not show whether the condition is present.
     Unknown,
 }
 
-/// What one node has seen at its last looks.
+/// The results of one node's recent health checks.
 #[derive(Debug, Default)]
 pub struct Looks {
-    /// The signs directly before the tick of a look.
+    /// The conditions immediately before the tick of a health check.
     before: Vec<(Kind, Sign)>,
-    /// The second of the last look.
+    /// The second of the last health check.
     second: u64,
-    /// For each kind: the looks in a row at which it was wrong, and those since it was right.
+    /// For each alert kind, the number of consecutive failed checks and the number of checks since
+    /// the last one that passed.
     counts: [(u32, u32); Kind::ALL.len()],
 }
 
 impl Looks {
-    /// The node is about to look.
+    /// Records the status before a health check.
     pub fn before(&mut self, status: &Status, is_unarchived: bool) {
         self.before = signs(status, is_unarchived);
     }
 
-    /// It has looked, in this second since its start.
+    /// Checks the status after the health check at `second` seconds of uptime.
     pub fn after(
         &mut self,
         second: u64,
@@ -61,7 +62,7 @@ impl Looks {
                 Sign::Wrong(words) if counts.0 >= LOOKS => said.any(|one| {
                     one.node.is_none_or(|node| node == status.node) && one.text.contains(words)
                 }),
-                // Those of the cluster may have come from another node.
+                // Cluster-wide alerts may have come from another node.
                 _ => counts.1 >= LOOKS || said.all(|one| one.node != Some(status.node)),
             };
             if !is_true {
@@ -80,7 +81,8 @@ fn signs(status: &Status, is_unarchived: bool) -> Vec<(Kind, Sign)> {
     let when = |is: bool| with(is.then_some(""));
     let takes_part = !matches!(&*status.role, "damaged" | "outside");
     let has_binlog = takes_part && status.leader.is_some() && source.version.is_some();
-    // A new leader says nothing of the source before it has applied an entry of its own.
+    // A new leader reports nothing about the source until it has applied an entry from its own
+    // term.
     let of_leader = |is: bool| match status.role == "leader" && status.applied == status.last {
         true => when(is),
         false => Sign::Unknown,

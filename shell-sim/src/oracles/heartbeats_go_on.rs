@@ -1,13 +1,14 @@
-//! No disk delays a leader's heartbeats, once its term is durable (docs/internals/raft.md).
+//! Checks that the disk never delays a leader's heartbeats once its term is durable
+//! (docs/internals/raft.md).
 
 use kingbus_core::node::config::HEARTBEAT_TICKS;
 
 use super::{Violation, number};
 
-/// Between two looks, a leader may have been alone for a moment.
+/// Allows for a leader that was briefly the only member between two checks.
 const SILENT_TICKS_MAX: u64 = 4 * HEARTBEAT_TICKS as u64;
 
-/// A leader has sent none for so many of its ticks.
+/// Checks a leader that has sent no heartbeat for `ticks` of its own ticks.
 pub fn heartbeats_go_on(node: usize, ticks: u64) -> Result<(), Violation> {
     match ticks <= SILENT_TICKS_MAX {
         true => Ok(()),

@@ -1,13 +1,13 @@
-//! Promise 5, for replicas: one is refused only for what the node does not have any more, by name, or for
-//! what it has itself and neither the source nor the store.
+//! Promise 5, for replicas: checks that a replica is refused only if it needs purged GTIDs, which
+//! the error must name, or if it has errant GTIDs that neither the source nor the store has.
 
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::protocol::packet::ERROR_TEXT_BYTES_MAX;
 
 use super::{Violation, number};
 
-/// A node refuses a replica that lacks this much of what it does not have. An error has not much room: it may
-/// say only how that begins.
+/// Checks the error for a replica that needs the purged GTIDs `missing`. Error text is limited in
+/// length, so the set may be truncated.
 pub(super) fn honest_purge(node: usize, missing: &GtidSet, text: &str) -> Result<(), Violation> {
     let all = format!("{missing}'");
     let named = text
@@ -24,8 +24,8 @@ pub(super) fn honest_purge(node: usize, missing: &GtidSet, text: &str) -> Result
     Err(Violation::new("honest_purge", text))
 }
 
-/// A node refuses a replica that `has` more of the source's transactions than the source: the store, which
-/// committed `stored`, must not have them either.
+/// Checks the error for a replica that `has` GTIDs with the source's UUID that the source does not
+/// have. The store, which has committed `stored`, must not have them either.
 pub(super) fn honestly_ahead(
     node: usize,
     has: &GtidSet,

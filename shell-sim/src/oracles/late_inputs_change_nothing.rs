@@ -1,11 +1,12 @@
-//! A shell may still hold inputs of a connection to the source that is over, and answers to orders of an
-//! earlier lead. A node takes neither for something new (docs/internals/ingest.md).
+//! Checks that a node does not mistake stale inputs for new ones. A shell may still deliver inputs
+//! from a closed source connection, and results of actions from an earlier term as leader
+//! (docs/internals/ingest.md).
 
 use kingbus_core::node::port::SourceInput;
 
 use super::{Violation, number};
 
-/// A node had this fingerprint before an input of a connection that is over, and has that one now.
+/// Checks that an input from a closed connection did not change the node's fingerprint.
 pub fn is_ignored(
     node: usize,
     input: &SourceInput,
@@ -18,7 +19,7 @@ pub fn is_ignored(
     }
 }
 
-/// A node gives an order. The number may be that of one which is not answered yet.
+/// Checks that a new action does not reuse the ID of an outstanding one.
 pub fn order_is_told_apart(node: usize, order: u64, is_new: bool) -> Result<(), Violation> {
     match is_new {
         true => Ok(()),

@@ -1,13 +1,13 @@
-//! Leader completeness (Raft, section 5.4): what is committed in a term is in the log of each leader of
-//! a later one.
+//! Checks leader completeness (Raft, section 5.4): an entry committed in one term is in the log of
+//! every leader of a later term.
 
 use kingbus_core::base::types::Index;
 
 use super::logs::Logs;
 use super::{Violation, number};
 
-/// A node leads a term; entry `index` of term `committed` is the last committed one. By log matching it has
-/// all if it has that one.
+/// Checks that the leader of `term` has the last committed entry, `index` from term `committed`. By
+/// log matching it then has all earlier ones.
 pub(super) fn leader_completeness(
     node: usize,
     term: u64,

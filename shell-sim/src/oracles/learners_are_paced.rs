@@ -1,23 +1,24 @@
-//! Learners that lack much are sent it at a limited rate (docs/internals/members.md), by the leader's clock.
+//! Checks that a leader rate-limits catch-up of learners that lag far behind, measured on its own
+//! clock (docs/internals/members.md).
 
 use kingbus_core::base::types::TICK_MS;
 
 use super::{Violation, number};
 
-/// So much may go at once, as the time in which it would have gone.
+/// The allowed burst, expressed as time at the configured rate.
 const BURST_MS: u64 = 1_000;
 
-/// Bytes that a leader has sent to such learners ahead of its time.
+/// The bytes that a leader has sent to such learners in excess of the rate.
 #[derive(Debug, Default)]
 pub struct Paced(u64);
 
 impl Paced {
-    /// The leader's clock ticks.
+    /// Advances the leader's clock by one tick.
     pub fn tick(&mut self, bytes_s: u64) {
         self.0 = self.0.saturating_sub(bytes_s * TICK_MS / 1_000);
     }
 
-    /// It sends a message with so many bytes of entries.
+    /// Checks a message with `bytes` bytes of entries.
     pub fn sends(&mut self, node: usize, bytes: u64, bytes_s: u64) -> Result<(), Violation> {
         if self.0 > bytes_s * BURST_MS / 1_000 {
             let text = format!(

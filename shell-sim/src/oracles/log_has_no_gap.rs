@@ -1,10 +1,11 @@
-//! A log has no gap (Raft, section 5.3: a follower refuses entries behind one that it lacks).
+//! Checks that a log has no gaps (Raft, section 5.3: a follower rejects entries whose predecessor
+//! it is missing).
 
 use super::logs::Logs;
 use super::record::Entry;
 use super::{Violation, number};
 
-/// A node writes an entry.
+/// Checks an entry that a node writes.
 pub(super) fn log_has_no_gap(node: usize, entry: Entry, logs: &Logs) -> Result<(), Violation> {
     let behind = logs.of(node).written.terms.len() as u64;
     if entry.index <= behind + 1 {

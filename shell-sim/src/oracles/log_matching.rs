@@ -1,5 +1,5 @@
-//! Log matching (Raft, section 5.3): if two logs have an entry with the same index and term, they are
-//! the same up to it.
+//! Checks log matching (Raft, section 5.3): if two logs have an entry with the same index and term,
+//! they are identical up to that entry.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use super::{Violation, number};
 /// Every entry that was ever written.
 #[derive(Debug, Default)]
 pub struct LogMatching {
-    /// By index and term: checksum of its body, term of the entry before.
+    /// Maps index and term to the body's checksum and the previous entry's term.
     entries: BTreeMap<(u64, u64), (u32, u64)>,
-    /// Those that only a lone voter has written, with that node.
+    /// Entries written only by a sole voter, with that node.
     of_lone_voters: BTreeMap<(u64, u64), usize>,
 }
 
 impl LogMatching {
-    /// A node writes an entry; `alone` if it is the only voter.
+    /// Checks an entry that a node writes. `alone` is true if the node is the only voter.
     pub(super) fn wrote(
         &mut self,
         node: usize,
@@ -34,8 +34,8 @@ impl LogMatching {
             self.of_lone_voters.insert((index, term), node);
         }
         let known = self.entries.entry((index, term)).or_insert((crc, before));
-        // A node alone may lose the term that it gave itself, and give it to itself again, as long as
-        // nobody has heard of it.
+        // A sole voter may lose its term in a crash and reuse it, as long as no other node has seen
+        // that term.
         let is_durable = log.durable.term_at(index) == Some(term);
         if alone && !is_durable && !logs.is_elsewhere(node, entry) {
             *known = (crc, before);
@@ -51,10 +51,10 @@ impl LogMatching {
         ))
     }
 
-    /// A node recovers a log: each entry in it is one that somebody wrote behind the one before it, and
-    /// none is of a term after the log's own.
+    /// Checks a recovered log: each entry was once written after the same predecessor, and none has
+    /// a term higher than the recovered term.
     pub(super) fn recovered(&mut self, node: usize, found: &View) -> Result<(), Violation> {
-        // A learner may write what comes in the place of these before the voter does.
+        // A learner may write the replacements of these entries before the voter does.
         let is_lost = |(_, term): &(u64, u64), of: &mut usize| *of == node && *term > found.term;
         for (lost, _) in self.of_lone_voters.extract_if(.., is_lost) {
             self.entries.remove(&lost);

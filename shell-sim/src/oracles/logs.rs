@@ -1,5 +1,5 @@
-//! The nodes' logs, as the records they write say: what Raft's oracles go by. Each log is known twice,
-//! as it is written and as it is durable.
+//! Reconstructs each node's log from the records that it writes, for the Raft oracles. Keeps two
+//! views of each log: as written, and as durable.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,22 +8,22 @@ use kingbus_core::log::Recovered;
 
 use super::record::{Entry, Record, terms_of};
 
-/// By index and term of an entry, the nodes on whose disk it is.
+/// Maps an entry's index and term to the nodes that have it on disk.
 pub(super) type Copies = BTreeMap<(u64, u64), Vec<NodeId>>;
 
-/// The logs.
+/// The logs of all nodes.
 #[derive(Debug)]
 pub struct Logs {
     nodes: Vec<Log>,
-    /// The terms of the entries that are committed.
+    /// The terms of the committed entries.
     committed: Vec<u64>,
-    /// Entries that took the place of others.
+    /// The number of entries that overwrote others.
     pub overwritten: u64,
-    /// Those of them whose place was taken before they were durable.
+    /// The number of those that overwrote an entry that was not yet durable.
     pub overwritten_early: u64,
-    /// Entries that a node had, lost to others, and got once more.
+    /// The number of entries that a node overwrote and later received again.
     pub came_back: u64,
-    /// Snapshots that a crash came before.
+    /// The number of snapshots that a crash interrupted.
     pub interrupted: u64,
 }
 
@@ -34,16 +34,16 @@ pub(super) struct Log {
     pub(super) durable: View,
     /// Writes that are not durable.
     pending: VecDeque<(u64, Vec<Record>)>,
-    /// Records that were lost in crashes, as far as it is known. They may still lie behind the end, and
-    /// count again when exactly what was before them is written anew.
+    /// Records that appear to have been lost in crashes. They may still be on disk after the end of
+    /// the log, and become valid again if exactly the same preceding bytes are rewritten.
     ghosts: Vec<Record>,
-    /// Index and term of entries whose place was taken.
+    /// Index and term of overwritten entries.
     replaced: BTreeSet<(u64, u64)>,
-    /// Index and term of entries that were durable on a disk which was emptied.
+    /// Index and term of entries that were durable on a disk that was wiped.
     emptied: BTreeSet<(u64, u64)>,
 }
 
-/// A log at one time: the terms of entries 1.., and the hard state.
+/// A log at one point in time: the terms of entries 1.., and the hard state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct View {
     pub(super) terms: Vec<u64>,
@@ -52,7 +52,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// The term of an entry; 0 before the first.
+    /// Returns the term of an entry, or 0 for index 0.
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
         match index.checked_sub(1) {
             None => Some(0),
@@ -73,7 +73,7 @@ impl View {
 }
 
 impl Log {
-    /// Records that are not durable and may come to light after a crash, now lost ones included.
+    /// Returns the unsynced records that may appear after a crash, including those lost earlier.
     pub(super) fn unsynced(&self) -> impl Iterator<Item = &Record> {
         let pending = self.pending.iter().flat_map(|(_, records)| records);
         pending.chain(&self.ghosts)
@@ -89,7 +89,7 @@ impl Log {
 }
 
 impl Logs {
-    /// So many empty logs.
+    /// Creates `nodes` empty logs.
     pub(super) fn new(nodes: usize) -> Logs {
         Logs {
             nodes: (0..nodes).map(|_| Log::default()).collect(),
@@ -101,18 +101,18 @@ impl Logs {
         }
     }
 
-    /// The next entry is committed.
+    /// Records that the next entry is committed.
     pub(super) fn committed(&mut self, term: u64) {
         self.committed.push(term);
     }
 
-    /// The term of an entry that is committed.
+    /// Returns the term of a committed entry.
     pub(super) fn committed_term(&self, index: u64) -> Option<u64> {
         let at = (index as usize).checked_sub(1)?;
         self.committed.get(at).copied()
     }
 
-    /// A node writes a record.
+    /// Applies a record to a node's written log.
     pub(super) fn wrote(&mut self, node: usize, record: Record) {
         let log = &mut self.nodes[node];
         if let Record::Entry(Entry { index, term, .. }) = record {
@@ -127,12 +127,12 @@ impl Logs {
         log.written.take(record, &self.committed);
     }
 
-    /// What it wrote is not durable yet.
+    /// Tracks a write that is not yet durable.
     pub(super) fn not_durable(&mut self, node: usize, seq: u64, records: Vec<Record>) {
         self.nodes[node].pending.push_back((seq, records));
     }
 
-    /// All writes of a node up to `seq` are durable.
+    /// Marks a node's writes up to `seq` as durable.
     pub fn synced(&mut self, node: usize, seq: u64) {
         let log = &mut self.nodes[node];
         while let Some((_, records)) = log.pending.pop_front_if(|(first, _)| *first <= seq) {
@@ -142,8 +142,8 @@ impl Logs {
         }
     }
 
-    /// A node lost its disk. What was on it counts further as a copy: what was promised before the loss
-    /// holds, and how many disks may be lost is the schedule's business.
+    /// Records that a node's disk was wiped. Its entries still count as copies: earlier
+    /// acknowledgements were valid, and the schedule limits how many disks are lost.
     pub(super) fn wiped(&mut self, node: usize) {
         let old = std::mem::take(&mut self.nodes[node]);
         let log = &mut self.nodes[node];
@@ -151,7 +151,7 @@ impl Logs {
         log.emptied.extend((1..).zip(old.durable.terms));
     }
 
-    /// What was recovered, as the oracles see a log.
+    /// Converts recovered state to a [`View`].
     pub(super) fn found(&self, recovered: &Recovered) -> View {
         View {
             terms: terms_of(recovered, &self.committed),
@@ -160,7 +160,7 @@ impl Logs {
         }
     }
 
-    /// A node goes on with what it found; everything else is lost.
+    /// Resets a node's log to what it recovered. Everything else is lost.
     pub(super) fn recovered(&mut self, node: usize, found: View) {
         let log = &mut self.nodes[node];
         let begins = |record: &Record| matches!(record, Record::Begins { .. });
@@ -171,19 +171,18 @@ impl Logs {
         (log.written, log.durable) = (found.clone(), found);
     }
 
-    /// The log of a node.
     pub(super) fn of(&self, node: usize) -> &Log {
         &self.nodes[node]
     }
 
-    /// Whether another node than this one has written an entry.
+    /// Whether any other node has written this entry.
     pub(super) fn is_elsewhere(&self, node: usize, entry: Entry) -> bool {
         let others = self.nodes.iter().enumerate().filter(|(n, _)| *n != node);
         let mut terms = others.map(|(_, log)| log.written.term_at(entry.index));
         terms.any(|term| term == Some(entry.term))
     }
 
-    /// The entries on any disk that no node has applied, with the nodes that have each.
+    /// Returns the durable entries that no node has applied, each with the nodes that have it.
     pub(super) fn durable_and_unapplied(&self) -> Copies {
         let first = self.committed.len() as u64 + 1;
         let entries = self.nodes.iter().flat_map(|log| {
@@ -194,7 +193,7 @@ impl Logs {
         entries.map(copies).collect()
     }
 
-    /// The nodes on whose disk an entry is.
+    /// Returns the nodes that have an entry on disk.
     pub(super) fn durable_copies(&self, index: Index, term: u64) -> Vec<NodeId> {
         let has = |log: &Log| {
             let now = log.durable.term_at(index.0) == Some(term);

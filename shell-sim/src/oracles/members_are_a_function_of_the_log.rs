@@ -1,5 +1,5 @@
-//! Who belongs to the cluster is what the log says (Raft, section 6, and its author's dissertation,
-//! chapter 4).
+//! Checks that cluster membership is determined by the log (Raft, section 6, and Ongaro's
+//! dissertation, chapter 4).
 
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{DiskId, Index};
@@ -9,8 +9,8 @@ use kingbus_core::log::members::{Members, Reconfiguration};
 use super::Violation;
 use super::configurations::Configurations;
 
-/// The members that an entry makes of those before it. What tells the log from others stays, unless an
-/// operator has chosen one of `new_founders`.
+/// Decodes the members from a membership entry. The founder, which identifies the log, must not
+/// change unless an operator chose one of `new_founders`.
 pub(super) fn members_of(
     index: Index,
     body: &[u8],
@@ -30,7 +30,7 @@ pub(super) fn members_of(
     Ok(members)
 }
 
-/// What a node says of the members is what the log says up to where it is.
+/// Checks that the members in a node's status match the log at its applied index.
 pub(super) fn members_are_a_function_of_the_log(
     node: usize,
     status: &Status,

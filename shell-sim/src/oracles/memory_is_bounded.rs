@@ -1,4 +1,4 @@
-//! Promise 7: nothing in memory grows with a transaction, the backlog or the log.
+//! Promise 7: checks that memory use does not grow with a transaction, the backlog or the log.
 
 use kingbus_core::log::chunk::BODY_BYTES_MAX;
 use kingbus_core::node::bounds::Bound;
@@ -6,7 +6,7 @@ use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 
 use super::{Violation, number};
 
-/// A node's queues and buffers are so full.
+/// Checks that a node's queues and buffers are within their limits.
 pub fn memory_is_bounded(node: usize, bounds: &[Bound]) -> Result<(), Violation> {
     let Some(Bound { name, used, limit }) = bounds.iter().find(|bound| bound.is_passed()) else {
         return Ok(());
@@ -17,7 +17,7 @@ pub fn memory_is_bounded(node: usize, bounds: &[Bound]) -> Result<(), Violation>
     ))
 }
 
-/// So many bytes are on their way from a node to a replica that has not taken them.
+/// Checks that the bytes in flight from a node to a replica are within the replica's credit.
 pub fn credit_is_kept(node: usize, outstanding: u64) -> Result<(), Violation> {
     if outstanding <= REPLICA_CREDIT_BYTES + 2 * BODY_BYTES_MAX as u64 {
         return Ok(());

@@ -1,10 +1,10 @@
-//! What must hold at any time, one property a file, named as it is reported, with the promise of the
-//! architecture or the section of the paper that says so ("In Search of an Understandable Consensus
-//! Algorithm", extended version). An oracle is told what happens and knows no more of the nodes than
-//! what they say and write.
+//! The oracles: invariants that must always hold. Each file checks one property, has the name under
+//! which violations are reported, and cites the promise in the architecture document or the section
+//! of the Raft paper ("In Search of an Understandable Consensus Algorithm", extended version).
+//! Oracles are notified of events and see only what nodes send, report and write.
 //!
-//! Four files are no oracles: what several of them go by is in `record`, `logs` and `configurations`,
-//! and `all` tells each what it must know.
+//! Four modules are not oracles: `record`, `logs` and `configurations` hold shared state, and `all`
+//! dispatches events.
 
 mod all;
 mod configurations;
@@ -145,12 +145,12 @@ pub use self::what_is_lacking_is_said::what_is_lacking_is_said;
 pub use self::writes_are_numbered_upwards::writes_are_numbered_upwards;
 pub use self::young_binlog_stays::young_binlog_stays;
 
-/// A property that does not hold.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The oracle.
+    /// The name of the oracle.
     pub oracle: &'static str,
-    /// What was found.
+    /// A description of the violation.
     pub text: String,
 }
 
@@ -169,7 +169,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A node as it is called, from 1.
+/// Converts a zero-based node index to its one-based node ID.
 fn number(node: usize) -> u64 {
     node as u64 + 1
 }

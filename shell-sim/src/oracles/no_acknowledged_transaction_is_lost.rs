@@ -1,4 +1,5 @@
-//! Promise 1: what the source was told to be safe is on the disks of a majority at that time.
+//! Promise 1: checks that a transaction is durable on a quorum when it is acknowledged to the
+//! source.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +11,16 @@ use super::configurations::Configurations;
 use super::logs::{Copies, Logs};
 use super::one_history::OneHistory;
 
-/// What the source was told.
+/// Tracks transactions acknowledged to the source.
 #[derive(Debug, Default)]
 pub struct Acknowledged {
-    /// Transactions that no node has applied yet, and what the disks had when they were acknowledged. They
-    /// are judged when their entries are known.
+    /// Acknowledged transactions that no node has applied yet, each with the entries that were
+    /// durable at the time. They are checked once their entries are known.
     unapplied: BTreeMap<Gtid, Copies>,
 }
 
 impl Acknowledged {
-    /// The source is told that a transaction is safe.
+    /// Checks a transaction that is acknowledged to the source.
     pub(super) fn acknowledge(
         &mut self,
         transaction: &Gtid,
@@ -43,7 +44,7 @@ impl Acknowledged {
         }
     }
 
-    /// An entry is applied, for the first time on any node.
+    /// Checks the pending transactions when the first node applies an entry.
     pub(super) fn applied(
         &mut self,
         (index, term): (Index, u64),
@@ -63,7 +64,7 @@ impl Acknowledged {
         Ok(())
     }
 
-    /// Whether all that was acknowledged is applied somewhere.
+    /// Whether every acknowledged transaction has been applied on some node.
     pub(super) fn is_applied(&self) -> bool {
         self.unapplied.is_empty()
     }

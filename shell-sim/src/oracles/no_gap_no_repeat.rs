@@ -1,5 +1,5 @@
-//! Promise 4 (and 3): a replica gets exactly the transactions it lacks, in order, each whole and once,
-//! byte for byte as the store has them from the source.
+//! Promise 4 (and 3): checks that a replica receives exactly the transactions that it is missing,
+//! in order, each complete and only once, byte for byte as the source wrote them.
 
 use bytes::{Buf, BytesMut};
 use kingbus_core::base::types::Coordinate;
@@ -12,16 +12,16 @@ use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use super::file_names_never_go_back::check_rotate;
 use super::{OneHistory, Violation};
 
-/// What a replica has.
+/// The transactions that a replica has.
 #[derive(Clone, Debug, Default)]
 pub struct Have {
-    /// Its executed set.
+    /// Its executed GTID set.
     pub executed: GtidSet,
     next: usize,
 }
 
 impl Have {
-    /// The place of the store's first transaction that it lacks.
+    /// Returns the index of the first stored transaction that the replica is missing.
     pub fn next(&mut self, history: &OneHistory) -> usize {
         let stored = history.transactions();
         let has = |at: usize| {
@@ -34,7 +34,7 @@ impl Have {
         self.next
     }
 
-    /// Whether the first transaction of a file is in it.
+    /// Whether the replica has the first transaction of a file.
     fn first_of(&self, name: &str, history: &OneHistory) -> bool {
         let file = history
             .files
@@ -52,22 +52,23 @@ pub struct ReplicaStream {
     buffer: BytesMut,
     boundary: Boundary,
     file: Option<String>,
-    /// Behind the last transaction in it, or where the last heartbeat said.
+    /// The position after the last transaction in the file, or the position of the last heartbeat.
     position: u64,
-    /// The next one, after the end of that.
+    /// The next file, once the current one has ended.
     next: Option<String>,
-    /// What the last format description says of checksums.
+    /// The checksum algorithm of the last format description.
     format: Option<Checksum>,
-    /// The file whose PREVIOUS_GTIDS came after it.
+    /// The file whose PREVIOUS_GTIDS followed that format description.
     previous: Option<String>,
-    /// The transaction that has begun, and its bytes so far.
+    /// The open transaction, and how many of its bytes have arrived.
     open: Option<(usize, usize)>,
-    /// Events that are made up have checksums before the first format description, which says itself.
+    /// Whether artificial events have checksums before the first format description, which decides
+    /// from then on.
     checksum: bool,
 }
 
 impl ReplicaStream {
-    /// A new connection.
+    /// Creates the stream of a new connection.
     pub fn new(checksum: bool) -> ReplicaStream {
         ReplicaStream {
             checksum,
@@ -75,12 +76,12 @@ impl ReplicaStream {
         }
     }
 
-    /// Whether a transaction has begun and not ended.
+    /// Whether a transaction is in progress.
     pub fn inside(&self) -> bool {
         self.open.is_some() || !self.buffer.is_empty()
     }
 
-    /// Where in the binlog the replica takes itself to be.
+    /// Returns the binlog position that the replica believes it is at.
     pub fn place(&self) -> Coordinate {
         Coordinate {
             file: self.file.clone().unwrap_or_default(),
@@ -88,7 +89,7 @@ impl ReplicaStream {
         }
     }
 
-    /// Reads a piece; `got` is told of each complete transaction.
+    /// Checks the next bytes of the stream and calls `got` for each complete transaction.
     pub fn feed(
         &mut self,
         piece: &[u8],
@@ -117,8 +118,9 @@ impl ReplicaStream {
         Ok(())
     }
 
-    /// A replica stops at a heartbeat from another file than it was told of, or from before its position.
-    /// It takes the position for its own, so nothing that it lacks may lie before that.
+    /// Checks a heartbeat. A replica fails on a heartbeat that names an unexpected file or an
+    /// earlier position. It also adopts the position, so no transaction that it is missing may come
+    /// before it.
     fn beat(
         &mut self,
         head: &Header,
@@ -155,7 +157,7 @@ impl ReplicaStream {
         }
     }
 
-    /// Reads an event. Some: it ends this transaction.
+    /// Checks an event. Returns the transaction that it completes, if any.
     fn event(
         &mut self,
         head: &Header,
@@ -233,8 +235,8 @@ impl ReplicaStream {
         }
     }
 
-    /// The head of a file is that of the file it was announced as; a replica that has the first transaction
-    /// of the file that it begins with is not told of a restart of the source.
+    /// Checks that a file header belongs to the announced file. A replica that already has the
+    /// first transaction of its starting file must not be notified of a source restart.
     fn header(
         &mut self,
         head: &Header,
@@ -248,7 +250,7 @@ impl ReplicaStream {
         };
         let is_right = match head.kind {
             kind::PREVIOUS_GTIDS => file.previous[..] == *event,
-            // A store that asked for the rest of this file was not told of a restart either.
+            // A store that resumed in the middle of this file was not notified of a restart either.
             _ if without_created(&file.format)[..] == *event => true,
             _ => {
                 let goes_on = self.format.is_none() && have.first_of(name, history);
@@ -294,7 +296,8 @@ impl ReplicaStream {
                 self.file
             ));
         }
-        // A replica counts on from its position, so a heartbeat stands for what was left out.
+        // A replica advances from its own position, so a heartbeat must cover any skipped
+        // transactions.
         let before = history.transactions()[..at].last();
         let adjoins =
             before.is_some_and(|before| (before.file, before.end()) == (due.file, due.start));
@@ -308,7 +311,7 @@ impl ReplicaStream {
         self.go_on(event, history).map(|_| ())
     }
 
-    /// Compares the event with the store's; whether the transaction is complete.
+    /// Compares the event with the stored one. Returns whether the transaction is complete.
     fn go_on(&mut self, event: &[u8], history: &OneHistory) -> Result<bool, Violation> {
         let Some((at, from)) = self.open else {
             return wrong("an event of a transaction that has not begun".to_owned());

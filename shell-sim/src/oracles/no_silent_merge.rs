@@ -1,13 +1,13 @@
-//! Promise 6: nothing is merged silently. A store follows a source only if the source said that it has
-//! all the store has, and the rest still.
+//! Promise 6: checks that histories are never merged silently. A store replicates only from a
+//! source that has all stored transactions and has not purged any that the store needs.
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Violation;
 
-/// A node with this executed set asks a source for a dump, which said this of itself when it was called. Of
-/// what the source has purged the node lacks at most what is `doubtful`.
+/// Checks a dump request from a node with `executed` against the `facts` that the source reported
+/// on connect. The source may be missing only GTIDs in `doubtful`.
 pub fn no_silent_merge(
     source: u64,
     facts: Option<&SourceFacts>,

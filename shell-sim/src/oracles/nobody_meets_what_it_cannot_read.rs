@@ -1,4 +1,4 @@
-//! No node is sent, or finds in its own log, what its program cannot read
+//! Checks that no node receives, or finds in its own log, anything that its binary cannot read
 //! (docs/internals/state.md, "Versions").
 
 use kingbus_core::base::version::{Unreadable, Version};
@@ -7,7 +7,7 @@ use kingbus_core::node::peer::Envelope;
 
 use super::{Violation, number};
 
-/// A message arrives at a node whose program knows so many versions.
+/// Checks a message to a node whose binary supports versions up to `knows`.
 pub fn nobody_is_sent_what_it_cannot_read(
     node: usize,
     knows: Version,
@@ -21,9 +21,10 @@ pub fn nobody_is_sent_what_it_cannot_read(
     Ok(())
 }
 
-/// Whether a node may run a program that knows so many versions, in the place of one that `knows` others,
-/// while the other voters know `others`. Any program opens what an older one has written; going back is
-/// possible while another voter still runs the older one, as long as no node speaks more.
+/// Whether a node may switch from a binary that supports `knows` to one that supports `version`,
+/// given the versions that the other voters support. An upgrade is always possible. A downgrade is
+/// possible while another voter still runs the older binary, as long as the cluster version has not
+/// been raised.
 pub fn may_run(
     version: Version,
     knows: Version,
@@ -32,7 +33,7 @@ pub fn may_run(
     version > knows || others.any(|other| other <= version)
 }
 
-/// A node meets something of a later version.
+/// Reports that a node encountered data from a later version.
 pub fn cannot_read<T>(node: usize, what: &str) -> Result<T, Violation> {
     let text = format!("node {} {what}", number(node));
     Err(Violation::new("nobody_meets_what_it_cannot_read", text))

@@ -1,5 +1,6 @@
-//! The clock of the store (docs/internals/state.md): each transaction that came has the next number, the same
-//! on every node, and the clock never goes back. A store without binlog may still begin with another number.
+//! Checks the store's SCN clock (docs/internals/state.md): each ingested transaction gets the next
+//! number, the same on every node, and the clock never goes backwards. A store without binlog may
+//! still change its starting number.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +10,12 @@ use kingbus_core::binlog::scn::Scn;
 
 use super::{OneHistory, Violation};
 
-/// What nodes said the clock shows, by the last entry that counted for them.
+/// The SCNs that nodes have reported, keyed by applied index.
 #[derive(Debug, Default)]
 pub struct OneClock(BTreeMap<u64, Scn>);
 
 impl OneClock {
-    /// A node says what it has.
+    /// Checks the SCN in a node's status.
     pub(super) fn status(
         &mut self,
         status: &Status,

@@ -1,11 +1,11 @@
-//! Promise 4: a replica that comes again ends its earlier dump, as on a real source. Two of them would
-//! mean that somebody reads what nobody applies.
+//! Promise 4: checks that a replica that reconnects ends its earlier dump, as on a real source.
+//! Otherwise one dump would be sending events that nobody applies.
 
 use kingbus_core::api::status::Status;
 
 use super::Violation;
 
-/// A node says who reads from it.
+/// Checks the replicas in a node's status.
 pub fn one_dump_a_replica(status: &Status) -> Result<(), Violation> {
     let mut uuids: Vec<_> = status.replicas.iter().flat_map(|r| &r.uuid).collect();
     uuids.sort();

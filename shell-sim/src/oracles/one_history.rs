@@ -1,10 +1,11 @@
-//! Promise 2 (and 3): what the nodes apply are transactions of the source that was followed, byte for
-//! byte, in its order, each whole and once, and none of them left out. That all apply the same is
-//! state-machine safety.
+//! Promise 2 (and 3): checks that nodes apply the source's transactions byte for byte and in source
+//! order, each complete and exactly once. That all nodes apply the same entries is checked by state
+//! machine safety.
 //!
-//! Another source may have the same transactions in other bytes. What the store has from the first one
-//! stays as it is; only what comes later is the other one's. But under the same GTIDs both have the same
-//! transactions (promise 6), unless an operator has named a source that was rewritten before.
+//! Another source may encode the same transactions differently. What the store received from the
+//! first source stays unchanged, and only later transactions come from the new one. The same GTID
+//! must still identify the same transaction on both (promise 6), unless an operator has explicitly
+//! configured a source whose history was rewritten.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,61 +29,62 @@ use crate::source::{Source, Sources, Transaction};
 #[derive(Debug, Default)]
 pub struct OneHistory {
     transactions: Vec<Stored>,
-    /// Their places in `transactions`.
+    /// Maps each GTID to its index in `transactions`.
     places: BTreeMap<Gtid, usize>,
-    /// All GTIDs of these, and those before the store's first.
+    /// The GTIDs of these transactions and of those before the store's first.
     executed: GtidSet,
     purged: GtidSet,
-    /// What the store may say that it never had.
+    /// The GTID sets after which the store is allowed to start.
     beginnings: Vec<GtidSet>,
-    /// What it goes on without, and the entries that say so.
+    /// Skipped GTIDs, with the entries that skip them.
     skipped: Vec<(Index, GtidSet)>,
-    /// The entry that says that the source is followed no more, since another one takes its place.
+    /// The entry that stopped replication from the source because of a failover.
     pub left: Option<Index>,
-    /// The histories that an operator has named, or whose difference could not be noticed.
+    /// The source histories that an operator configured explicitly, or whose divergence was
+    /// undetectable.
     vouched: BTreeSet<usize>,
-    /// The history that the last chunk was of.
+    /// The source history that the last chunk came from.
     last: Option<usize>,
-    /// The entry from which on the log has each last transaction as its source must show it.
+    /// The entry from which the log records its last transaction, so that the source can be
+    /// verified against it.
     knows_last: Option<Index>,
-    /// The history that a chunk was made of, by its checksum.
+    /// Maps a chunk's checksum to the source history that it came from.
     given: BTreeMap<u32, usize>,
-    /// For each history: all before this one of its transactions are in the store.
+    /// For each source history, the index before which all its transactions are in the store.
     due: BTreeMap<usize, usize>,
-    /// The files.
+    /// The store's binlog files.
     pub files: ServedFiles,
-    /// A transaction of which some parts came, and how many bytes of it.
+    /// A partially applied transaction, and how many of its bytes have been applied.
     open: Option<(Gtid, usize)>,
-    /// Transactions given up after some parts.
+    /// The number of transactions that were abandoned partway.
     pub aborted: u64,
-    /// Changes of accounts, with their entries.
+    /// Account changes, with their entries.
     pub accounts: Vec<(Index, AccountChange)>,
 }
 
 /// A transaction in the store.
 #[derive(Debug)]
 pub struct Stored {
-    /// What it is.
+    /// The recipe that generated it.
     pub recipe: Recipe,
-    /// Its bytes.
     pub bytes: Bytes,
-    /// Its binlog file, by the store's number.
+    /// The store's ordinal of its binlog file.
     pub file: u64,
-    /// Where it begins there.
+    /// Its start position in that file.
     pub start: u64,
-    /// The entry that ends it.
+    /// The entry that completes it.
     pub index: Index,
-    /// It came in one piece.
+    /// Whether it arrived in a single chunk.
     whole: bool,
 }
 
 impl Stored {
-    /// The position behind it.
+    /// Returns the position after the transaction.
     pub fn end(&self) -> u64 {
         self.start + self.bytes.len() as u64
     }
 
-    /// When it was committed, in microseconds since 1970.
+    /// Returns the commit time in microseconds since the Unix epoch.
     pub fn committed_us(&self) -> u64 {
         let event = &self.bytes[..event_len(&self.bytes)];
         let parse = |checksum| GtidEvent::parse(event, checksum);
@@ -94,19 +96,20 @@ impl Stored {
 }
 
 impl OneHistory {
-    /// A node is given a chunk of this history.
+    /// Records that a node received a chunk from this source history.
     pub fn given(&mut self, body: &[u8], history: usize) {
         self.given.insert(crc32c(body), history);
     }
 
-    /// The store may begin after these.
+    /// Allows the store to start after this GTID set.
     pub fn may_begin_after(&mut self, set: GtidSet) {
         if self.transactions.is_empty() && !self.beginnings.contains(&set) {
             self.beginnings.push(set);
         }
     }
 
-    /// The store has all of this source: for those who see no more of it than its clients do.
+    /// Assumes that the store has all of this source's transactions. For simulations that see only
+    /// what clients see.
     #[cfg(feature = "ring2")]
     pub fn follow(&mut self, source: &crate::source::Source) {
         self.files.follow(source);
@@ -122,7 +125,7 @@ impl OneHistory {
         }
     }
 
-    /// An entry is applied, for the first time on any node.
+    /// Checks an entry when the first node applies it.
     pub(super) fn applied(
         &mut self,
         row: &Row,
@@ -147,7 +150,7 @@ impl OneHistory {
         };
         if self.last != Some(history) {
             if !self.is_the_same(sources.history(history), sources)? {
-                // What could not be noticed now is not noticed at a later connection either.
+                // A divergence that is undetectable now is also undetectable on a later connection.
                 self.vouched.insert(history);
             }
             self.last = Some(history);
@@ -193,9 +196,9 @@ impl OneHistory {
         Ok(())
     }
 
-    /// A source is followed from here on. What it has under the GTIDs of the store's transactions must be
-    /// these, unless an operator has named a source that had something else there, too. False: they are
-    /// not, and no node can tell.
+    /// Checks a source when replication from it starts. Under the store's GTIDs it must have the
+    /// same transactions, unless an operator explicitly configured a source that also differed
+    /// there. Returns false if they differ but no node could detect it.
     fn is_the_same(&self, source: &Source, sources: &Sources) -> Result<bool, Violation> {
         let differs = |is: &Transaction| {
             let place = self.places.get(&is.gtid());
@@ -215,7 +218,7 @@ impl OneHistory {
             let last = self.transactions.last();
             last.filter(|last| last.index >= from)
         });
-        // Nothing else tells the two apart.
+        // Nothing else distinguishes the two histories.
         let shown = noted.is_some_and(|last| self.is_shown_by(last, source))
             || self.files.shows_a_loss(source, &self.executed);
         if noted.is_none() || !shown {
@@ -229,16 +232,17 @@ impl OneHistory {
         Err(Violation::new("no_silent_merge", text))
     }
 
-    /// Whether the source must show that it has this transaction of the store's, the last one. One that came
-    /// through another server has the time at which that server committed it, which proves nothing.
+    /// Whether the source must prove that it has `last`, the store's last transaction. A
+    /// transaction that came through another server carries that server's commit time, which proves
+    /// nothing.
     fn is_shown_by(&self, last: &Stored, source: &Source) -> bool {
         let gtid = last.recipe.gtid;
         let is_own = gtid.tsid.uuid == source.uuid() && self.files.are_of(source, last.file);
         is_own && last.whole && !source.purged().contains(&gtid)
     }
 
-    /// The store begins behind some of the source's first transactions. As long as it has no file, it
-    /// may begin elsewhere.
+    /// Records that the store starts after a prefix of the source's transactions. The starting
+    /// point may change until the store has a file.
     fn begin(&mut self, purged: GtidSet) -> Result<(), String> {
         if !self.files.is_empty() {
             return Ok(());
@@ -251,17 +255,17 @@ impl OneHistory {
         Ok(())
     }
 
-    /// Whether the log has not come to the second version.
+    /// Whether the cluster version is still 1.
     pub fn speaks_first(&self) -> bool {
         self.knows_last.is_none()
     }
 
-    /// What the store will never have.
+    /// Returns the GTIDs from before the store's start.
     pub fn purged(&self) -> &GtidSet {
         &self.purged
     }
 
-    /// What it goes on without, as entries before this one say.
+    /// Returns the GTIDs skipped by entries before `entry`.
     pub fn skipped_before(&self, entry: Index) -> GtidSet {
         let mut all = GtidSet::new();
         let said = self.skipped.iter().filter(|(at, _)| *at < entry);
@@ -269,19 +273,19 @@ impl OneHistory {
         all
     }
 
-    /// All that it never had.
+    /// Returns all GTIDs that the store never had.
     pub fn never_had(&self) -> GtidSet {
         let mut all = self.purged.clone();
         all.union(&self.skipped_before(Index(u64::MAX)));
         all
     }
 
-    /// What it has or will never have.
+    /// Returns the GTIDs that the store has or will never have.
     pub fn executed(&self) -> &GtidSet {
         &self.executed
     }
 
-    /// What was executed before an entry, with what the store never had.
+    /// Returns the executed set before an entry, including GTIDs that the store never had.
     pub fn executed_before(&self, entry: Index) -> GtidSet {
         let upto = self.transactions.partition_point(|t| t.index < entry);
         let mut executed = self.purged.clone();
@@ -292,7 +296,7 @@ impl OneHistory {
         executed
     }
 
-    /// The transactions of a chunk are the source's next ones, byte for byte.
+    /// Checks that a chunk contains the source's next transactions, byte for byte.
     fn chunk(
         &mut self,
         index: Index,
@@ -367,8 +371,8 @@ impl OneHistory {
         Ok(())
     }
 
-    /// The entry that ends a transaction. None: not committed. Transactions before the store's first are
-    /// nowhere.
+    /// Returns the entry that completes a transaction: `None` if it is not committed, `Some(None)`
+    /// if the store never had it.
     pub(super) fn place_of(&self, gtid: &Gtid) -> Option<Option<Index>> {
         if self.never_had().contains(gtid) {
             return Some(None);
@@ -376,7 +380,7 @@ impl OneHistory {
         Some(Some(self.transactions[*self.places.get(gtid)?].index))
     }
 
-    /// The transactions in the store, in its order.
+    /// Returns the stored transactions in order.
     pub fn transactions(&self) -> &[Stored] {
         &self.transactions
     }

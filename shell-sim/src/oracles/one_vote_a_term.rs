@@ -1,4 +1,4 @@
-//! A node votes at most once in a term (Raft, section 5.2), also when it was down in between.
+//! Checks that a node votes at most once per term (Raft, section 5.2), even across restarts.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use kingbus_core::base::types::NodeId;
 
 use super::{Violation, number};
 
-/// Who voted for whom.
+/// The votes that nodes have granted.
 #[derive(Debug, Default)]
 pub struct OneVoteATerm {
     votes: BTreeMap<(usize, u64), u64>,
-    /// Votes of nodes that lost their disks since, and know nothing of them.
+    /// Votes of nodes whose disks have since been wiped.
     forgotten: BTreeMap<(usize, u64), u64>,
 }
 
 impl OneVoteATerm {
-    /// A node grants its vote.
+    /// Checks a vote that a node grants.
     pub fn votes(&mut self, node: usize, term: u64, candidate: u64) -> Result<(), Violation> {
         match self.votes.insert((node, term), candidate) {
             Some(before) if before != candidate => {
@@ -28,13 +28,13 @@ impl OneVoteATerm {
         }
     }
 
-    /// A node lost its disk, and with it what it knows of its votes.
+    /// Records that a node lost its disk, and with it its votes.
     pub(super) fn wiped(&mut self, node: usize) {
         let lost = self.votes.extract_if(.., |(voter, _), _| *voter == node);
         self.forgotten.extend(lost);
     }
 
-    /// Who voted for a node in a term, the node itself included.
+    /// Returns the nodes that voted for a node in a term, including itself.
     pub(super) fn voters_for(&self, node: usize, term: u64) -> Vec<NodeId> {
         let own = number(node);
         let voted = self.votes.iter().chain(&self.forgotten);

@@ -1,11 +1,11 @@
-//! A node that takes a new number deletes its log. So only one whose disk was emptied does that, and the
-//! number is one of its own machine (docs/internals/members.md).
+//! Checks that a node takes a new node ID only if its disk was wiped, because doing so deletes its
+//! log, and that the ID belongs to its own machine (docs/internals/members.md).
 
 use kingbus_core::base::types::NodeId;
 
 use super::{Violation, number};
 
-/// A node is told to go on as `id`.
+/// Checks an instruction to a node to continue as `id`.
 pub fn only_an_empty_node_is_renumbered(
     node: usize,
     id: NodeId,

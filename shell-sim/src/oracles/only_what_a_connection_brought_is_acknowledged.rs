@@ -1,10 +1,11 @@
-//! Promise 1: a source is told of what came from it, on the connection that it came by.
+//! Promise 1: checks that a transaction is acknowledged only on the source connection that
+//! delivered it.
 
 use kingbus_core::base::types::Epoch;
 
 use super::{Violation, number};
 
-/// A node acknowledges something to a connection.
+/// Fails if a node sends an acknowledgement on a connection that no longer exists.
 pub fn only_what_a_connection_brought_is_acknowledged(
     node: usize,
     epoch: Epoch,

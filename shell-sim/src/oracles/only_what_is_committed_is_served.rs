@@ -1,8 +1,8 @@
-//! Promise 2: replicas get only what is committed.
+//! Promise 2: checks that replicas receive only committed transactions.
 
 use super::{OneHistory, Violation};
 
-/// A replica has a transaction.
+/// Checks a transaction that a replica received.
 pub(super) fn only_what_is_committed_is_served(
     replica: usize,
     transaction: usize,

@@ -1,5 +1,5 @@
-//! A purge takes what an operator named or what is beyond a limit, and leaves what a consumer needs for as
-//! long as that may be held (docs/internals/purge.md).
+//! Checks that a purge removes only what an operator requested or what exceeds a retention limit,
+//! and keeps what a consumer needs for as long as that may be pinned (docs/internals/purge.md).
 
 use std::collections::BTreeSet;
 
@@ -10,16 +10,16 @@ use kingbus_core::node::port::AdminInput;
 
 use super::{Oracles, ServedFile, Set, Violation};
 
-/// What operators wanted purged so far.
+/// The purges that operators have requested so far.
 #[derive(Debug, Default)]
 pub struct PurgeWishes {
     files: BTreeSet<String>,
-    /// The latest time, in seconds since 1970.
+    /// The latest requested cutoff, in seconds since the Unix epoch.
     unix_s: u64,
 }
 
 impl PurgeWishes {
-    /// A node is asked.
+    /// Records a request to a node.
     pub fn asked(&mut self, request: &AdminInput) {
         match request {
             AdminInput::Purge { to, .. } => drop(self.files.insert(to.clone())),
@@ -28,7 +28,8 @@ impl PurgeWishes {
         }
     }
 
-    /// The log's last entry purges what is before a file, at an operator's request.
+    /// Checks an operator-requested purge, in the log's last entry, of everything before the file
+    /// `first`.
     pub fn granted(&self, first: &ServedFile, base: &Base, all: &Oracles) -> Result<(), Violation> {
         let head = Header::parse(&first.format).expect("a file begins with an event");
         let is_wished =
@@ -37,13 +38,14 @@ impl PurgeWishes {
     }
 }
 
-/// The log's last entry purges what is before `base`, and nobody asked for that. Nodes are `configured` so.
+/// Checks an automatic purge, in the log's last entry, of everything before `base`. `configured`
+/// holds the limits from the nodes' configuration.
 pub fn is_beyond_limits(base: &Base, configured: Limits, all: &Oracles) -> Result<(), Violation> {
     let kept = all.log_bytes - base.applied.log_bytes;
     let held = |limits: &Limits| limits.held_bytes * u64::from(is_held(base, all));
     let mut limits = known(base, all).map(|set| set.limits.unwrap_or(configured));
     let is_due = limits.any(|limits| {
-        // Ages have an oracle of their own, and a disk that fills takes anything.
+        // Age limits have their own oracle, and a disk that is filling up may purge anything.
         limits.seconds.or(limits.free_bytes).is_some()
             || limits
                 .bytes
@@ -52,7 +54,7 @@ pub fn is_beyond_limits(base: &Base, configured: Limits, all: &Oracles) -> Resul
     judge(is_due, base)
 }
 
-/// The settings by which the leader may have decided: it had the first file that stays.
+/// Returns the settings that the leader may have used, given that it had the first retained file.
 fn known<'a>(base: &Base, all: &'a Oracles) -> impl Iterator<Item = &'a Set> {
     let later = all.commands.since(base.first()).iter();
     let first = all.commands.behind(base.first());

@@ -1,10 +1,12 @@
-//! Promise 8: error 1236 stops a replica for good, so a node calls lost only what nobody has.
+//! Promise 8: checks that a node declares data lost only if no copy exists, because error 1236
+//! stops a replica permanently.
 
 use kingbus_core::api::status::DamageStatus;
 
 use super::{Violation, number};
 
-/// A node tells of damage, of which this member, or the archive, has had a copy all the time.
+/// Checks a node's report of corruption. `witness` names a member, or the archive, that had a copy
+/// throughout.
 pub fn only_what_nobody_has_is_lost(
     node: usize,
     damage: &DamageStatus,

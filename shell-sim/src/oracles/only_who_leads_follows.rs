@@ -1,12 +1,12 @@
-//! A source has one stream for a cluster (docs/internals/ingest.md): a node that was deposed and does not
-//! know it must not take it from the leader.
+//! Checks that a deposed leader that has not yet noticed does not take the source connection from
+//! the new leader. A source has only one stream per cluster (docs/internals/ingest.md).
 
 use super::{Violation, number};
 
-/// A majority that confirmed the lead may have elected another leader before its answers came.
+/// A quorum that confirmed a leader may have elected another one before its replies arrived.
 const KNOWN_US_MIN: u64 = 1_500_000;
 
-/// A node connects to the source, while this one leads for so long.
+/// Checks a node that connects to the source while `leader` has been leader for `leads_us`.
 pub fn only_who_leads_follows(
     node: usize,
     leader: Option<usize>,

@@ -1,5 +1,5 @@
-//! Promise 3, in coordinates: each transaction is in the file and at the position that it had at the source,
-//! in what a node lists, finds and sends from a named place.
+//! Promise 3, for binlog coordinates: checks that, in file listings, searches and dumps by
+//! position, each transaction has the same file and position as on the source.
 
 use kingbus_core::api::search::FoundTransaction;
 use kingbus_core::base::types::Index;
@@ -9,7 +9,8 @@ use kingbus_core::node::port::ListedFile;
 
 use super::{OneHistory, Violation};
 
-/// A node lists files. It had `applied` so much when it was asked, and begins with `first` now.
+/// Checks a file listing. `applied` is the node's applied index at the time of the request, and
+/// `first` is its current first entry.
 pub fn files_are_true(
     files: &[ListedFile],
     (first, applied): (Index, Index),
@@ -43,7 +44,7 @@ pub fn files_are_true(
     Ok(())
 }
 
-/// A node has looked for this one of the store's transactions.
+/// Checks the result of a search for the stored transaction at index `at`.
 pub fn found_is_true(
     found: &FoundTransaction,
     at: usize,
@@ -70,8 +71,9 @@ pub fn found_is_true(
     }
 }
 
-/// A node that begins with entry `first` has looked for a time. Where commit times grow with the log, it
-/// finds the first transaction from then on; elsewhere one of them.
+/// Checks a search by time on a node whose log starts at entry `first`. If commit times are
+/// monotonic, the result must be the first transaction at or after that time. Otherwise it may be
+/// any such transaction.
 pub fn found_by_time_is_true(
     found: &FoundTransaction,
     us: u64,
@@ -96,8 +98,8 @@ pub fn found_by_time_is_true(
     wrong(format!("time {us} is found as {found:?}, number {number}"))
 }
 
-/// A dump from a place has brought these events so far. Whether all that is `due` there has come; None: no
-/// event begins at the place.
+/// Checks the events received so far in a dump by position. `due` holds the expected bytes, or
+/// `None` if no event starts at that position. Returns whether all of them have arrived.
 pub fn dump_is_true(mut events: &[u8], due: Option<&[u8]>) -> Result<bool, Violation> {
     for first in [kind::ROTATE, kind::FORMAT_DESCRIPTION] {
         match Header::parse(events) {
@@ -116,7 +118,7 @@ pub fn dump_is_true(mut events: &[u8], due: Option<&[u8]>) -> Result<bool, Viola
     }
 }
 
-/// A node refuses a place that it has.
+/// Reports that a node refused a valid position.
 pub fn place_is_refused(text: &str) -> Result<(), Violation> {
     wrong(format!("a place is refused: {text}"))
 }

@@ -1,5 +1,5 @@
-//! Promise 5, for the nodes: what is purged is a function of the log, whole binlog files, and nothing
-//! else is ever missing from a node.
+//! Promise 5, for nodes: checks that what is purged is determined by the log and consists of whole
+//! binlog files, and a node is never missing anything else.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use kingbus_core::log::state::index::Row;
 
 use super::{OneHistory, StateMachineSafety, Violation};
 
-/// What was purged.
+/// The purge history of the cluster.
 #[derive(Debug)]
 pub struct Purges {
-    /// The entries that purged something, and the first entry that stayed; both ascending.
+    /// Each purge entry with the first entry that it retained, both ascending.
     points: Vec<(Index, Index)>,
     nodes: Vec<Node>,
 }
@@ -28,7 +28,7 @@ struct Node {
 }
 
 impl Purges {
-    /// For so many nodes.
+    /// Creates the oracle for `nodes` nodes.
     pub(super) fn new(nodes: usize) -> Purges {
         let node = Node {
             first: Index(1),
@@ -40,12 +40,12 @@ impl Purges {
         }
     }
 
-    /// The first entry of a node's log.
+    /// Returns the first entry of a node's log.
     pub fn first(&self, node: usize) -> Index {
         self.nodes[node].first
     }
 
-    /// A node applies an entry that purges. The base must be what the log says.
+    /// Checks that the base of an applied purge entry matches the log.
     pub(super) fn applied(
         &mut self,
         node: usize,
@@ -64,7 +64,7 @@ impl Purges {
         Ok(())
     }
 
-    /// A node takes a snapshot in place of its log.
+    /// Checks a snapshot that replaces a node's log.
     pub(super) fn restored(
         &mut self,
         node: usize,
@@ -77,14 +77,14 @@ impl Purges {
         Ok(())
     }
 
-    /// A node starts with what it recovered.
+    /// Checks a node's recovered state.
     pub(super) fn recovered(&mut self, node: usize, applied: &Applied) -> Result<(), Violation> {
         self.first_is_right(node, applied.index, applied.first())?;
         self.nodes[node].first = applied.first();
         Ok(())
     }
 
-    /// A node says what it has.
+    /// Checks the first entry and the purged set in a node's status.
     pub(super) fn status(
         &self,
         node: usize,
@@ -105,8 +105,8 @@ impl Purges {
         Ok(())
     }
 
-    /// The log of a node begins where the last purge says that it has applied, or the snapshot that it
-    /// began with.
+    /// Checks that a node's log starts at its last applied purge, or at a snapshot that it
+    /// restored.
     fn first_is_right(&self, node: usize, applied: Index, first: Index) -> Result<(), Violation> {
         let upto = self.points.partition_point(|(entry, _)| *entry <= applied);
         let due = upto.checked_sub(1).map_or(Index(1), |at| self.points[at].1);
@@ -119,7 +119,7 @@ impl Purges {
         ))
     }
 
-    /// A node's index forgets what is before an entry.
+    /// Checks a deletion of index rows before an entry.
     pub fn rows_forgotten(&self, node: usize, before: Index) -> Result<(), Violation> {
         let first = self.nodes[node].first;
         if before <= first {
@@ -131,7 +131,8 @@ impl Purges {
         ))
     }
 
-    /// A node deletes its segments before one. `named`: the first segment of the log, as its disk says.
+    /// Checks a deletion of the segments before `before`. `named` is the first segment of the log
+    /// according to the node's disk.
     pub(super) fn segments_forgotten(
         &self,
         node: usize,
@@ -159,7 +160,7 @@ impl Purges {
     }
 }
 
-/// What a log begins with is what was executed before its first entry, and nothing else.
+/// Checks that a base contains exactly what was executed before its first entry.
 fn is_right(
     base: &Base,
     (state, history): (&StateMachineSafety, &OneHistory),

@@ -1,4 +1,4 @@
-//! What a node writes to its log, read back from the bytes.
+//! Parses the records that a node writes to its log, for the oracles.
 
 use bytes::Bytes;
 use kingbus_core::base::types::SegmentId;
@@ -9,37 +9,32 @@ use kingbus_core::log::{Beginning, Kind, RecordHeader, Recovered};
 /// A record that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// An entry.
     Entry(Entry),
     /// Term and vote.
     HardState {
-        /// The term.
         term: u64,
-        /// The vote; 0: none.
+        /// The node voted for, or 0 for none.
         vote: u64,
     },
-    /// The log begins anew behind this entry, which is of this term: a snapshot.
+    /// A snapshot: the log restarts after the entry with this index and term.
     Begins {
-        /// The last entry that is not in it.
+        /// The last entry that the snapshot covers.
         index: u64,
-        /// Its term.
         term: u64,
     },
 }
 
-/// An entry, as its record says.
+/// An entry as described by its record header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its index.
     pub index: u64,
-    /// Its term.
     pub term: u64,
     /// CRC32C of its body.
     pub crc: u32,
 }
 
 impl Record {
-    /// What headers and bodies say.
+    /// Parses records from their headers and bodies.
     pub(super) fn parse_all(written: &[(RecordHeader, Bytes)]) -> Vec<Record> {
         let records = written
             .iter()
@@ -60,7 +55,7 @@ impl Record {
     }
 }
 
-/// Only a snapshot begins a log with the segment that says so.
+/// Only a snapshot names its own segment as the first of the log.
 fn begins(segment: SegmentId, body: &[u8]) -> Option<Record> {
     let beginning = Beginning::decode(body, Version::LAST);
     let beginning = beginning.expect("a node reads what it writes");
@@ -71,14 +66,14 @@ fn begins(segment: SegmentId, body: &[u8]) -> Option<Record> {
     })
 }
 
-/// What the log begins with, as the first beginning among these records says.
+/// Returns the base from the first `Beginning` record among these.
 pub(super) fn base_in(written: &[(RecordHeader, Bytes)]) -> Option<Base> {
     let begins = |(header, _): &&(RecordHeader, Bytes)| header.kind == Kind::Beginning;
     let (_, body) = written.iter().find(begins)?;
     Beginning::decode(body, Version::LAST).ok()?.base
 }
 
-/// The terms of a log that was recovered. Those of entries before its first one are the committed ones.
+/// Returns the terms of a recovered log. Entries before its first one get the committed terms.
 pub(super) fn terms_of(recovered: &Recovered, committed: &[u64]) -> Vec<u64> {
     let last = recovered.applied.index.0 + recovered.metas.len() as u64;
     let before = recovered.terms.first().map_or(1, |(first, _)| first.0);

@@ -1,11 +1,11 @@
-//! Recovery keeps what was durable: entries, term and vote (Raft, figure 2: what a server must have on
-//! stable storage before it answers).
+//! Checks that recovery preserves durable entries, term and vote (Raft, figure 2: persistent
+//! state).
 
 use super::logs::{Logs, View};
 use super::record::Record;
 use super::{Violation, number};
 
-/// A node starts with what it found.
+/// Checks the log that a node recovered.
 pub(super) fn recovery_keeps_what_was_durable(
     node: usize,
     found: &View,

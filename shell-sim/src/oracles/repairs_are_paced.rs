@@ -1,4 +1,5 @@
-//! A patch writes about 1 MiB, and a node repairs at most 20 MiB a second (docs/internals/repair.md).
+//! Checks the repair rate: a patch writes about 1 MiB, and a node repairs at most 20 MiB per second
+//! (docs/internals/repair.md).
 
 use kingbus_core::base::types::TICK_MS;
 
@@ -6,7 +7,7 @@ use super::{Violation, number};
 
 const PAUSE_TICKS: u64 = 50 / TICK_MS;
 
-/// A node gives a patch at this tick, and gave the one before at that one.
+/// Checks a patch issued at `tick`. The previous one was issued at `before`.
 pub fn repairs_are_paced(node: usize, tick: u64, before: Option<u64>) -> Result<(), Violation> {
     match before.filter(|before| tick < before + PAUSE_TICKS) {
         Some(before) => {

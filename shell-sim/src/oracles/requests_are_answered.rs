@@ -1,5 +1,5 @@
-//! A node answers each request of an operator once, and in time. What it calls done is in the log
-//! (docs/internals/requests.md).
+//! Checks that a node answers each admin request exactly once and in time, and reports success only
+//! for changes that are in the log (docs/internals/requests.md).
 
 use kingbus_core::base::types::{Index, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members, Role};
@@ -11,10 +11,10 @@ use kingbus_core::node::port::AdminInput;
 use super::the_shell_is_told::is_possible;
 use super::{Oracles, Violation, number};
 
-/// A time-out strikes in the tick behind its end.
+/// A timeout fires in the tick after it expires.
 const TICKS_MAX: u64 = REQUEST_MS_MAX / TICK_MS + 2;
 
-/// What a node was asked since its start, and has not answered.
+/// The unanswered requests to a node since it started.
 #[derive(Debug, Default)]
 pub struct Requests(Vec<Open>);
 
@@ -22,14 +22,14 @@ pub struct Requests(Vec<Open>);
 struct Open {
     token: u64,
     request: AdminInput,
-    /// The last entry that the node had applied.
+    /// The node's applied index at the time of the request.
     applied: Index,
-    /// The node's tick by which it answers. None: that takes as long as the disk does.
+    /// The deadline in the node's ticks. `None` if it depends on the disk.
     due: Option<u64>,
 }
 
 impl Requests {
-    /// The node is asked at this tick, with so much applied.
+    /// Records a request, with the node's current tick and applied index.
     pub fn asked(&mut self, request: &AdminInput, tick: u64, applied: Index) {
         let (token, due) = match *request {
             AdminInput::Status { .. }
@@ -54,7 +54,7 @@ impl Requests {
             | AdminInput::SetSchemas { token, .. }
             | AdminInput::Rejoin { token } => (token, Some(tick + TICKS_MAX)),
         };
-        // A request that is repeated has the same token, and its answers cannot be told apart.
+        // A retried request has the same token, so its replies are indistinguishable.
         let same = self.0.iter().find(|open| open.token == token);
         self.0.push(Open {
             token,
@@ -64,7 +64,7 @@ impl Requests {
         });
     }
 
-    /// The node answers: with what was asked for, or with a refusal. Returns the request.
+    /// Checks a reply, which is either a success or a refusal. Returns the request.
     pub fn answered(
         &mut self,
         node: usize,
@@ -89,7 +89,7 @@ impl Requests {
         }
     }
 
-    /// The node's clock is at this tick.
+    /// Fails if a request is overdue at `tick`.
     pub fn watch(&self, node: usize, tick: u64) -> Result<(), Violation> {
         let mut all = self.0.iter();
         match all.find(|open| open.due.is_some_and(|due| due < tick)) {
@@ -98,7 +98,7 @@ impl Requests {
         }
     }
 
-    /// One that is not answered.
+    /// Returns an unanswered request, if any.
     pub fn open(&self) -> Option<&AdminInput> {
         self.0.first().map(|open| &open.request)
     }
@@ -132,7 +132,7 @@ impl Open {
         }
     }
 
-    /// Whether its command came into the log, and there `could` be carried out or not.
+    /// Whether the request's command is in the log, and whether its outcome there matches `could`.
     fn is_logged(&self, could: bool, oracles: &Oracles) -> bool {
         let mut since = oracles.commands.since(self.applied).iter();
         since.any(|(entry, command, _)| match (&self.request, command) {

@@ -1,5 +1,5 @@
-//! What operators have set is what the log says, on every node, also behind a start or a snapshot
-//! (docs/internals/state.md).
+//! Checks that operator settings match the log on every node, including after a restart or a
+//! snapshot (docs/internals/state.md).
 
 use std::collections::BTreeMap;
 
@@ -13,29 +13,29 @@ use kingbus_core::log::state::succession::{Policy, SuccessionChange};
 
 use super::Violation;
 
-/// The commands of the log, each with its entry and the settings behind it.
+/// The commands in the log, each with its entry and the resulting settings.
 #[derive(Debug, Default)]
 pub struct Commands {
     all: Vec<(Index, Command, Set)>,
     at_first: Set,
 }
 
-/// What operators have set.
+/// The settings that operators have made.
 #[derive(Clone, Debug, Default)]
 pub struct Set {
     source: Option<String>,
-    /// Whether the source is not to be followed.
+    /// Whether replication from the source is paused.
     pub paused: bool,
-    /// How much binlog is kept, if the cluster has agreed on that.
+    /// The cluster-wide retention limits, if set.
     pub limits: Option<Limits>,
     policy: Policy,
     consumers: BTreeMap<String, Consumer>,
-    /// The entry with the schema history, and the first one that it needs.
+    /// The entry that holds the schema history, and the first entry that it needs.
     pub schemas: Option<(Index, Index)>,
 }
 
 impl Set {
-    /// Whether a consumer needs what is before an entry.
+    /// Whether a consumer needs anything before entry `first`.
     pub fn holds(&self, first: Index) -> bool {
         self.consumers.values().any(|one| one.entry < first)
     }
@@ -71,14 +71,14 @@ impl Set {
 }
 
 impl Commands {
-    /// An entry is applied, for the first time on any node.
+    /// Records a command when the first node applies it.
     pub(super) fn applied(&mut self, entry: Index, command: Command) {
         let mut set = self.behind(entry).clone();
         set.change(entry, &command);
         self.all.push((entry, command, set));
     }
 
-    /// The settings behind an entry.
+    /// Returns the settings after an entry.
     pub fn behind(&self, entry: Index) -> &Set {
         let count = self.all.partition_point(|(at, ..)| *at <= entry);
         self.all[..count]
@@ -86,12 +86,12 @@ impl Commands {
             .map_or(&self.at_first, |(.., set)| set)
     }
 
-    /// The commands behind an entry, each with its entry and the settings behind it.
+    /// Returns the commands after an entry, each with its entry and the resulting settings.
     pub fn since(&self, entry: Index) -> &[(Index, Command, Set)] {
         &self.all[self.all.partition_point(|(at, ..)| *at <= entry)..]
     }
 
-    /// A node says how it is.
+    /// Checks the settings in a node's status.
     pub(super) fn status(&self, status: &Status) -> Result<(), Violation> {
         let (set, source) = (self.behind(Index(status.applied)), &status.source);
         let said = status.consumers.iter();
@@ -118,7 +118,8 @@ impl Commands {
         ))
     }
 
-    /// A node that has `applied` so much, and begins with entry `first`, says where the schema history is.
+    /// Checks where a node reports the schema history to be, given its applied index and first
+    /// entry.
     pub fn schemas(&self, said: &Schemas, applied: Index, first: Index) -> Result<(), Violation> {
         let due = self.behind(applied).schemas;
         let is_lost = due.is_some_and(|(_, needs)| needs < first);

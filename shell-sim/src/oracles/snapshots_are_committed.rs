@@ -1,9 +1,9 @@
-//! A snapshot takes the place of committed entries only (Raft, section 7).
+//! Checks that a snapshot covers only committed entries (Raft, section 7).
 
 use super::logs::Logs;
 use super::{Violation, number};
 
-/// A node begins its log behind an entry.
+/// Checks a node that restarts its log after this entry.
 pub(super) fn snapshots_are_committed(
     node: usize,
     (index, term): (u64, u64),

@@ -1,5 +1,5 @@
-//! State-machine safety (Raft, section 5.4.3): what one node has applied at an index, no other node
-//! applies anything else at. With it, on every node: each entry in its turn, once.
+//! Checks state machine safety (Raft, section 5.4.3): no two nodes apply different entries at the
+//! same index. Also checks that each node applies entries in order, exactly once.
 
 use kingbus_core::base::checksum::crc32c;
 use kingbus_core::base::types::Index;
@@ -7,7 +7,7 @@ use kingbus_core::log::state::index::{Content, Row};
 
 use super::{Violation, number};
 
-/// What was applied so far.
+/// The entries applied so far.
 #[derive(Debug)]
 pub struct StateMachineSafety {
     entries: Vec<Applied>,
@@ -24,7 +24,7 @@ struct Applied {
 }
 
 impl StateMachineSafety {
-    /// For so many nodes.
+    /// Creates the oracle for `nodes` nodes.
     pub(super) fn new(nodes: usize) -> StateMachineSafety {
         StateMachineSafety {
             entries: Vec::new(),
@@ -32,7 +32,7 @@ impl StateMachineSafety {
         }
     }
 
-    /// A node starts after entry `applied`.
+    /// Checks a node's applied index at startup.
     pub(super) fn recovered(&mut self, node: usize, applied: Index) -> Result<(), Violation> {
         let committed = self.entries.len() as u64;
         if applied.0 > committed {
@@ -45,12 +45,13 @@ impl StateMachineSafety {
         Ok(())
     }
 
-    /// A node takes the state after an entry in place of its log.
+    /// Records that a node restored a snapshot at `index`.
     pub(super) fn restored(&mut self, node: usize, index: Index) {
         self.next[node] = index.0 + 1;
     }
 
-    /// A running node applies an entry. Whether it is the first to do so.
+    /// Checks an entry that a running node applies. Returns whether it is the first node to apply
+    /// it.
     pub(super) fn applied(
         &mut self,
         node: usize,
@@ -73,7 +74,7 @@ impl StateMachineSafety {
         Ok(true)
     }
 
-    /// An entry that was applied is put into a node's index once more: it is what it was.
+    /// Checks that an entry written to a node's index matches the one applied earlier.
     pub(super) fn is_known(&self, node: usize, row: &Row, body: &[u8]) -> Result<(), Violation> {
         let applied = Applied::new(row, body);
         let known = self.entries.get(row.index.0 as usize - 1);
@@ -87,23 +88,23 @@ impl StateMachineSafety {
         ))
     }
 
-    /// The checksum of an entry that was applied.
+    /// Returns the checksum of an applied entry.
     pub fn crc(&self, index: Index) -> u32 {
         self.entries[index.0 as usize - 1].crc
     }
 
-    /// The term of an entry that was applied.
+    /// Returns the term of an applied entry.
     pub(super) fn term(&self, index: Index) -> Option<u64> {
         let at = (index.0 as usize).checked_sub(1)?;
         self.entries.get(at).map(|entry| entry.term)
     }
 
-    /// The entry that a node applies next.
+    /// Returns the entry that a node applies next.
     pub fn next(&self, node: usize) -> Index {
         Index(self.next[node])
     }
 
-    /// The last entry applied by any node, and its term.
+    /// Returns the last entry applied by any node, and its term.
     pub fn last(&self) -> Option<(Index, u64)> {
         let entry = self.entries.last()?;
         Some((Index(self.entries.len() as u64), entry.term))

@@ -1,6 +1,6 @@
-//! Term, vote and commit index never go back (Raft, sections 5.1 and 5.2, figure 2): a node's term only
-//! grows, also in what it writes; what it has voted in a term stays; while it runs, what is committed
-//! and applied stays so.
+//! Checks that term, vote and commit index never go backwards (Raft, sections 5.1 and 5.2, figure
+//! 2). A node's term only increases, both in memory and on disk. Its vote does not change within a
+//! term. Its commit and applied indexes do not decrease while it runs.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use kingbus_core::api::status::Status;
 use super::Violation;
 use super::logs::Logs;
 
-/// What nodes said of themselves last.
+/// The values that each node last reported.
 #[derive(Debug, Default)]
 pub struct TermAndCommit {
-    /// By node: its life, term, commit, applied.
+    /// Maps a node to its incarnation, term, commit index and applied index.
     last: BTreeMap<u64, (u64, u64, u64, u64)>,
 }
 
 impl TermAndCommit {
-    /// A node says how far it is; `life` counts its starts.
+    /// Checks a node's status. `life` is the node's incarnation.
     pub(super) fn status(&mut self, life: u64, status: &Status) -> Result<(), Violation> {
         let now = (life, status.term, status.commit, status.applied);
         let before = self.last.insert(status.node, now);
@@ -41,7 +41,7 @@ impl TermAndCommit {
     }
 }
 
-/// A node writes its term and its vote.
+/// Checks a term and vote that a node writes.
 pub(super) fn term_and_vote_stay(
     node: usize,
     (term, vote): (u64, u64),

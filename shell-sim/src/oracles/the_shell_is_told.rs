@@ -1,5 +1,5 @@
-//! A shell connects to the members, speaks the version and lets in the accounts that its node told it of
-//! last. These are the ones that the log has (docs/internals/state.md).
+//! Checks that the members, cluster version and accounts that a node last passed to its shell match
+//! the log. The shell relies on them for peer connections and logins (docs/internals/state.md).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +12,17 @@ use kingbus_core::server::StoredAccounts;
 
 use super::Violation;
 
-/// What a node has told since its start.
+/// The state that a node has passed to its shell since it started.
 #[derive(Debug, Default)]
 pub struct Shell {
-    /// The members.
     pub members: Members,
-    /// The version.
+    /// The cluster version.
     pub speaks: u8,
-    /// The accounts.
     pub accounts: Arc<StoredAccounts>,
 }
 
 impl Shell {
-    /// The node says how it is. The log has these changes of accounts.
+    /// Compares this state with the node's status and with the account `changes` in the log.
     pub fn is_told(
         &self,
         status: &Status,
@@ -57,7 +55,7 @@ impl Shell {
     }
 }
 
-/// Whether a change can be made at an entry.
+/// Whether an account change is valid at an entry.
 pub(super) fn is_possible(
     change: &AccountChange,
     entry: Index,
@@ -71,7 +69,7 @@ pub(super) fn is_possible(
     }
 }
 
-/// The accounts behind an entry, with their rights.
+/// Returns the accounts after an entry, with their privileges.
 fn accounts(changes: &[(Index, AccountChange)], applied: Index) -> BTreeMap<&String, u8> {
     let mut all = BTreeMap::new();
     for (_, AccountChange { name, what }) in changes.iter().filter(|(entry, _)| *entry <= applied) {

@@ -1,5 +1,5 @@
-//! The status of a node agrees with what the node was told and what it does, and each of its parts with the
-//! others (docs/internals/requests.md).
+//! Checks that a node's status is consistent with its inputs, with its behavior, and with itself
+//! (docs/internals/requests.md).
 
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
@@ -7,19 +7,19 @@ use kingbus_core::base::types::TICK_MS;
 use super::{Oracles, Violation};
 use crate::source::Link;
 
-/// What the world knows of a node.
+/// The simulator's own observations of a node.
 pub struct Seen<'a> {
-    /// Whether its shell was told to serve.
+    /// Whether the node has instructed its shell to serve.
     pub serves: bool,
-    /// Whether it was told that its disk is full.
+    /// Whether the node was notified that its disk is full.
     pub is_full: bool,
     /// Its connection to the source.
     pub link: Option<&'a Link>,
-    /// The commit time of what it applied last, and how many ticks ago.
+    /// The commit time of its last applied transaction, and the ticks since it was applied.
     pub last_commit: Option<(u64, u64)>,
 }
 
-/// A node says how it is.
+/// Checks a node's status.
 pub fn the_status_is_true(
     status: &Status,
     seen: &Seen<'_>,

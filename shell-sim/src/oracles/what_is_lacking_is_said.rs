@@ -1,11 +1,13 @@
-//! The status says which of the node's GTIDs a replica was not sent (docs/internals/health.md).
+//! Checks that the status shows which of the node's GTIDs each replica has not been sent
+//! (docs/internals/health.md).
 
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Violation;
 
-/// A replica that reads from this node has these GTIDs; with `all`, nothing is under way to it.
+/// Checks the missing GTIDs reported for a replica that `has` these. `all` means that nothing is in
+/// flight to it.
 pub fn what_is_lacking_is_said(
     status: &Status,
     client: &str,

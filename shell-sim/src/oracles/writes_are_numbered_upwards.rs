@@ -1,9 +1,10 @@
-//! A node numbers its writes upwards, or "all up to this one are durable" would say nothing: what a
-//! disk answers by (Raft, figure 2: before it answers).
+//! Checks that a node's write sequence numbers increase. The disk reports that all writes up to a
+//! number are durable, which would otherwise be meaningless (Raft, figure 2: persist before
+//! responding).
 
 use super::{Violation, number};
 
-/// A node numbers a write behind the `last` one.
+/// Checks that a write's `seq` is greater than `last`.
 pub fn writes_are_numbered_upwards(node: usize, seq: u64, last: u64) -> Result<(), Violation> {
     if seq > last {
         return Ok(());

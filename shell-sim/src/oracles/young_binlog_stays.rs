@@ -1,11 +1,12 @@
-//! A file stays for the time that was set, even if one clock is wrong (docs/internals/purge.md).
+//! Checks that a file is retained for the configured period, even if one clock is wrong
+//! (docs/internals/purge.md).
 
 use kingbus_core::binlog::event::Header;
 
 use super::{ServedFile, Violation};
 
-/// What is before this file is purged for its age. `latest_s` is the latest time that right clocks can show,
-/// in seconds since 1970.
+/// Checks an age-based purge of everything before the file `first`. `latest_s` is the latest time
+/// that a correct clock can show, in seconds since the Unix epoch.
 pub fn young_binlog_stays(
     first: &ServedFile,
     latest_s: u64,

@@ -1,5 +1,5 @@
-//! Somebody with the cluster's secret who says to be a node that it is not, and wants to be elected. A node
-//! that heard it would be deposed again and again.
+//! Simulates a peer that has the cluster secret but claims another node's identity and requests
+//! votes. If nodes accepted its messages, the leader would be deposed repeatedly.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use tokio::time::sleep;
 use super::node::{PEER_PORT, SECRET, SERVER_UUID};
 use super::plan::{NODES, node_host};
 
-/// The node that it says to be.
+/// The node ID that it claims.
 const SAYS: u64 = 1;
-/// No election of a run comes so far.
+/// A term higher than any that a run reaches.
 pub(super) const TERM: u64 = 1_000_000;
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -54,7 +54,7 @@ pub(super) async fn run(folder: PathBuf) -> turmoil::Result {
     }
 }
 
-/// Asks for a vote in a term that is later than all others.
+/// Builds a vote request with a term higher than all others.
 fn vote(to: u64) -> Envelope {
     let message = Message {
         msg_type: MessageType::MsgRequestVote,
@@ -63,7 +63,7 @@ fn vote(to: u64) -> Envelope {
         term: TERM,
         log_term: TERM,
         index: u64::from(u32::MAX),
-        // As for a leader that hands over: nobody waits for the end of a lease.
+        // As in a leadership transfer, so that voters do not wait for the lease to expire.
         context: b"CampaignTransfer".to_vec().into(),
         ..Message::default()
     };

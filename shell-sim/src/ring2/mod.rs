@@ -1,12 +1,14 @@
-//! Ring 2: the shell that is shipped, `serve` and all below it, on turmoil's network and file system.
+//! The shell simulation: runs the production shell, from `serve` down, on turmoil's network and
+//! file system.
 //!
-//! Three nodes as production runs them, of which `kingbus::os` alone knows that the world is a model; a
-//! source and two replicas that speak MySQL's protocol byte by byte; an operator at the HTTP port; somebody
-//! who says to be a node. All of it runs in one thread, on paused clocks, and is a function of the seed: the
-//! [`plan`] is drawn before the run, as in ring 1. First come the faults; then everything heals and must be
-//! everywhere in time. The oracles are those of ring 1 that see no more than a client does.
+//! It consists of three production nodes, in which only `kingbus::os` is aware of the simulation; a
+//! source and two replicas that use the MySQL protocol byte for byte; an operator on the admin
+//! port; and a peer with a false identity. Everything runs on one thread with paused clocks and is
+//! a function of the seed. The [`plan`] is generated before the run, as in the core simulation.
+//! After the fault phase everything heals, and the cluster must converge within a deadline. The
+//! oracles are those from the core simulation that need only what a client can see.
 //!
-//! `ci/test` plays seeds 0..20. One seed, with its trace, and with the log of the nodes:
+//! `ci/test` runs seeds 0..20. To run one seed with its trace and, optionally, the server logs:
 //!
 //! ```text
 //! cargo run --release -p kingbus-sim --features ring2 --bin kingbus-ring2 -- run --seed 7 [--log]

@@ -1,4 +1,4 @@
-//! A node's host: `kingbus serve`, from the text of its configuration on.
+//! Runs `kingbus serve` on a simulated host, starting from the text of its configuration.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -22,7 +22,7 @@ pub(super) const PASSWORD: &str = "of replicas";
 pub(super) const SECRET: &str = "a secret of many bytes";
 pub(super) const SERVER_UUID: &str = "0d7e1b9a-5b1f-4d3f-9c55-2f6c1a6e8a01";
 
-/// The configuration of a node, as an operator writes it.
+/// Returns a node's configuration file as an operator would write it.
 fn config(node: usize, data: &Path) -> String {
     let address = |id| {
         format!(
@@ -55,13 +55,13 @@ nodes = [{}]
     )
 }
 
-/// What a host runs until it crashes, or is told to stop.
+/// Runs a node until its host crashes or it is asked to stop.
 pub(super) async fn run(world: World, node: usize, data: PathBuf) -> turmoil::Result {
     let stop = Rc::new(Notify::new());
     world.state().stops[node - 1] = Some(stop.clone());
     let text = config(node, &data);
     let config = Config::parse(Path::new("kingbus.toml"), &text, &|_| None)?;
-    // Shorter than an operator may choose, so that a run has several.
+    // Smaller than the configuration allows, so that a run uses several segments.
     let mut config = Config {
         segment_bytes: world.state().plan.segment_bytes,
         ..config
@@ -85,6 +85,6 @@ pub(super) async fn run(world: World, node: usize, data: PathBuf) -> turmoil::Re
     let manager = ServiceManager::default();
     serve::serve(config, &folder, &manager, stop.notified()).await?;
     world.state().stopped[node - 1] = true;
-    // What is left of the process ends with the host.
+    // The remaining tasks of the process end with the host.
     std::future::pending().await
 }

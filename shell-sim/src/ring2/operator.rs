@@ -1,4 +1,4 @@
-//! The operator's host: names the source, and asks all nodes again and again how they are.
+//! Simulates the operator, who configures the source and polls the status of all nodes.
 
 use std::io;
 
@@ -14,13 +14,13 @@ use super::{node, source};
 use crate::mysql::server;
 use crate::rng::Rng;
 
-/// Pause between two rounds of questions.
+/// The pause between polling rounds.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// An answer comes in this time, or the next node is asked.
+/// If a node does not answer within this time, the next one is asked.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the host runs.
+/// Runs the operator's host.
 pub(super) async fn run(world: World) -> turmoil::Result {
     let body = json!({
         "host": SOURCE_HOST,
@@ -61,7 +61,7 @@ pub(super) async fn run(world: World) -> turmoil::Result {
     }
 }
 
-/// A request to a node: code and body of the answer.
+/// Sends an HTTP request to a node. Returns the status code and body.
 async fn ask(number: usize, what: &str, body: &str) -> io::Result<(u16, Vec<u8>)> {
     let answer = timeout(ANSWER_TIMEOUT, exchange(number, what, body)).await;
     answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))

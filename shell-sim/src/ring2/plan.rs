@@ -1,4 +1,5 @@
-//! What a seed means: sizes and speeds, and the faults with their times, drawn before the run.
+//! Derives the plan of a run from its seed: sizes, speeds and timed faults, all chosen before the
+//! run.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,52 +9,51 @@ use kingbus::os::Disk;
 use crate::rng::Rng;
 use crate::schedule::Settings;
 
-/// Nodes.
+/// The number of nodes.
 pub const NODES: usize = 3;
-/// Replicas.
+/// The number of replicas.
 pub const REPLICAS: usize = 2;
 
-/// Time of the faults, in milliseconds.
+/// The minimum and maximum length of the fault phase, in milliseconds.
 const FAULTS_MS: (u64, u64) = (6_000, 12_000);
 
-/// A node that is told to stop has stopped in this time.
+/// The time within which a node must shut down when asked to.
 pub const STOPPED_MS_MAX: u64 = 2_500;
 
-/// A run.
+/// The plan of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The seed.
     pub seed: u64,
-    /// What source and replicas are like.
+    /// Settings for the source and the replicas.
     pub settings: Settings,
-    /// Longest time of a segment on its way, in milliseconds.
+    /// The maximum latency of a TCP segment, in milliseconds.
     pub latency_ms_max: u64,
-    /// What the nodes' disks are like.
+    /// The behavior of the nodes' disks.
     pub disk: Disk,
-    /// A crash tears writes at so many bytes; 0: it loses them whole.
+    /// The block size at which a crash tears writes. With 0, writes are lost whole.
     pub torn_bytes: u64,
     /// Length of a segment file.
     pub segment_bytes: u64,
-    /// Likelihood that a replica goes after a transaction, in parts per million.
+    /// The probability that a replica disconnects after a transaction, in parts per million.
     pub leave_ppm: u64,
-    /// When everything heals.
+    /// When all faults end.
     pub heal_ms: u64,
-    /// What happens until then, by time in milliseconds.
+    /// The faults, each with its start time in milliseconds.
     pub faults: Vec<(u64, Fault)>,
-    /// None: there is no archive, and nothing is purged.
+    /// With `None` there is no archive and nothing is purged.
     pub archive: Option<ArchivePlan>,
 }
 
-/// What the archive is like.
+/// The behavior of the archive.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ArchivePlan {
-    /// Likelihood of each way in which a request can fail, in parts per million.
+    /// The probability of each kind of request failure, in parts per million.
     pub fault_ppm: u64,
-    /// Longest time of a request that does not hang, in milliseconds.
+    /// The maximum latency of a request that does not hang, in milliseconds.
     pub ms_max: u64,
-    /// No object can be replaced or deleted.
+    /// Object lock: objects cannot be replaced or deleted.
     pub locks: bool,
-    /// The nodes have a key.
+    /// The nodes have an encryption key.
     pub encrypts: bool,
     /// `archive.keep_for`, in seconds.
     pub keep_s: Option<u64>,
@@ -61,66 +61,48 @@ pub struct ArchivePlan {
     pub is_required: bool,
 }
 
-/// A host, as turmoil calls it.
+/// A turmoil host name.
 pub type Host = String;
 
-/// Something that goes wrong, for `ms` milliseconds.
+/// A fault that lasts `ms` milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Nodes lose their power, all at once, with what is not durable.
+    /// Nodes lose power simultaneously, and with it all unsynced data.
     Crash {
-        /// Which, from 1.
+        /// One-based node IDs.
         nodes: Vec<usize>,
-        /// Nobody hears of it before they are back: no connection ends.
+        /// No connection is reset, so peers notice nothing until the nodes are back.
         silent: bool,
-        /// Their indexes are gone too.
+        /// Their indexes are lost too.
         index_lost: bool,
-        /// How long.
         ms: u64,
     },
-    /// A node is told to stop, and is started again after that time.
+    /// A node is shut down gracefully and restarted afterwards.
     Stop {
-        /// Which, from 1.
+        /// The one-based node ID.
         node: usize,
-        /// How long.
         ms: u64,
     },
-    /// What is on its way between two hosts arrives after that time.
-    Hold {
-        /// One.
-        a: Host,
-        /// The other.
-        b: Host,
-        /// How long.
-        ms: u64,
-    },
-    /// What is sent from one host to the other is lost, and with it the connections it belonged to.
+    /// Traffic between two hosts is held and delivered afterwards.
+    Hold { a: Host, b: Host, ms: u64 },
+    /// Traffic from one host to the other is dropped, which breaks the affected connections.
     Lose {
-        /// From it.
         from: Host,
-        /// To it.
         to: Host,
-        /// And back.
+        /// Drops traffic in the reverse direction too.
         both: bool,
-        /// How long.
         ms: u64,
     },
     /// The link between two hosts is slow.
     Slow {
-        /// One.
         a: Host,
-        /// The other.
         b: Host,
-        /// Milliseconds on the way.
+        /// One-way latency.
         latency_ms: u64,
-        /// How long.
         ms: u64,
     },
     /// The source crashes.
-    SourceCrash {
-        /// How long.
-        ms: u64,
-    },
+    SourceCrash { ms: u64 },
 }
 
 impl fmt::Display for Fault {
@@ -167,11 +149,11 @@ pub fn replica_host(replica: usize) -> Host {
 pub const SOURCE_HOST: &str = "source";
 /// Name of the operator's host.
 pub const OPERATOR_HOST: &str = "operator";
-/// The host of somebody who says to be a node.
+/// Name of the host that claims a false node identity.
 pub const IMPOSTOR_HOST: &str = "impostor";
 
 impl Plan {
-    /// The plan of a seed. Its likelihoods are drawn too, 0 included.
+    /// Generates the plan for a seed. The probabilities are random too, and may be 0.
     pub fn new(seed: u64) -> Plan {
         let mut rng = Rng::new(seed, "ring2", 0);
         let settings = Settings {
@@ -215,7 +197,8 @@ impl Plan {
         }
     }
 
-    /// The same with an archive. The nodes purge all that they may, and a replica often begins anew.
+    /// Adds an archive. The nodes purge everything they can, and one replica often restarts from
+    /// scratch.
     pub fn with_archive(mut self) -> Plan {
         let mut rng = Rng::new(self.seed, "ring2 archive", 0);
         self.settings.rotate_ppm = self.settings.commit_us * 2;
@@ -230,13 +213,13 @@ impl Plan {
         self
     }
 
-    /// The same without faults.
+    /// Removes all faults.
     pub fn calm(self) -> Plan {
         let faults = Vec::new();
         Plan { faults, ..self }
     }
 
-    /// Length of the phase with faults.
+    /// Returns the length of the fault phase.
     pub fn heal_at(&self) -> Duration {
         Duration::from_millis(self.heal_ms)
     }
@@ -298,7 +281,7 @@ fn two_nodes(rng: &mut Rng) -> (usize, usize) {
     (first as usize + 1, second as usize + 1)
 }
 
-/// The second node, the source or a replica.
+/// Picks the host of `node`, the source or a replica.
 fn any_other(rng: &mut Rng, node: usize) -> Host {
     match rng.below(3) {
         0 => node_host(node),

@@ -1,4 +1,4 @@
-//! A replica's host: connects to one node after the other, and checks every byte of what it gets.
+//! Simulates a replica that connects to each node in turn and verifies every byte it receives.
 
 use std::io;
 
@@ -17,12 +17,12 @@ use crate::rng::Rng;
 /// Pause before the next node is tried.
 const RETRY: Duration = Duration::from_millis(60);
 
-/// A node from which nothing comes for so long is left.
+/// The replica disconnects from a node that sends nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 const ERR: u8 = 0xff;
 
-/// What the host runs.
+/// Runs the replica's host.
 pub(super) async fn run(world: World, number: usize) -> turmoil::Result {
     let mut rng = Rng::new(world.state().plan.seed, "ring2 replica", number as u64);
     let mut node = number;
@@ -39,7 +39,7 @@ pub(super) async fn run(world: World, number: usize) -> turmoil::Result {
     }
 }
 
-/// Follows a node; returns why no longer.
+/// Replicates from a node. Returns the reason for stopping.
 async fn follow(world: &World, number: usize, node: usize, rng: &mut Rng) -> io::Result<String> {
     let connect = TcpStream::connect((node_host(node), node::REPLICA_PORT));
     let (mut from, mut to) = split(timeout(SILENCE_MAX, connect).await??);
@@ -70,7 +70,7 @@ async fn follow(world: &World, number: usize, node: usize, rng: &mut Rng) -> io:
     }
 }
 
-/// Logs in; returns why not.
+/// Logs in. Returns the error text if the login is refused.
 async fn log_in<R, W>(from: &mut Reading<R>, to: &mut Writing<W>) -> io::Result<Option<String>>
 where
     R: tokio::io::AsyncRead + Unpin,
@@ -100,13 +100,13 @@ where
     }
 }
 
-/// The text of an error packet.
+/// Returns the text of an error packet.
 fn error(payload: &[u8]) -> Option<String> {
     let text = payload.strip_prefix(&[ERR])?;
     Some(String::from_utf8_lossy(text.get(2..)?).into_owned())
 }
 
-/// What a replica says before its dump, the dump's command, and what checks the events.
+/// Returns a replica's setup statements, its dump command, and a checker for the events.
 fn requests(state: &State, number: usize) -> (Vec<String>, Vec<u8>, ReplicaStream) {
     let replica = &state.replicas[number - 1];
     let request = replica.request(&state.plan.settings);
@@ -128,7 +128,7 @@ fn requests(state: &State, number: usize) -> (Vec<String>, Vec<u8>, ReplicaStrea
 }
 
 impl State {
-    /// An event comes to a replica. Whether it was the last of a transaction.
+    /// Checks an event that a replica received. Returns whether it completed a transaction.
     fn feed(
         &mut self,
         number: usize,
@@ -150,7 +150,8 @@ impl State {
         got.is_some()
     }
 
-    /// With an archive, the last replica begins anew now and then, and once when all is purged.
+    /// With an archive, occasionally restarts the last replica from scratch, and does so once more
+    /// when everything is purged.
     fn may_forget(&mut self, number: usize, rng: &mut Rng) {
         if number != REPLICAS || self.plan.archive.is_none() {
             return;
@@ -163,7 +164,8 @@ impl State {
         }
     }
 
-    /// Promise 5: nobody is refused for what is missing, unless it has expired in the archive.
+    /// Checks promise 5: a replica is refused for missing GTIDs only if they have expired from the
+    /// archive.
     fn refused(&mut self, number: usize, why: &str) {
         let (expired, have) = (
             self.storage.objects().expired.clone(),

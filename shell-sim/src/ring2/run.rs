@@ -1,5 +1,5 @@
-//! Plays a plan: sets the hosts up, brings the faults in their time, heals, and waits until everything
-//! is everywhere.
+//! Executes a plan: sets up the hosts, injects each fault at its time, heals, and waits for
+//! convergence.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -15,23 +15,23 @@ use super::world::World;
 use super::{impostor, node, operator, replica, source};
 use crate::oracles::Violation;
 
-/// Step of the simulation.
+/// The simulation time step.
 const STEP: Duration = Duration::from_millis(1);
 
-/// Everything is everywhere in this time after the last fault.
+/// The cluster must converge within this time after the last fault.
 const SETTLE_MS_MAX: u64 = 60_000;
 
-/// Day of the simulation, in seconds since 1970.
+/// The simulation's start time, in seconds since the Unix epoch.
 const TODAY: u64 = 1_760_000_000;
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// One line for each thing that happened.
+    /// The trace, one line per event.
     pub lines: Vec<String>,
-    /// A hash of them.
+    /// A hash of the trace.
     pub hash: u64,
-    /// The first property that did not hold.
+    /// The first violated invariant.
     pub violation: Option<Violation>,
 }
 
@@ -39,7 +39,8 @@ thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// A panic in a task of a host ends that task, and nobody hears of it; here it is a failure.
+/// Installs a panic hook that fails the run. A panic in a host's task would otherwise end that task
+/// unnoticed.
 fn watch_panics() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -52,7 +53,7 @@ fn watch_panics() {
     PANIC.set(None);
 }
 
-/// Plays a plan. `folder` is where the nodes' indexes lie; nothing depends on what it is called.
+/// Executes a plan. `folder` holds the nodes' indexes, and its name does not affect the run.
 pub fn run(plan: Plan, folder: &Path) -> Outcome {
     watch_panics();
     kingbus::os::begin(plan.seed, plan.disk);
@@ -66,19 +67,19 @@ pub fn run(plan: Plan, folder: &Path) -> Outcome {
     }
 }
 
-/// The simulation, and what is to be undone in it.
+/// The running simulation, with its pending and active faults.
 struct Stage<'a> {
     sim: turmoil::Sim<'a>,
     world: World,
     folder: &'a Path,
-    /// By time in milliseconds, latest first.
+    /// Pending faults with their times in milliseconds, latest first.
     faults: Vec<(u64, Fault)>,
     undo: Vec<(u64, Undo)>,
     heal_ms: u64,
     healed: bool,
 }
 
-/// The end of a fault.
+/// The action that ends a fault.
 enum Undo {
     Start(Vec<usize>),
     Restart(usize),
@@ -140,7 +141,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// A millisecond. Whether the run is over.
+    /// Advances by one millisecond. Returns whether the run is over.
     fn step(&mut self) -> bool {
         let now_ms = self.sim.elapsed().as_millis() as u64;
         self.world.state().now_ms = now_ms;
@@ -236,16 +237,17 @@ impl<'a> Stage<'a> {
             }
             self.end(node);
             if index_lost {
-                // It may not be there yet.
+                // The index may not exist yet.
                 let _ = std::fs::remove_dir_all(self.folder.join(host).join("index"));
             }
         }
         Undo::Start(nodes)
     }
 
-    /// The process of a node is gone, and what it did not make durable.
+    /// Kills a node's process and discards its unsynced writes.
     fn end(&mut self, node: usize) {
-        // What is torn may also survive whole; then it counts when the node starts again.
+        // With torn writes, an unsynced write may also survive intact and take effect when the node
+        // restarts.
         if self.world.state().plan.torn_bytes == 0 {
             kingbus::os::crashed(&self.folder.join(node_host(node)));
         }
@@ -253,7 +255,7 @@ impl<'a> Stage<'a> {
         self.world.state().ended(node);
     }
 
-    /// Every link of a node.
+    /// Calls `each` for every link of a node.
     fn links_of(&mut self, node: usize, each: impl Fn(&mut turmoil::Sim<'a>, &str, &str)) {
         let host = node_host(node);
         let replicas = (1..=REPLICAS).map(replica_host);
@@ -290,7 +292,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Starts a node that was told to stop.
+    /// Restarts a node that was asked to stop.
     fn restart(&mut self, node: usize) {
         let told = self.world.state().told[node - 1];
         if let Some(told_ms) = told {
@@ -321,7 +323,7 @@ impl<'a> Stage<'a> {
         self.sim.set_link_latency(a, b, latency);
     }
 
-    /// Everything is well from now on.
+    /// Ends all faults.
     fn heal(&mut self) {
         self.undo(u64::MAX);
         for node in 1..=NODES {

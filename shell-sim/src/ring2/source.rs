@@ -1,4 +1,4 @@
-//! The source's host: the model source of ring 1 behind a MySQL server's port.
+//! Serves the core simulation's source model on a simulated MySQL port.
 
 use std::io;
 
@@ -16,7 +16,7 @@ use crate::source::{Piece, Stream};
 
 pub(super) const PORT: u16 = 3306;
 
-/// What a host runs, from its start until it crashes.
+/// Runs the source's host until it crashes.
 pub(super) async fn run(world: World, life: u64) -> turmoil::Result {
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
     spawn_local(commit(world.clone(), life));
@@ -34,7 +34,7 @@ pub(super) async fn run(world: World, life: u64) -> turmoil::Result {
     }
 }
 
-/// Clients that commit, each after its last transaction was acknowledged.
+/// Simulates clients that each commit once their previous transaction has been acknowledged.
 async fn commit(world: World, life: u64) {
     let mut rng = Rng::new(world.state().plan.seed, "ring2 clients", life);
     loop {
@@ -56,7 +56,7 @@ async fn commit(world: World, life: u64) {
     }
 }
 
-/// One connection: login, questions, dump.
+/// Serves one connection: login, setup queries and dump.
 async fn serve(world: &World, stream: TcpStream, node: &str) -> io::Result<()> {
     let (mut from, mut to) = split(stream);
     let (mut server, greeting) = Server::new(Setup::default(), &world.state().source);
@@ -87,7 +87,7 @@ async fn serve(world: &World, stream: TcpStream, node: &str) -> io::Result<()> {
     }
 }
 
-/// Sends events as there are any, and heartbeats when there are none.
+/// Sends events as they become available, and heartbeats while idle.
 async fn send<W: AsyncWrite + Unpin>(
     world: &World,
     to: &mut Writing<W>,
@@ -114,7 +114,7 @@ async fn send<W: AsyncWrite + Unpin>(
     }
 }
 
-/// Takes acknowledgements: of all transactions up to a place.
+/// Receives semi-sync acknowledgements, each covering all transactions up to a position.
 async fn hear<R: AsyncRead + Unpin>(world: &World, from: &mut Reading<R>) -> io::Result<()> {
     loop {
         let (ack, _) = from.payload().await?;

@@ -1,5 +1,6 @@
-//! An object store that is slow, refuses, loses answers, ends in the middle of a body, stores other bytes
-//! than it was given, and locks objects. Its oracle: what the nodes have purged is in it, or rightly expired.
+//! Simulates an object store that is slow, rejects requests, loses responses, truncates bodies,
+//! corrupts uploads and locks objects. Its oracle checks that everything the nodes have purged is
+//! in the store or has legitimately expired.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,10 +27,10 @@ use crate::rng::Rng;
 /// The name of the oracle.
 pub(super) const NOTHING_IS_LOST: &str = "archive_and_nodes_have_everything";
 
-/// A request that hangs does so for longer than an election takes.
+/// A hung request takes longer than an election.
 const HANGS: Duration = Duration::from_secs(4);
 
-/// Uploads are few among the requests, so each has this many chances to be spoiled.
+/// Uploads are a small share of requests, so each gets this many chances to be corrupted.
 const SPOILS: usize = 8;
 
 #[derive(Clone, Debug)]
@@ -43,7 +44,7 @@ pub(super) struct Objects {
     /// The transactions of all manifests that were written, and of those that were deleted.
     pub(super) archived: GtidSet,
     pub(super) expired: GtidSet,
-    /// What happened since the world looked last. Error: it must not.
+    /// Events since the simulation last polled. An error is a violation.
     pub(super) news: Vec<std::result::Result<String, String>>,
 }
 
@@ -308,7 +309,7 @@ impl ObjectStore for Storage {
     }
 }
 
-/// An upload in parts. It is completed with those that have arrived.
+/// A multipart upload. It completes with whichever parts have arrived.
 #[derive(Debug)]
 struct Parts {
     storage: Storage,

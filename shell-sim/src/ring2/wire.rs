@@ -1,4 +1,4 @@
-//! One side of a connection of MySQL's protocol: payloads in packets.
+//! Reads and writes MySQL packets on one side of a simulated TCP connection.
 
 use std::io;
 
@@ -8,24 +8,24 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use turmoil::net::TcpStream;
 use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// Longest payload: an event of the model source.
+/// The maximum payload size, enough for any event of the source model.
 const PAYLOAD_BYTES_MAX: usize = 15 << 20;
 
-/// What comes in.
+/// The read half of a connection.
 pub(super) struct Reading<R> {
     from: R,
     input: BytesMut,
     inbound: Inbound,
 }
 
-/// What goes out.
+/// The write half of a connection.
 pub(super) struct Writing<W> {
     to: W,
-    /// Number of the next packet.
+    /// The next sequence number.
     pub(super) seq: u8,
 }
 
-/// Both ways of a connection.
+/// Splits a connection into its read and write halves.
 pub(super) fn split(stream: TcpStream) -> (Reading<OwnedReadHalf>, Writing<OwnedWriteHalf>) {
     let (from, to) = stream.into_split();
     let reading = Reading {
@@ -37,7 +37,7 @@ pub(super) fn split(stream: TcpStream) -> (Reading<OwnedReadHalf>, Writing<Owned
 }
 
 impl<R: AsyncRead + Unpin> Reading<R> {
-    /// The next payload, and the number of the packet after it. It may be given up and asked again.
+    /// Returns the next payload and the following sequence number. Cancel safe.
     pub(super) async fn payload(&mut self) -> io::Result<(Bytes, u8)> {
         loop {
             if let Some(payload) = self.inbound.feed(&mut self.input) {
@@ -52,7 +52,7 @@ impl<R: AsyncRead + Unpin> Reading<R> {
 }
 
 impl<W: AsyncWrite + Unpin> Writing<W> {
-    /// Sends payloads, numbered on from the last.
+    /// Sends payloads, continuing the sequence numbers.
     pub(super) async fn say(&mut self, payloads: &[&[u8]]) -> io::Result<()> {
         let mut out = Vec::new();
         for payload in payloads {
@@ -61,7 +61,7 @@ impl<W: AsyncWrite + Unpin> Writing<W> {
         self.to.write_all(&out).await
     }
 
-    /// Sends a command, which begins anew to number.
+    /// Sends a command, which resets the sequence number.
     pub(super) async fn command(&mut self, payload: &[u8]) -> io::Result<()> {
         self.seq = 0;
         self.say(&[payload]).await

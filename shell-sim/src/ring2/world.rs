@@ -1,5 +1,5 @@
-//! What the hosts of a simulation share: the source's history, what replicas have, what nodes said, and
-//! the oracles over it.
+//! Holds the state that the simulated hosts share (the source's history, the replicas' progress and
+//! the nodes' statuses) and the oracles that check it.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -18,50 +18,51 @@ use crate::replica::Replica;
 use crate::rng::{Rng, mix};
 use crate::source::Source;
 
-/// A node that was deposed knows it after this time, and asks no source any more.
+/// Within this time a deposed leader notices and stops contacting the source.
 const DEPOSED_MS_MAX: u64 = 3_000;
 
-/// Transactions that the source commits once everything is healed.
+/// The number of transactions that the source commits after all faults have healed.
 const LAST_COMMITS: u64 = 5;
 
-/// The world, for each host.
+/// Each host's handle to the shared state.
 #[derive(Clone)]
 pub(super) struct World(Rc<RefCell<State>>);
 
-/// What is in it.
+/// The shared state of a simulation.
 pub(super) struct State {
     pub(super) plan: Plan,
     pub(super) source: Source,
-    /// What replicas may get: all that the source committed.
+    /// Everything that the source committed, which is what replicas may receive.
     pub(super) history: OneHistory,
     pub(super) replicas: Vec<Replica>,
-    /// What nodes said last, since everything is healed.
+    /// Each node's last status. Reset when faults heal.
     pub(super) nodes: Vec<Option<Status>>,
-    /// Milliseconds since the beginning.
+    /// Milliseconds since the start of the run.
     pub(super) now_ms: u64,
-    /// Transactions that the source is still to commit; None: it goes on.
+    /// The number of transactions that the source has yet to commit. `None` means unlimited.
     pub(super) commits_left: Option<u64>,
-    /// The source has committed something.
+    /// Notified when the source commits.
     pub(super) committed: Rc<Notify>,
     pub(super) violation: Option<Violation>,
-    /// What happened, one line each, and a hash of it.
+    /// The trace, one line per event, and its hash.
     pub(super) lines: Vec<String>,
     pub(super) hash: u64,
-    /// The transactions whose ends are durable on each node, now or before another entry took the place.
+    /// For each node, the transactions whose last chunk has been durable, even if it was
+    /// overwritten later.
     durable: Vec<GtidSet>,
-    /// When the store acknowledged that it has all transactions before one.
+    /// The time of each acknowledgement, and the number of transactions that it covers.
     acknowledged: Vec<(u64, usize)>,
-    /// Who leads in each term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     terms: [u64; NODES],
-    /// To tell a node that runs to stop.
+    /// The shutdown signal of each running node.
     pub(super) stops: Vec<Option<Rc<Notify>>>,
-    /// When a node that still runs was told to stop.
+    /// When each node that is still running was asked to stop.
     pub(super) told: Vec<Option<u64>>,
-    /// It has, and its host is to end.
+    /// Whether each node has shut down, so that its host should be stopped.
     pub(super) stopped: Vec<bool>,
     pub(super) storage: Storage,
-    /// A replica is still to read all of the archive.
+    /// A replica has yet to read the whole archive.
     pub(super) reads_once_more: bool,
 }
 
@@ -95,7 +96,7 @@ impl World {
         })))
     }
 
-    /// Not to be held while waiting.
+    /// Borrows the state. Do not hold the borrow across an await.
     pub(super) fn state(&self) -> RefMut<'_, State> {
         self.0.borrow_mut()
     }
@@ -114,13 +115,13 @@ impl State {
         self.lines.push(line);
     }
 
-    /// A property does not hold; the first one counts.
+    /// Records a violation. Only the first one is reported.
     pub(super) fn fail(&mut self, oracle: &'static str, text: String) {
         self.note(format!("VIOLATION {oracle}: {text}"));
         self.violation.get_or_insert(Violation { oracle, text });
     }
 
-    /// From now on everything is well.
+    /// Records that all faults have ended.
     pub(super) fn healed(&mut self) {
         self.nodes = vec![None; NODES];
         self.commits_left = Some(LAST_COMMITS);
@@ -128,7 +129,7 @@ impl State {
         self.note("everything heals".to_owned());
     }
 
-    /// Notes what the storage has seen.
+    /// Moves the object store's events into the trace.
     pub(super) fn look_at_storage(&mut self) {
         let news = std::mem::take(&mut self.storage.objects().news);
         for one in news {
@@ -139,7 +140,8 @@ impl State {
         }
     }
 
-    /// One of the last files, whether or not those before it are archived.
+    /// Picks one of the newest files as a purge target, whether or not the earlier files are
+    /// archived.
     pub(super) fn next_purge(&self, rng: &mut Rng) -> Option<String> {
         self.plan.archive?;
         let file = self.source.files().iter().nth_back(rng.below(4) as usize)?;
@@ -157,14 +159,14 @@ impl State {
         self.reads_once_more && self.commits_left == Some(0) && self.nodes.iter().all(has_one)
     }
 
-    /// The process of a node is gone.
+    /// Records that a node's process has ended.
     pub(super) fn ended(&mut self, node: usize) {
         self.stops[node - 1] = None;
         self.told[node - 1] = None;
         self.stopped[node - 1] = false;
     }
 
-    /// Notes what became durable on the nodes' disks.
+    /// Records the transactions that have become durable on the nodes' disks.
     fn look_at_disks(&mut self) {
         for (file, slice) in kingbus::os::durable() {
             let node = (1..=NODES).find(|node| {
@@ -172,7 +174,7 @@ impl State {
                 file.components()
                     .any(|part| part.as_os_str() == host.as_str())
             });
-            // Of the slices of a record, its body alone is a chunk.
+            // Among the slices of a record, only the body parses as a chunk.
             let (Some(node), Ok(chunk)) = (node, Chunk::parse(&slice)) else {
                 continue;
             };
@@ -184,7 +186,7 @@ impl State {
         }
     }
 
-    /// Promise 1: what is acknowledged is on the disks of a majority at that time.
+    /// Checks promise 1: a transaction is durable on a quorum when it is acknowledged.
     fn is_on_a_majority(&mut self, transaction: usize) {
         let gtid = self.source.transactions()[transaction].gtid();
         let copies = self.durable.iter().zip(1..);
@@ -200,7 +202,7 @@ impl State {
         }
     }
 
-    /// The store says that it has all transactions before this one.
+    /// Handles an acknowledgement of all transactions before `before`.
     pub(super) fn acknowledge(&mut self, before: usize) {
         let known = self.acknowledged.last().map_or(0, |(_, before)| *before);
         if before > known {
@@ -212,13 +214,13 @@ impl State {
             self.note(format!("source: acknowledged up to transaction {before}"));
         }
         self.source.acknowledge(before);
-        // A new file may have waited for it.
+        // A binlog rotation may have been waiting for this.
         self.committed.notify_waiters();
     }
 
-    /// Promise 1: a node asks the source for a dump, with all in its set that the store ever
-    /// acknowledged, but for the last transaction: that it may ask for once more. `since_ms`: it led at that
-    /// time, as far as it knew.
+    /// Checks promise 1: a node's dump request includes every transaction that was ever
+    /// acknowledged, except the last one, which it may request again. `since_ms` is a time at which
+    /// the node believed itself to be leader.
     pub(super) fn asked(&mut self, node: &str, executed: &GtidSet, since_ms: u64) {
         self.note(format!("source: {node} asks for all but {executed}"));
         let Some(count) = self.is_prefix(executed) else {
@@ -239,14 +241,14 @@ impl State {
         }
     }
 
-    /// How many of the source's first transactions these are; None: they are something else.
+    /// Returns the number of transactions in `executed` if it is a prefix of the source's history.
     fn is_prefix(&self, executed: &GtidSet) -> Option<usize> {
         let count = executed.count() as usize;
         let known = count <= self.source.transactions().len();
         (known && self.source.prefix(count) == *executed).then_some(count)
     }
 
-    /// A node says how it is.
+    /// Checks a node's status.
     pub(super) fn status(&mut self, node: usize, status: Status) {
         let count = self.is_prefix(&status.executed);
         self.note(format!(
@@ -293,7 +295,7 @@ impl State {
         self.nodes[node - 1] = Some(status);
     }
 
-    /// What is still missing somewhere, in a healed world.
+    /// Describes the first thing that has not converged after healing.
     pub(super) fn missing(&mut self) -> Option<String> {
         self.history.follow(&self.source);
         let all = self.source.transactions().len();

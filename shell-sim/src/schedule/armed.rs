@@ -1,36 +1,36 @@
-//! Crashes of a node that wait for their moment.
+//! Tracks a node's armed crashes, which wait for a trigger condition.
 
 use super::{Fault, Moment, What};
 
-/// They are kept by their numbers in the schedule.
+/// The armed crashes, identified by their indexes in the schedule.
 #[derive(Debug, Default)]
 pub struct Armed(Vec<usize>);
 
 impl Armed {
-    /// Whether none waits.
+    /// Whether no crash is armed.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// One more waits.
+    /// Arms a crash.
     pub fn arm(&mut self, fault: usize) {
         self.0.push(fault);
     }
 
-    /// The first one that waits for this moment.
+    /// Removes and returns the first crash that is armed for `moment`.
     pub fn take(&mut self, faults: &[Fault], moment: Moment) -> Option<usize> {
         let waits = |fault: &usize| is_of(&faults[*fault], moment);
         let at = self.0.iter().position(waits)?;
         Some(self.0.remove(at))
     }
 
-    /// The node dies: what waited for its moment waits no more, unless for the next start.
+    /// Disarms all crashes when the node dies, except those armed for its next startup.
     pub fn died(&mut self, faults: &[Fault]) {
         self.0
             .retain(|fault| is_of(&faults[*fault], Moment::Starting));
     }
 
-    /// Nothing waits any more.
+    /// Disarms all crashes.
     pub fn clear(&mut self) {
         self.0.clear();
     }

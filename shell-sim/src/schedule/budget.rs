@@ -1,5 +1,6 @@
-//! How much may be lost for good. What a majority has made durable must stay on one node of it at least,
-//! so fewer than half of the nodes may be damaged in a run; else data is lost, and rightly.
+//! Limits permanent data loss in a schedule. Data that is durable on a quorum must survive on at
+//! least one of its nodes, so fewer than half of the nodes may be corrupted in a run. Beyond that,
+//! losing data is expected.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use kingbus_core::log::members::Role;
 use super::{Hardware, Schedule, Target, What};
 
 impl What {
-    /// The node that loses what was durable.
+    /// Returns the node that loses durable data through this fault.
     pub fn damages(&self) -> Option<Target> {
         let What::Hardware(hardware) = self else {
             return None;
@@ -28,8 +29,9 @@ impl What {
 }
 
 impl Schedule {
-    /// Nodes that may be damaged: fewer than half of the voters. None where one node goes on alone, or where
-    /// members change beside an emptied disk, which nothing mends.
+    /// Returns how many nodes may be corrupted: fewer than half of the voters. Returns 0 if the
+    /// schedule forces a new cluster, or combines membership changes with a wiped disk, which
+    /// cannot be repaired.
     pub fn damaged_max(&self) -> usize {
         let has = |is: fn(&What) -> bool| self.faults.iter().any(|fault| is(&fault.what));
         let changes = has(|what| matches!(what, What::Members { .. }));
@@ -42,7 +44,7 @@ impl Schedule {
         (voters.count() - 1) / 2
     }
 
-    /// How often a disk is emptied.
+    /// Returns the number of disk wipes.
     pub(super) fn wipes(&self) -> u64 {
         let faults = self.faults.iter();
         let wipes =
@@ -50,8 +52,8 @@ impl Schedule {
         wipes.count() as u64
     }
 
-    /// Nodes that its faults may damage: those that are named, and one more for each fault that strikes
-    /// whoever leads or follows then.
+    /// Returns how many nodes the faults may corrupt: each node targeted by ID, plus one for each
+    /// fault that targets the current leader or a follower.
     pub fn damaged(&self) -> usize {
         let targets = self.faults.iter().filter_map(|fault| fault.what.damages());
         let (mut named, mut others) = (BTreeSet::new(), 0);
@@ -66,12 +68,12 @@ impl Schedule {
         named.len() + others
     }
 
-    /// Whether a majority stays undamaged.
+    /// Whether a quorum stays intact.
     pub fn keeps_majority(&self) -> bool {
         self.damaged() <= self.damaged_max()
     }
 
-    /// Leaves out the faults that would damage too many nodes.
+    /// Drops the faults that would corrupt too many nodes.
     pub(super) fn keep_majority(&mut self) {
         let most = self.damaged_max();
         let faults = std::mem::take(&mut self.faults);

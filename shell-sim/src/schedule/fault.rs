@@ -1,34 +1,35 @@
-//! What can go wrong.
+//! Defines the faults that a schedule can contain.
 
 use serde::{Deserialize, Serialize};
 
 use super::Upstream;
 use super::hardware::Hardware;
 
-/// One thing that goes wrong.
+/// One scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// When, in milliseconds since the start.
+    /// The start time in milliseconds since the start of the run.
     pub at_ms: u64,
-    /// For how long, where it lasts.
+    /// The duration, for faults that have one.
     pub for_ms: u64,
-    /// What.
+    /// The kind of fault and its parameters.
     pub what: What,
 }
 
-/// Which node.
+/// Selects a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
-    /// This one.
+    /// The node with this ID.
     Node(u64),
     /// The leader of the highest term at that time.
     Leader,
-    /// A follower of it: the first one after it, going round.
+    /// The node after the leader, wrapping around.
     Follower,
 }
 
 impl Target {
-    /// The node it is, from 0, of so many; without a leader so far, the first one is taken for it.
+    /// Returns the zero-based index of the target among `nodes` nodes. If there has been no leader
+    /// yet, the first node stands in for it.
     pub fn resolve(self, nodes: usize, leader: Option<usize>) -> usize {
         let leader = leader.unwrap_or(0);
         match self {
@@ -39,49 +40,49 @@ impl Target {
     }
 }
 
-/// When exactly.
+/// The condition that triggers a fault once its time has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Moment {
-    /// At that time.
+    /// Immediately.
     Now,
-    /// As soon as an `fdatasync` is under way.
+    /// As soon as an `fdatasync` is in progress.
     Syncing,
-    /// After so many more effects of the node; those behind are never carried out.
+    /// After this many more effects of the node. Later effects are never executed.
     Effects(u64),
-    /// As soon as some parts of a transaction, but not all, were stored; of a connection: inside of a
+    /// As soon as a transaction is partially stored. For a peer connection, in the middle of a
     /// large frame.
     Inside,
-    /// While it starts: it reads its log, or has just begun.
+    /// During startup, while the node reads its log or just afterwards.
     Starting,
 }
 
 /// What a crash does to the index, which is never synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexLoss {
-    /// Nothing, nor to the log: the process died, the machine did not. What was written is there, durable or
-    /// not.
+    /// Neither the index nor the log is affected, because only the process died. All writes are
+    /// present, whether durable or not.
     AllKept,
-    /// Nothing: it happened to be written.
+    /// The index happens to be complete on disk.
     Kept,
-    /// It loses some of its last writes.
+    /// The index loses some of its last writes.
     Suffix,
-    /// It is gone.
+    /// The index is lost.
     Lost,
 }
 
-/// What is cut off of a node.
+/// The directions in which a node is isolated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sides {
-    /// What it sends and what it gets.
+    /// Incoming and outgoing traffic.
     Both,
-    /// What it gets.
+    /// Incoming traffic.
     In,
-    /// What it sends.
+    /// Outgoing traffic.
     Out,
 }
 
 impl Sides {
-    /// The links that are cut when a node is, of so many, by their ends.
+    /// Returns the links to cut in order to isolate `node` among `nodes` nodes.
     pub fn links(self, node: usize, nodes: usize) -> Vec<(usize, usize)> {
         let others = (0..nodes).filter(|peer| *peer != node);
         let both = others.flat_map(|peer| [(node, peer, Sides::In), (peer, node, Sides::Out)]);
@@ -91,51 +92,51 @@ impl Sides {
     }
 }
 
-/// What an operator does with a node.
+/// A membership change for one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// It joins as a learner.
+    /// The node joins as a learner.
     Add,
-    /// It joins as a learner, and becomes a voter by itself.
+    /// The node joins as a learner and is promoted automatically.
     AddVoter,
     /// The learner becomes a voter.
     Promote,
     /// The voter becomes a learner.
     Demote,
-    /// It leaves.
+    /// The node leaves the cluster.
     Remove,
 }
 
-/// What goes wrong.
+/// The kind of a fault, with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum What {
-    /// A node dies and starts again.
+    /// A node crashes and restarts.
     Crash {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// When exactly.
+        /// The trigger condition.
         moment: Moment,
-        /// What becomes of its index.
+        /// The effect on its index.
         index: IndexLoss,
     },
-    /// All nodes die at once, and start again.
+    /// All nodes crash simultaneously and restart.
     CrashAll {
-        /// What becomes of their indexes.
+        /// The effect on their indexes.
         index: IndexLoss,
     },
-    /// A node does nothing.
+    /// A node is suspended.
     Pause {
-        /// The node.
+        /// The affected node.
         target: Target,
     },
-    /// A node is cut off from the others.
+    /// A node is partitioned from the others.
     Isolate {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// In which direction.
+        /// The blocked directions.
         sides: Sides,
     },
-    /// Nothing goes from one node to another.
+    /// Traffic from one node to another is blocked.
     Cut {
         /// The sender.
         from: Target,
@@ -144,101 +145,102 @@ pub enum What {
     },
     /// Every `fdatasync` of a node takes longer.
     SlowDisk {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// By so many milliseconds.
+        /// The added latency in milliseconds.
         by_ms: u64,
     },
-    /// A node is stopped, and started with the program that knows so many versions. It goes back to an older
-    /// one only while another node has not left that.
+    /// A node is restarted with a binary that supports versions up to `version`. It is downgraded
+    /// only while another node still runs the older binary.
     Program {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// The newest version that it knows.
+        /// The highest supported version.
         version: u64,
     },
-    /// Nothing can be written on a node.
+    /// A node's disk is full.
     FullDisk {
-        /// The node.
+        /// The affected node.
         target: Target,
     },
     /// Hardware fails.
     Hardware(Hardware),
-    /// The source dies and starts again.
+    /// The source crashes and restarts.
     SourceCrash,
     /// The connection to the source breaks.
     SourceCut {
-        /// When exactly.
+        /// The trigger condition.
         moment: Moment,
     },
-    /// A node does not reach the source.
+    /// A node cannot reach the source.
     SourceWall {
-        /// The node.
+        /// The affected node.
         target: Target,
     },
-    /// The source begins a new binlog file.
+    /// The source rotates its binlog.
     Rotate,
-    /// The source commits a transaction of so many bytes.
+    /// The source commits a transaction of a given size.
     Transaction {
-        /// About.
+        /// The approximate size.
         bytes: u64,
     },
-    /// Something on the source's side.
+    /// An event on the source's side.
     Upstream(Upstream),
-    /// An operator names the source again.
+    /// An operator configures the source again.
     SetSource,
-    /// An operator changes who belongs to the cluster, all of this in one step.
+    /// An operator makes these membership changes in one step.
     Members {
-        /// Each of another node.
+        /// The changes, each for a different node.
         changes: Vec<(Change, Target)>,
     },
     /// An operator purges all but the source's newest files.
     Purge {
-        /// So many files besides the newest one stay.
+        /// The number of files to keep besides the newest.
         keep: u64,
     },
-    /// All members but one are lost for good, and an operator has that one go on alone. Spare nodes join it.
+    /// All members but one are lost permanently, and an operator forces a new cluster on the
+    /// survivor. Spare nodes then join it.
     Recover {
-        /// This node, or the next one that has all that is committed.
+        /// The survivor: this node, or the next one that has all committed entries.
         target: Target,
     },
-    /// An operator has the leader hand over.
+    /// An operator transfers leadership.
     HandOver,
-    /// An operator has another server take the source's place.
+    /// An operator performs a switchover to another source.
     SwitchSource,
     /// A replica's connection breaks.
     ReplicaCut {
-        /// The replica, from 1.
+        /// The one-based replica number.
         replica: u64,
-        /// When exactly.
+        /// The trigger condition.
         moment: Moment,
     },
-    /// A replica loses its connection without the node's knowledge, and comes again to the same node.
+    /// A replica loses its connection without the node noticing, and reconnects to the same node.
     ReplicaLost {
-        /// The replica, from 1.
+        /// The one-based replica number.
         replica: u64,
     },
-    /// A replica is set up anew, with nothing but what the store never had.
+    /// A replica is rebuilt with only the transactions that the store never had.
     ReplicaFresh {
-        /// The replica, from 1.
+        /// The one-based replica number.
         replica: u64,
     },
-    /// A replica is set up anew from a backup of itself, in which something from long ago is missing.
+    /// A replica is restored from a backup of itself that is missing some old transactions.
     ReplicaHole {
-        /// The replica, from 1.
+        /// The one-based replica number.
         replica: u64,
     },
     /// A replica reads slowly.
     ReplicaSlow {
-        /// The replica, from 1.
+        /// The one-based replica number.
         replica: u64,
-        /// So many milliseconds for each piece.
+        /// The delay for each piece of the stream, in milliseconds.
         by_ms: u64,
     },
 }
 
 impl What {
-    /// What becomes of the index of a node that dies by this.
+    /// Returns the effect on the index of a node that this fault crashes.
     pub fn index_loss(&self) -> IndexLoss {
         match self {
             What::Crash { index, .. } | What::CrashAll { index } => *index,

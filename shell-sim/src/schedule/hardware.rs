@@ -1,4 +1,4 @@
-//! How hardware fails, beyond losing what was never synced, and its text form.
+//! Defines hardware faults other than the loss of unsynced writes, and their text format.
 
 use std::fmt;
 
@@ -7,88 +7,89 @@ use serde::{Deserialize, Serialize};
 use super::text::Words;
 use super::{Moment, Target};
 
-/// What fails.
+/// A hardware fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hardware {
-    /// An `fdatasync` of a node does not come back.
+    /// A node's `fdatasync` hangs.
     StuckDisk {
-        /// The node.
+        /// The affected node.
         target: Target,
     },
-    /// What was durable on a node goes bad.
+    /// Durable data on a node is corrupted.
     Corrupt {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// How.
+        /// The kind of corruption.
         harm: Harm,
-        /// At so many places, or in so many sectors.
+        /// The number of bits or sectors.
         count: u64,
     },
-    /// One stored structure goes bad. Any number of nodes may be struck so.
+    /// One on-disk structure is corrupted. This may affect any number of nodes.
     Rot {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// Which.
+        /// The structure to corrupt.
         structure: Structure,
-        /// How.
+        /// The kind of corruption.
         harm: Harm,
     },
-    /// The next `fdatasync` of a node says that a sector is durable which it has lost.
+    /// A node's next `fdatasync` reports a lost sector as durable.
     LoseWrite {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// Whether it lands in another place, over what was there.
+        /// Whether the sector is written to the wrong location, overwriting other data.
         elsewhere: bool,
     },
-    /// A node dies, and its disk is empty when it starts again.
+    /// A node crashes and restarts with an empty disk.
     Wipe {
-        /// The node.
+        /// The affected node.
         target: Target,
     },
-    /// Reads of a node go wrong.
+    /// A node's reads fail or return wrong data.
     BadReads {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// How.
+        /// The kind of read fault.
         how: BadReads,
     },
-    /// The connection on which a node sends to another dies; it finds out after the fault's time.
+    /// The connection on which one node sends to another breaks. The sender notices after the
+    /// fault's duration.
     Disconnect {
         /// The sender.
         from: Target,
         /// The receiver.
         to: Target,
-        /// Now, or inside of the next large frame.
+        /// Either immediately or in the middle of the next large frame.
         moment: Moment,
     },
-    /// A clock jumps ahead.
+    /// A node's clock jumps forward.
     ClockJump {
-        /// The node.
+        /// The affected node.
         target: Target,
-        /// So many milliseconds, all at once.
+        /// The size of the jump in milliseconds.
         by_ms: u64,
     },
-    /// A clock stands still while the node goes on.
+    /// A node's clock stops while the node keeps running.
     ClockStop {
-        /// The node.
+        /// The affected node.
         target: Target,
     },
 }
 
-/// What becomes of bytes that were durable.
+/// A kind of corruption of durable bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Harm {
-    /// Bits change.
+    /// Bits are flipped.
     Bits,
     /// Sectors read as zeros.
     Zeroed,
-    /// Sectors hold what was meant for another place of the log.
+    /// Sectors contain data from elsewhere in the log.
     Misdirected,
-    /// From some place on, bytes read as those of an erased flash page.
+    /// From some offset onward, bytes read like an erased flash page.
     Torn,
 }
 
-/// What a node stores.
+/// An on-disk structure of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the names of docs/internals/log.md")]
 pub enum Structure {
@@ -104,7 +105,7 @@ pub enum Structure {
 }
 
 impl Structure {
-    /// All of them, in their order, with their names.
+    /// All structures with their names, in declaration order.
     pub const ALL: [(Structure, &str); 9] = [
         (Structure::SegmentHeader, "segment-header"),
         (Structure::HardState, "hard-state"),
@@ -118,12 +119,12 @@ impl Structure {
     ];
 }
 
-/// What becomes of reads for a while; what is stored stays whole.
+/// A temporary read fault. The stored data stays intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BadReads {
-    /// They fail.
+    /// Reads fail.
     Failing,
-    /// They give a sector of another place of the log.
+    /// Reads return a sector from elsewhere in the log.
     Misdirected,
 }
 
@@ -165,7 +166,8 @@ impl fmt::Display for Hardware {
 }
 
 impl Hardware {
-    /// Reads what follows the word `name`. None: it is no such fault.
+    /// Parses the arguments of the fault called `name`. Returns `None` if it is not a hardware
+    /// fault.
     pub(super) fn parse(name: &str, words: &mut Words<'_>) -> Option<Result<Hardware, String>> {
         let what = match name {
             "stuck-disk" => words.target().map(|target| Hardware::StuckDisk { target }),
@@ -246,12 +248,10 @@ impl fmt::Display for BadReads {
 }
 
 impl Harm {
-    /// All of them.
     pub const ALL: [Harm; 4] = [Harm::Bits, Harm::Zeroed, Harm::Misdirected, Harm::Torn];
 }
 
 impl BadReads {
-    /// All of them.
     pub const ALL: [BadReads; 2] = [BadReads::Failing, BadReads::Misdirected];
 }
 

@@ -1,14 +1,14 @@
-//! What a setting may be. Beyond it a run would mean nothing, or never end.
+//! Defines the valid range of each setting. Outside it a run would be meaningless or never end.
 
 use super::{Schedule, Settings};
 
-/// Nodes there may be, spares included.
+/// The maximum number of nodes, including spares.
 pub const NODES_MAX: u64 = 7;
 
 const HOUR_MS: u64 = 3_600_000;
 const GIB: u64 = 1 << 30;
 
-/// The smallest and the largest value of a setting.
+/// Returns the minimum and maximum value of a setting.
 fn limits(name: &str) -> (u64, u64) {
     match name {
         "begin_now" | "rejoins" => (0, 1),
@@ -32,7 +32,7 @@ fn limits(name: &str) -> (u64, u64) {
     }
 }
 
-/// Pairs of settings of which the first is at most the second.
+/// Pairs of settings in which the first must not exceed the second.
 const ORDERED: [(&str, &str); 4] = [
     ("begin_after", "history"),
     ("replica_holes", "history"),
@@ -41,7 +41,7 @@ const ORDERED: [(&str, &str); 4] = [
 ];
 
 impl Settings {
-    /// What is wrong with a setting of this name and value.
+    /// Returns an error message if `value` is out of range for the setting `name`.
     pub fn beyond(name: &str, value: u64) -> Option<String> {
         let (least, most) = limits(name);
         let inside = (least..=most).contains(&value);
@@ -56,7 +56,7 @@ impl Settings {
 }
 
 impl Schedule {
-    /// Settings that do not go together: their names, and what is wrong.
+    /// Returns the names of two conflicting settings, if any, and an error message.
     pub(super) fn contradiction(&self) -> Option<([&'static str; 2], String)> {
         let value = |name| self.settings.value(name);
         let wrong = ORDERED

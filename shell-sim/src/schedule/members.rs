@@ -1,4 +1,5 @@
-//! Who the nodes are at the beginning: voters first, then learners, then spares outside of the cluster.
+//! Assigns the initial roles of the nodes: voters first, then learners, then spares outside the
+//! cluster.
 
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::{Member, Members, Role};
@@ -6,23 +7,24 @@ use kingbus_core::log::members::{Member, Members, Role};
 use super::Schedule;
 
 impl Schedule {
-    /// Nodes that begin outside of the cluster, the last ones; one voter remains in any case.
+    /// Returns how many of the last nodes start outside the cluster. At least one voter always
+    /// remains.
     fn spares(&self) -> u64 {
         self.settings.spares.min(self.nodes.saturating_sub(1))
     }
 
-    /// What the number of a node grows by when it rejoins.
+    /// Returns the amount by which a node's ID increases when it rejoins.
     pub fn rejoin_step(&self) -> u64 {
         self.nodes + 1
     }
 
-    /// The highest number that a node can come to have.
+    /// Returns the highest node ID that the run can use.
     pub fn numbers(&self) -> u64 {
         let rejoins = self.wipes() * self.settings.rejoins;
         self.nodes + rejoins * self.rejoin_step()
     }
 
-    /// The members at the beginning.
+    /// Returns the initial members.
     pub fn members(&self) -> Members {
         let inside = self.nodes - self.spares();
         let learners = self.settings.learners.min(inside.saturating_sub(1));
@@ -42,7 +44,7 @@ impl Schedule {
     }
 }
 
-/// Where a node is reached.
+/// Returns a node's address.
 pub fn address(id: u64) -> String {
     format!("node-{id}")
 }

@@ -1,7 +1,8 @@
-//! A schedule: everything that goes wrong in a run, and the world it goes wrong in, as data.
+//! Defines the schedule, which describes all faults and settings of a run as data.
 //!
-//! It is there before the run begins, made from a seed ([`generate`](Schedule::generate)) or read
-//! from a text ([`parse`](Schedule::parse)), so a failure can be made smaller by leaving things out.
+//! The schedule is complete before the run starts. It is generated from a seed
+//! ([`generate`](Schedule::generate)) or parsed from text ([`parse`](Schedule::parse)), so a
+//! failure can be shrunk by removing parts of it.
 
 mod armed;
 mod budget;
@@ -29,21 +30,21 @@ pub use settings::Settings;
 pub use text::TextError;
 pub use upstream::Upstream;
 
-/// What happens in a run.
+/// The faults and settings of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// What it is about.
+    /// A short description.
     pub title: String,
     /// Probes that must be hit, each at least once.
     pub expect: Vec<String>,
     /// Probes that must not be hit.
     pub never: Vec<String>,
-    /// Feeds all draws during the run.
+    /// The seed of all random choices during the run.
     pub seed: u64,
-    /// Nodes there are; see `learners` and `spares` of the settings.
+    /// The total number of nodes, including the `learners` and `spares` in the settings.
     pub nodes: u64,
-    /// The world.
+    /// The parameters of the simulated environment.
     pub settings: Settings,
-    /// What goes wrong, in the order of time.
+    /// The faults, ordered by time.
     pub faults: Vec<Fault>,
 }

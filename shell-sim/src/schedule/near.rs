@@ -1,9 +1,9 @@
-//! Names that somebody may have meant.
+//! Suggests similar names for a misspelled one.
 
-/// Names at most.
+/// The maximum number of suggestions.
 const NAMES_MAX: usize = 3;
 
-/// What is wrong with a name that is none of these, with the nearest of them.
+/// Builds the error message for an unknown name, with the closest of the `known` names.
 pub fn unknown(what: &str, name: &str, known: &[&str]) -> String {
     let mut near: Vec<(usize, &str)> = known
         .iter()
@@ -22,7 +22,7 @@ pub fn unknown(what: &str, name: &str, known: &[&str]) -> String {
     }
 }
 
-/// Letters to be changed, put in or left out (Levenshtein).
+/// Returns the Levenshtein distance.
 fn distance(one: &str, other: &str) -> usize {
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (at, letter) in one.bytes().enumerate() {

@@ -1,4 +1,4 @@
-//! What a node is told when it starts.
+//! Builds the configuration that a simulated node starts with.
 
 use kingbus_core::api::limits::Limits;
 use kingbus_core::base::types::NodeId;
@@ -15,7 +15,8 @@ use crate::rng::Rng;
 pub const CLUSTER: Uuid = Uuid([0x0c; 16]);
 
 impl Schedule {
-    /// The configuration of a node, from 0, at one of its starts. A spare one knows of nobody.
+    /// Returns the configuration for one start of a node (zero-based). A spare starts with no
+    /// members.
     pub fn config(&self, node: usize, start: u64) -> Config {
         let opening = &mut Rng::new(self.seed, "opening", (node as u64) << 32 | start);
         let (id, settings) = (NodeId(node as u64 + 1), &self.settings);
@@ -51,7 +52,7 @@ impl Schedule {
         }
     }
 
-    /// How much binlog each node is configured to keep.
+    /// Returns the retention limits in each node's configuration.
     pub fn limits(&self) -> Limits {
         Limits {
             bytes: Some(self.settings.retain_bytes).filter(|bytes| *bytes > 0),

@@ -1,4 +1,4 @@
-//! The world a schedule plays in: sizes, speeds and rates, all plain numbers with a name.
+//! Defines the named numeric settings of a schedule: sizes, speeds and rates.
 
 use kingbus_core::base::version::Version;
 use serde::{Deserialize, Serialize};
@@ -19,12 +19,12 @@ macro_rules! settings {
         }
 
         impl Settings {
-            /// Every setting by its name.
+            /// Returns every setting with its name.
             pub fn list(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name),)*]
             }
 
-            /// Changes the setting of this name; false if there is none.
+            /// Changes a setting by name. Returns false if there is no such setting.
             pub fn set(&mut self, name: &str, value: u64) -> bool {
                 match name {
                     $(stringify!($name) => self.$name = value,)*
@@ -37,152 +37,159 @@ macro_rules! settings {
 }
 
 settings! {
-    /// Nodes that begin as learners, behind the voters.
+    /// The number of nodes that start as learners, numbered after the voters.
     learners = 0,
-    /// Nodes that begin outside of the cluster, behind the learners.
+    /// The number of nodes that start outside the cluster, numbered after the learners.
     spares = 0,
-    /// What learners that lack much are sent, in KiB a second.
+    /// The catch-up rate limit for lagging learners, in KiB per second.
     learner_kib_s = 100 << 10,
-    /// Nodes, from the first, that begin with the program before.
+    /// The number of nodes, counting from the first, that start with the previous binary.
     older = 0,
-    /// 1: a node whose disk was emptied comes back under a new number.
+    /// 1: a node whose disk was wiped rejoins with a new node ID.
     rejoins = 0,
-    /// 1: a server follows the store and can take the source's place. 2: SRV records name it.
+    /// 1: a server replicates from the store and is a failover candidate. 2: the same, discovered
+    /// through SRV records.
     standby = 0,
-    /// 1: it gets nothing before it is told to catch up.
+    /// 1: the standby receives nothing until it is asked to catch up.
     standby_lags = 0,
-    /// Time without a source after which it does, in milliseconds.
+    /// The time without a source after which failover starts, in milliseconds.
     failover_ms = 1_000,
-    /// Orders to servers that fail; as many again are answered late.
+    /// The share of failover actions that fail. An equal share completes late.
     order_trouble_ppm = 0,
-    /// The only node that is near the source; 0: all are.
+    /// The only node that is near the source, or 0 if all are.
     near = 0,
 
-    /// Length of the phase with faults, in milliseconds.
+    /// The length of the fault phase, in milliseconds.
     faults_ms = 10_000,
-    /// Time that the healed world has to bring everything everywhere, in milliseconds.
+    /// The time allowed for convergence after healing, in milliseconds.
     heal_ms_max = 60_000,
-    /// 1: the run goes on after that, to see whether the nodes come to rest.
+    /// 1: the run continues after convergence, to check that the nodes become idle.
     rests = 0,
-    /// 1: nothing goes wrong and everything but one disk is quick, so nothing may change or wait.
+    /// 1: there are no faults and at most one slow disk, so nothing may change or stall.
     steady = 0,
-    /// 1: connections of source and replicas carry whole conversations, byte by byte; 0: only events.
+    /// 1: source and replica connections carry the full protocol, byte by byte. 0: they carry only
+    /// events.
     wire = 0,
     /// Length of a segment file.
     segment_bytes = 256 << 10,
-    /// Bodies of so many bytes begin at a block.
+    /// Bodies of at least this size are block-aligned.
     long_body_bytes = 512 << 10,
     /// Bytes of log between two checkpoints of the index.
     checkpoint_bytes = 64 << 10,
     /// Applied entries that a node keeps in memory.
     recent_rows_max = 64,
 
-    /// Shortest time of a message between nodes, in microseconds.
+    /// The minimum message latency between nodes, in microseconds.
     delay_us_min = 100,
-    /// Longest, unless it is slow.
+    /// The maximum message latency, except for slow messages.
     delay_us_max = 2_000,
-    /// Messages that take up to 100 times as long.
+    /// The share of messages that take up to 100 times as long.
     slow_ppm = 0,
-    /// Delays that are doubled; of those as many again, and so on.
+    /// The probability that a delay is doubled, applied repeatedly.
     tail_ppm = 0,
-    /// Messages lost.
+    /// The share of messages that are lost.
     loss_ppm = 0,
-    /// Messages that arrive twice.
+    /// The share of messages that arrive twice.
     duplicate_ppm = 0,
-    /// Messages that are overtaken by later ones.
+    /// The share of messages that may be reordered.
     reorder_ppm = 0,
-    /// What a link carries, in KiB a second; 0: anything at once.
+    /// Link bandwidth in KiB per second, or 0 for unlimited.
     link_kib_s = 0,
-    /// Bytes on their way over one link at most.
+    /// The maximum number of bytes in flight on one link.
     link_bytes_max = 16 << 20,
 
-    /// Clocks are faster or slower than others by up to so much.
+    /// The maximum clock drift.
     drift_ppm = 0,
 
-    /// Shortest `fdatasync`, in microseconds.
+    /// The minimum `fdatasync` latency, in microseconds.
     sync_us_min = 100,
-    /// Longest.
+    /// The maximum `fdatasync` latency, in microseconds.
     sync_us_max = 3_000,
-    /// Longest read of index or log, in microseconds.
+    /// The maximum latency of an index or log read, in microseconds.
     read_us_max = 1_000,
-    /// Of what a node wrote since its start, so many of the last bytes are read from memory.
+    /// How many of the most recent bytes written since startup are read from memory.
     hot_bytes = 32 << 20,
-    /// Seconds in which the scrub finds damage, in a schedule in which stored bytes go bad or reads fail.
+    /// The scrub period in seconds, in schedules with corruption or failing reads.
     scrub_s = 6,
-    /// 1: an archive has all binlog, for repairs.
+    /// 1: an archive has all binlog and can supply repair copies.
     archive = 0,
-    /// Rows of the index that one read gives at most.
+    /// The maximum number of index rows that one read returns.
     read_rows_max = 256,
-    /// At a crash: unsynced writes that survive.
+    /// The share of unsynced writes that survive a crash.
     survive_ppm = 500_000,
-    /// Crashes of which the first unsynced write is lost and all others survive.
+    /// The share of crashes in which the first unsynced write is lost and all others survive.
     keep_later_ppm = 0,
-    /// Index writes after which everything before has reached the disk.
+    /// The share of index writes after which all earlier ones are durable.
     index_flush_ppm = 50_000,
 
-    /// Log that is kept at least, in bytes; 0: all of it.
+    /// The minimum number of log bytes to retain, or 0 to retain everything.
     retain_bytes = 0,
-    /// Log that is kept beyond that for a node or a replica that is behind.
+    /// Additional log bytes retained for a lagging node or replica.
     retain_slack_bytes = 1 << 40,
-    /// Seconds for which an operator has binlog kept; 0: for ever, and nobody knows the time of day.
+    /// The retention period that an operator sets, in seconds. With 0, binlog is kept forever and
+    /// nodes get no wall-clock time.
     retain_s = 0,
-    /// The node whose time of day is a year ahead; 0: none.
+    /// The node whose wall clock is a year ahead, or 0 for none.
     wrong_clock = 0,
 
-    /// Transactions in the source's binlog before the store begins.
+    /// The number of transactions in the source's binlog at the start of the run.
     history = 20,
-    /// The store begins after so many of them.
+    /// The store starts after this many of those transactions.
     begin_after = 0,
-    /// 1: it begins with what the source commits from then on instead.
+    /// 1: the store instead starts at the source's current position.
     begin_now = 0,
     /// Mean time between two transactions of the source, in microseconds.
     commit_us = 20_000,
-    /// Transactions waiting for an acknowledgement at once; 0: the source does not wait (no semi-sync).
+    /// The number of transactions that may wait for an acknowledgement at once. 0 disables
+    /// semi-sync.
     clients = 8,
-    /// Clients of the source wait at most so long, in milliseconds, before it goes on without
-    /// acknowledgements until the store has everything again; 0: for ever.
+    /// The semi-sync timeout in milliseconds, after which the source replicates asynchronously
+    /// until the store has caught up. 0 means no timeout.
     ack_timeout_ms = 0,
-    /// 1: AFTER_COMMIT, a transaction that waits is executed already; 0: AFTER_SYNC.
+    /// 1: AFTER_COMMIT, where a waiting transaction is already executed. 0: AFTER_SYNC.
     after_commit = 0,
-    /// Largest ordinary transaction.
+    /// The maximum size of an ordinary transaction.
     transaction_bytes_max = 2_000,
-    /// Transactions that are larger than a chunk.
+    /// The share of transactions that are larger than a chunk.
     huge_ppm = 0,
-    /// Transactions without BEGIN (DDL).
+    /// The share of transactions without BEGIN (DDL).
     ddl_ppm = 50_000,
-    /// Transactions of the rarer kinds: XA, compressed, empty, with unknown events and so on.
+    /// The share of rare transaction types: XA, compressed, empty, with unknown events and so on.
     rare_ppm = 0,
-    /// Transactions with a tagged GTID.
+    /// The share of transactions with a tagged GTID.
     tagged_ppm = 0,
-    /// Transactions that are committed before one with a lower number.
+    /// The share of transactions that commit before one with a lower GTID number.
     overtake_ppm = 0,
-    /// Transactions before which the binlog file grows to nearly the next multiple of 4 GiB.
+    /// The share of transactions before which the binlog file grows to just under the next multiple
+    /// of 4 GiB.
     gap_ppm = 0,
-    /// Transactions after which the source begins a new binlog file.
+    /// The share of transactions after which the source rotates its binlog.
     rotate_ppm = 10_000,
-    /// Longest time of bytes between source, nodes and replicas, in microseconds.
+    /// The maximum network latency between source, nodes and replicas, in microseconds.
     client_us_max = 1_000,
 
-    /// Model replicas.
+    /// The number of simulated replicas.
     replicas = 2,
-    /// 1: a program reads changes of rows.
+    /// 1: a consumer reads row changes.
     consumer = 0,
-    /// 1: somebody logs in to nodes, looks at the binlog and changes accounts.
+    /// 1: a DBA logs in to nodes, inspects the binlog and changes accounts.
     dba = 0,
-    /// 1: somebody tries all other requests of operators, and inputs of old connections come late.
+    /// 1: an operator exercises all other admin requests, and inputs from closed connections arrive
+    /// late.
     admin = 0,
-    /// Heartbeat period that replicas ask for, in milliseconds; 0: none.
+    /// The heartbeat period that replicas request, in milliseconds, or 0 for none.
     heartbeat_ms = 1_000,
-    /// Silence after which a replica takes another node, in milliseconds.
+    /// The read timeout after which a replica switches to another node, in milliseconds.
     silence_ms_max = 3_000,
-    /// Replicas begin with so many of the source's first transactions, and holes after them.
+    /// Replicas start with a random subset of this many of the source's first transactions, which
+    /// leaves GTID gaps.
     replica_holes = 0,
-    /// Longest time a replica takes to read what it was sent, in microseconds.
+    /// The maximum time that a replica takes to read what it was sent, in microseconds.
     drain_us_max = 1_000,
 }
 
 impl Settings {
-    /// What the program knows with which the node of this number begins.
+    /// Returns the highest version supported by the binary that node `number` starts with.
     pub fn knows_first(&self, number: u64) -> Version {
         match number <= self.older {
             true => Version::FIRST,

@@ -1,4 +1,4 @@
-//! A schedule as text: one line a fact, `#` before remarks.
+//! Parses and formats schedules as text, with one item per line. `#` starts a comment.
 //!
 //! ```text
 //! title: leader crashes while it syncs
@@ -22,12 +22,12 @@ use super::{
 };
 use crate::probe;
 
-/// A line that is not understood.
+/// A parse error in a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TextError {
-    /// Number of the line, from 1.
+    /// The one-based line number.
     pub line: usize,
-    /// What is wrong with it.
+    /// The error message.
     pub what: String,
 }
 
@@ -173,7 +173,7 @@ impl fmt::Display for Sides {
 }
 
 impl Schedule {
-    /// Reads what [`Display`](fmt::Display) wrote, or a person.
+    /// Parses a schedule, either written by hand or produced by [`Display`](fmt::Display).
     pub fn parse(text: &str) -> Result<Schedule, TextError> {
         let mut schedule = Schedule {
             nodes: 3,

@@ -1,55 +1,56 @@
-//! What can happen on the source's side, and its text form.
+//! Defines events on the source's side and their text format.
 
 use std::fmt;
 use std::str::SplitWhitespace;
 
 use serde::{Deserialize, Serialize};
 
-/// What happens on the source's side.
+/// An event on the source's side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Upstream {
-    /// A replica of the source takes over: clients write to it, and the operator names it.
+    /// A replica of the source is promoted. Clients write to it, and the operator configures it as
+    /// the source.
     Promote {
-        /// It lacks so many of the source's last transactions.
+        /// The number of the source's last transactions that it is missing.
         lag: u64,
-        /// It has so many that nobody else has.
+        /// The number of its errant transactions.
         errant: u64,
-        /// Whether the old source is dead; else it still answers.
+        /// Whether the old source is down. Otherwise it is still reachable.
         dead: bool,
     },
-    /// Clients and the operator go to this source, as it stands.
+    /// Clients and the operator switch to this source in its current state.
     Return {
-        /// Its number, from 1.
+        /// The one-based source number.
         source: u64,
     },
-    /// The source gets what it lacks of the store's transactions.
+    /// The source receives the store's transactions that it is missing.
     CatchUp,
-    /// The source's machine dies, and it comes back without its last transactions.
+    /// The source's host crashes and loses its last transactions.
     LoseTail {
-        /// So many.
+        /// The number of transactions lost.
         transactions: u64,
     },
-    /// The same, without its last binlog file: the next one gets its name.
+    /// The source's host crashes and loses its last binlog file. The next file reuses the name.
     LoseFile,
-    /// The source's data is replaced by a copy from before its last transactions, which still has the binlog
-    /// files that were purged since.
+    /// The source is restored from a backup that predates its last transactions and still has the
+    /// binlog files that were purged since.
     Restore {
-        /// So many.
+        /// The number of transactions lost.
         transactions: u64,
     },
-    /// `RESET BINARY LOGS AND GTIDS`: it begins anew with its first file and its first number.
+    /// `RESET BINARY LOGS AND GTIDS`: file numbers and GTID numbers restart from 1.
     Reset,
-    /// GTIDs of another server are put into `gtid_purged`, as when a dump is loaded.
+    /// Another server's GTIDs are added to `gtid_purged`, as when a dump is loaded.
     SetPurged {
-        /// So many.
+        /// The number of GTIDs.
         gtids: u64,
     },
     /// The source purges its binlog files.
     Purge {
-        /// All but so many.
+        /// The number of files to keep.
         keep: u64,
     },
-    /// The source is stopped, and started with a later version.
+    /// The source is restarted with a later version.
     Upgrade,
     /// The source changes `binlog_checksum`, from CRC32 to NONE or back.
     Checksum,
@@ -77,7 +78,8 @@ impl fmt::Display for Upstream {
 }
 
 impl Upstream {
-    /// Reads what follows the word `name`. None: it is no such fault.
+    /// Parses the arguments of the fault called `name`. Returns `None` if it is not a source-side
+    /// fault.
     pub(super) fn parse(
         name: &str,
         words: &mut SplitWhitespace<'_>,

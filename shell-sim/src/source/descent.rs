@@ -1,5 +1,5 @@
-//! How one history comes from another: a replica that is promoted, a source that lost its end, one
-//! that gets what it lacks.
+//! Derives one source history from another: a promoted replica, a source that lost its tail, or one
+//! that catches up.
 
 use kingbus_core::binlog::gtid::GtidSet;
 
@@ -9,18 +9,19 @@ use super::{Item, Source};
 use crate::rng::Rng;
 use crate::schedule::Settings;
 
-/// What a replica has at the time it is promoted.
+/// The state of a replica when it is promoted.
 #[derive(Clone, Copy, Debug)]
 pub struct Inheritance {
-    /// It lacks so many of its source's last transactions.
+    /// The number of its source's last transactions that it is missing.
     pub lag: usize,
-    /// It has so many of its own.
+    /// The number of its errant transactions.
     pub errant: usize,
 }
 
 impl Source {
-    /// A replica of this source, with a binlog of its own: the same GTIDs, in other files and at other
-    /// places, and so of other bytes. Its errant transactions lie somewhere before its end.
+    /// Creates a replica of this source with its own binlog. It has the same GTIDs in different
+    /// files and positions, and therefore different bytes. Its errant transactions are near the
+    /// end.
     pub fn replica(
         &self,
         seed: u64,
@@ -31,12 +32,14 @@ impl Source {
         let rng = &mut Rng::new(seed, "promoted", number);
         let mut source = Source::empty(seed, number, world);
         source.hand.life = life;
-        // What it has it got as a replica, before anybody waited for it.
+        // It received these transactions as a replica, so none of them waits for an
+        // acknowledgement.
         source.semi_sync.given_up = true;
         source.hand.patch = self.hand.patch;
         source.hand.checksum = self.hand.checksum;
         source.set_purged(&self.given);
-        // Its files begin at 1 as everybody's; or it is older than its source, and ahead of it.
+        // Its file numbers either start at 1 or, as on an older server, are higher than its
+        // source's.
         let ahead = 1 + self.files.len() as u64 + rng.below(9);
         source.first_number = *rng.pick(&[1, 1, ahead]);
         source.begin_file(true);
@@ -59,7 +62,7 @@ impl Source {
         source
     }
 
-    /// Transactions that nobody else has.
+    /// Appends errant transactions.
     fn errs(&mut self, count: usize) {
         for _ in 0..count {
             let gtid = self.next_gtid(false);
@@ -74,9 +77,8 @@ impl Source {
         }
     }
 
-    /// The same source after a crash of its machine that it had not synced for: its last
-    /// transactions are gone, and the files that began behind them. Their names and numbers will be
-    /// given again.
+    /// Returns this source after a host crash that lost its unsynced last transactions and any
+    /// files started after them. Their file names and GTID numbers will be reused.
     pub fn without_tail(&self, lost: usize, seed: u64, life: u64) -> Source {
         let purged = self
             .transactions
@@ -127,8 +129,8 @@ impl Source {
         source
     }
 
-    /// The same source with data from before its last transactions. The copy has the files that were purged
-    /// since it was made.
+    /// Returns this source restored from a backup that predates its last `lost` transactions. The
+    /// backup still has the files that were purged since.
     pub fn restored(&self, lost: usize, seed: u64, life: u64) -> Source {
         let mut source = self.without_tail(lost, seed, life);
         source.files_from = 0;
@@ -137,8 +139,8 @@ impl Source {
         source
     }
 
-    /// The same source after `RESET BINARY LOGS AND GTIDS`. What it has in its tables is in no binlog any
-    /// more.
+    /// Returns this source after `RESET BINARY LOGS AND GTIDS`. Its existing data is no longer in
+    /// any binlog.
     pub fn reset(&self, seed: u64, world: &Settings, life: u64) -> Source {
         let mut source = Source::empty(seed, self.number, world);
         source.hand = self.hand;
@@ -152,8 +154,8 @@ impl Source {
         source
     }
 
-    /// A replica of the store that takes over: it has all that the store has, and what the store never had
-    /// from elsewhere.
+    /// Creates a promoted replica of the store. It has all stored transactions, and obtained those
+    /// that the store never had elsewhere.
     pub fn follower(
         seed: u64,
         (number, life): (u64, u64),
@@ -173,7 +175,7 @@ impl Source {
         source
     }
 
-    /// What a ROTATE or STOP at the end said is gone with the file that it named.
+    /// Removes a trailing ROTATE or STOP, which is lost together with the following file.
     fn close_file(&mut self) {
         let last = self.files.last_mut().expect("there is a file");
         if last.items.len() > 2
@@ -184,7 +186,8 @@ impl Source {
         }
     }
 
-    /// It gets transactions from elsewhere, as a replica does; those that it has are passed over.
+    /// Applies transactions from another server as a replica does, skipping those that it already
+    /// has.
     pub fn catch_up(&mut self, recipes: impl Iterator<Item = Recipe>) -> usize {
         let mut count = 0;
         for recipe in recipes {
@@ -196,7 +199,7 @@ impl Source {
         count
     }
 
-    /// What it lacks of these.
+    /// Returns the GTIDs in `executed` that this source is missing.
     pub fn lacks(&self, executed: &GtidSet) -> GtidSet {
         executed.minus(&self.executed)
     }

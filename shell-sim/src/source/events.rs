@@ -1,29 +1,28 @@
-//! Binlog events as a MySQL 9.7 source writes them, with checksums.
+//! Encodes binlog events as a MySQL 9.7 source writes them, with checksums.
 
 use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind};
 use kingbus_core::binlog::gtid::GtidSet;
 
-/// When each run begins, in seconds since 1970.
+/// The start time of every run, in seconds since the Unix epoch.
 pub const FIRST_SECOND: u32 = 1_700_000_000;
 
-/// How a server writes its events.
+/// The server properties that determine how events are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hand {
-    /// Its server id.
     pub server_id: u32,
     /// Whether events have checksums.
     pub checksum: bool,
-    /// Its version is 9.7 and this.
+    /// The patch level of its version, 9.7.x.
     pub patch: u32,
-    /// The number of its history among all: what it commits is committed in another microsecond than what any
-    /// other history has under the same GTID.
+    /// The index of this source history. It offsets commit timestamps by microseconds, so that
+    /// transactions with the same GTID differ between histories.
     pub life: u64,
-    /// The second in which its files are begun.
+    /// The creation time of its new files, in seconds.
     pub second: u32,
 }
 
 impl Hand {
-    /// A server without a past.
+    /// Returns the properties of a new server.
     pub fn new(server_id: u32) -> Hand {
         Hand {
             server_id,
@@ -49,7 +48,7 @@ const FIXED_LENGTHS: [u8; 42] = [
     10, 10, 42, 42, 0, 18, 52, 0, 10, 40, 0, 0,
 ];
 
-/// Appends an event; `start` is its place in the file.
+/// Appends an event that starts at file position `start`.
 pub(super) fn put(
     out: &mut Vec<u8>,
     hand: Hand,
@@ -58,7 +57,7 @@ pub(super) fn put(
     head_flags: u16,
     body: &[u8],
 ) {
-    // A format description has a checksum in any case.
+    // A format description always has a checksum.
     let checksum = hand.checksum || kind == kind::FORMAT_DESCRIPTION;
     let len = HEADER_LEN + body.len() + if checksum { CHECKSUM_LEN } else { 0 };
     let head = Header {
@@ -84,7 +83,8 @@ fn event(hand: Hand, kind: u8, start: u64, head_flags: u16, body: &[u8]) -> Vec<
     out
 }
 
-/// FORMAT_DESCRIPTION at the head of a file. `created`: 0, or when the server was started.
+/// Builds the FORMAT_DESCRIPTION at the start of a file. `created` is the server's start time, or
+/// 0.
 pub fn format_description(hand: Hand, created: u32) -> Vec<u8> {
     let mut body = vec![4, 0];
     body.extend_from_slice(hand.version().as_bytes());

@@ -1,5 +1,6 @@
-//! A node's connection to the source, as the shell holds it: events go into an [`Assembler`], its
-//! chunks to the node, acknowledgements back. A [`Wire`] does the same with whole conversations, more slowly.
+//! Models a node's connection to the source as the shell manages it: events go into an
+//! [`Assembler`], chunks go to the node, and acknowledgements go back. A [`Wire`] does the same
+//! with the full protocol, more slowly.
 
 use std::collections::VecDeque;
 
@@ -11,28 +12,28 @@ use kingbus_core::source::{Assembler, Failure, History, StoredFile};
 
 use super::{Piece, Source, Stream, Wire};
 
-/// After so many bytes a read ends.
+/// The maximum number of bytes per read.
 const PUMP_BYTES_MAX: usize = 64 << 10;
 
-/// A connection.
+/// A node's connection to a source.
 pub struct Link {
-    /// Its number.
+    /// Identifies the connection.
     pub epoch: Epoch,
-    /// The source, by number from 1.
+    /// The one-based source number.
     pub number: u64,
-    /// The history that is read.
+    /// The source history being read.
     pub history: usize,
-    /// What the source said of itself.
+    /// The facts that the source reported on connect.
     pub facts: Option<SourceFacts>,
-    /// The source's end is gone; the node does not know yet.
+    /// The source has closed its end, but the node has not noticed yet.
     pub broken: bool,
-    /// The node knows that the source has begun to send.
+    /// The node knows that the source has started sending.
     pub begun: bool,
     /// The source has refused the dump.
     pub refused: bool,
-    /// The node has some parts of a transaction and not all.
+    /// The node has received only part of a transaction.
     pub in_parts: bool,
-    /// Takes the place of `dump`.
+    /// Replaces `dump` when the full protocol is simulated.
     pub wire: Option<Box<Wire>>,
     dump: Option<Dump>,
 }
@@ -40,28 +41,28 @@ pub struct Link {
 struct Dump {
     stream: Stream,
     assembler: Assembler,
-    /// Ends of transactions that were not acknowledged: chunk, transaction.
+    /// The unacknowledged transaction ends, as pairs of chunk and transaction.
     ends: VecDeque<(u64, usize)>,
 }
 
-/// What came of reading on.
+/// The result of one read from the source.
 #[derive(Debug, Default)]
 pub struct Pumped {
-    /// The node has had enough.
+    /// The node cannot accept more input.
     pub full: bool,
-    /// Whether there may be more to read at once.
+    /// Whether more may be readable immediately.
     pub more: bool,
-    /// All transactions before this one are on the other side, so the dump's request said.
+    /// According to the dump request, the node already has all transactions before this one.
     pub known_before: Option<usize>,
 }
 
 impl Link {
-    /// Whether the source sends binlog on it that is not played byte by byte.
+    /// Whether an event-level dump, as opposed to a byte-level one, is running.
     pub fn has_dump(&self) -> bool {
         self.dump.is_some()
     }
 
-    /// A connection that has just been made.
+    /// Creates a newly established connection.
     pub fn new(epoch: Epoch, number: u64) -> Link {
         Link {
             epoch,
@@ -77,7 +78,8 @@ impl Link {
         }
     }
 
-    /// Begins the dump: the first transaction of it, and how many the source takes for acknowledged.
+    /// Starts the dump. Returns its first transaction and the number of transactions that the
+    /// source treats as acknowledged.
     pub fn dump(
         &mut self,
         source: &Source,
@@ -97,7 +99,7 @@ impl Link {
         first
     }
 
-    /// Reads up to so many events.
+    /// Reads up to `events_max` events.
     pub fn pump(&mut self, source: &Source, events_max: u64) -> Result<Pumped, Failure> {
         if let Some(wire) = &mut self.wire {
             return Ok(wire.pump(source, events_max)?);
@@ -126,7 +128,7 @@ impl Link {
                     bytes += event.len();
                     dump.assembler.event(&event)?;
                     if dump.assembler.settled() {
-                        // The store has it.
+                        // The store already has this transaction.
                         pumped.known_before = Some(ordinal + 1);
                     } else {
                         dump.ends.push_back((dump.assembler.last_seq(), ordinal));
@@ -138,12 +140,12 @@ impl Link {
         Ok(pumped)
     }
 
-    /// The next chunk for the node.
+    /// Returns the next chunk for the node.
     pub fn chunk(&mut self) -> Option<(u64, Bytes)> {
         self.dump.as_mut()?.assembler.poll()
     }
 
-    /// The first file that it still needs, by number from 0.
+    /// Returns the zero-based index of the first file that the dump still needs.
     pub fn needs_file(&self) -> Option<usize> {
         match &self.wire {
             Some(wire) => wire.stream.as_ref().map(Stream::file),
@@ -151,29 +153,29 @@ impl Link {
         }
     }
 
-    /// Whether transactions were read that are not acknowledged.
+    /// Whether any transactions were read but not yet acknowledged.
     pub fn owes(&self) -> bool {
         let owed = |dump: &Dump| !dump.ends.is_empty();
         self.dump.as_ref().is_some_and(owed)
     }
 
-    /// Whether a transaction has begun and not ended.
+    /// Whether a transaction is in progress.
     pub fn inside(&self) -> bool {
         self.dump
             .as_ref()
             .is_some_and(|dump| dump.assembler.in_transaction())
     }
 
-    /// The node has committed all chunks up to `seq`: the source may be told that it has all
-    /// transactions before the one returned.
+    /// Records that the node has committed all chunks up to `seq`. All transactions before the
+    /// returned one may be acknowledged to the source.
     pub fn committed(&mut self, seq: u64) -> Option<usize> {
         let dump = self.dump.as_mut()?;
         dump.assembler.committed(seq);
         self.acknowledge(seq)
     }
 
-    /// The same without a word to the assembler: used by a planted defect, which acknowledges what
-    /// was only handed over.
+    /// Like `committed`, but does not notify the assembler. An injected bug uses it to acknowledge
+    /// chunks that are not yet committed.
     pub fn acknowledge(&mut self, seq: u64) -> Option<usize> {
         let dump = self.dump.as_mut()?;
         let mut before = None;

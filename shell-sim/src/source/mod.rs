@@ -1,8 +1,8 @@
-//! The model source: a MySQL server with GTIDs and semi-synchronous replication.
+//! Models the source: a MySQL server with GTIDs and semi-synchronous replication.
 //!
-//! A crash takes its connections, and its binlog only where a fault says so. It comes back with a new
-//! binlog file. What becomes of its history otherwise, by losing its end or by a replica that is
-//! promoted, is in `descent.rs`.
+//! A crash drops its connections, and loses binlog only if the fault specifies that. It restarts
+//! with a new binlog file. Histories that diverge, through a lost tail or a promoted replica, are
+//! derived in a separate submodule.
 
 mod descent;
 pub mod events;
@@ -27,12 +27,12 @@ pub use self::wire::Wire;
 use crate::rng::Rng;
 use crate::schedule::Settings;
 
-/// The UUID of a source by its number from 1.
+/// Returns the UUID of a source from its one-based number.
 pub fn source_uuid(number: u64) -> Uuid {
     Uuid([0xa6 + number as u8; 16])
 }
 
-/// GTIDs of another server, as a dump brings them that is loaded at the source with this number.
+/// Returns another server's GTIDs, as added by loading a dump on source `number`.
 pub fn loaded(number: u64, gtids: u64) -> GtidSet {
     let mut set = GtidSet::new();
     let uuid = Uuid([0xd0 + number as u8; 16]);
@@ -40,9 +40,9 @@ pub fn loaded(number: u64, gtids: u64) -> GtidSet {
     set
 }
 
-/// A source.
+/// A simulated MySQL source.
 pub struct Source {
-    /// Its number from 1: the address that the operator names, its server id, and its UUID.
+    /// Its one-based number, which determines its address, server ID and UUID.
     pub number: u64,
     hand: Hand,
     variables: SourceVariables,
@@ -55,28 +55,27 @@ pub struct Source {
     executed: GtidSet,
     /// GTIDs of purged files, and `given`.
     purged: GtidSet,
-    /// GTIDs that were put into `gtid_purged`, and never were in a file.
+    /// GTIDs that were added to `gtid_purged` and were never in a file.
     given: GtidSet,
-    /// Numbers given to untagged and tagged transactions.
+    /// The last GTID numbers assigned to untagged and tagged transactions.
     last: [u64; 2],
     rng: Rng,
     shapes: Rng,
-    /// A new file that waits for what waits.
+    /// A rotation that is deferred until the waiting transactions have committed.
     due: Option<NewFile>,
-    /// Whether it runs.
+    /// Whether the server is running.
     pub up: bool,
-    /// Whether it lets nobody write.
     pub read_only: bool,
-    /// Whether it ever came back without something.
+    /// Whether it has ever lost data.
     pub lost: bool,
-    /// Its clients and what they wait for.
+    /// The semi-sync state of its clients.
     pub semi_sync: SemiSync,
 }
 
 /// Why a file ends with ROTATE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NewFile {
-    /// It is full, or somebody said so.
+    /// The file is full, or a rotation was requested.
     Usual,
     /// `SET GLOBAL binlog_checksum`.
     OtherChecksum,
@@ -85,15 +84,13 @@ enum NewFile {
 /// A binlog file.
 #[derive(Clone)]
 pub struct File {
-    /// Its name.
     pub name: String,
     /// Whether its events have checksums.
     pub checksum: bool,
-    /// What is in it, in order.
+    /// Its contents, in order.
     items: Vec<Item>,
     /// The GTIDs of all files before it.
     pub previous: GtidSet,
-    /// Its length.
     pub len: u64,
 }
 
@@ -101,35 +98,33 @@ pub struct File {
 enum Item {
     /// An event that belongs to no transaction.
     Control(Bytes),
-    /// A transaction, by its place in the history.
+    /// A transaction, by its index in the history.
     Transaction(usize),
-    /// So many bytes of transactions that no dump sends. With them a file gets long at no cost.
+    /// A stretch of this many bytes that no dump sends. Makes a file large at no cost.
     Gap(u64),
 }
 
 /// A transaction of the source.
 #[derive(Clone)]
 pub struct Transaction {
-    /// What it is.
+    /// The recipe that generated it.
     pub recipe: Recipe,
-    /// Its bytes.
     pub bytes: Bytes,
-    /// Its file, by number from 0.
+    /// The zero-based index of its file.
     pub file: usize,
-    /// Its place in the file.
+    /// Its start position in the file.
     pub start: u64,
     ends: Vec<usize>,
 }
 
 impl Transaction {
-    /// Its GTID.
     pub fn gtid(&self) -> Gtid {
         self.recipe.gtid
     }
 }
 
 impl Source {
-    /// The first source, with some history.
+    /// Creates the first source, with its initial history.
     pub fn new(seed: u64, world: &Settings) -> Source {
         let mut source = Source::empty(seed, 1, world);
         source.semi_sync.given_up = true;
@@ -165,42 +160,41 @@ impl Source {
         }
     }
 
-    /// Its UUID.
     pub fn uuid(&self) -> Uuid {
         source_uuid(self.number)
     }
 
-    /// The number of this history among all.
+    /// Returns the index of this source history.
     pub fn life(&self) -> u64 {
         self.hand.life
     }
 
-    /// All transactions, in the order of their commits.
+    /// Returns all transactions in commit order.
     pub fn transactions(&self) -> &[Transaction] {
         &self.transactions
     }
 
-    /// The binlog files, oldest first, with those that were purged.
+    /// Returns the binlog files, oldest first, including purged ones.
     pub fn files(&self) -> &[File] {
         &self.files
     }
 
-    /// All GTIDs in its binlog, or purged from it.
+    /// Returns all GTIDs that are in its binlog or were purged from it.
     pub fn executed(&self) -> &GtidSet {
         &self.executed
     }
 
-    /// The GTIDs that it has no more.
+    /// Returns `gtid_purged`.
     pub fn purged(&self) -> &GtidSet {
         &self.purged
     }
 
-    /// Those of them that never were in a file.
+    /// Returns the purged GTIDs that were never in a file.
     pub fn given(&self) -> &GtidSet {
         &self.given
     }
 
-    /// Those of them that were in a file.
+    /// Returns the purged GTIDs that were once in a file.
     pub fn purged_from_files(&self) -> GtidSet {
         self.purged.minus(&self.given)
     }
@@ -211,7 +205,7 @@ impl Source {
         (self.hand.version(), checksum)
     }
 
-    /// The latest file of this name: its number from 0.
+    /// Returns the zero-based index of the latest file with this name.
     pub fn file_named(&self, name: &str) -> Option<usize> {
         self.files.iter().rposition(|file| file.name == name)
     }
@@ -224,7 +218,7 @@ impl Source {
         }
     }
 
-    /// The GTIDs of the first `count` transactions.
+    /// Returns the GTIDs of the first `count` transactions.
     pub fn prefix(&self, count: usize) -> GtidSet {
         let mut set = GtidSet::new();
         for transaction in &self.transactions[..count] {
@@ -233,7 +227,7 @@ impl Source {
         set
     }
 
-    /// How many transactions its last file has.
+    /// Returns the number of transactions in its last file.
     pub fn in_last_file(&self) -> usize {
         let last = self.files.len() - 1;
         let of_it = self.transactions.iter().rev();
@@ -242,14 +236,14 @@ impl Source {
             .count()
     }
 
-    /// How many transactions there are up to the last one of these.
+    /// Returns the number of transactions up to and including the last one in `set`.
     pub fn upto(&self, set: &GtidSet) -> usize {
         let mut all = self.transactions.iter();
         let last = all.rposition(|transaction| set.contains(&transaction.gtid()));
         last.map_or(0, |at| at + 1)
     }
 
-    /// What it says of itself.
+    /// Returns the facts that it reports to a connecting node.
     pub fn facts(&self) -> SourceFacts {
         let (version, checksum) = self.describes_itself();
         let in_files = self.executed.minus(&self.given);
@@ -270,7 +264,7 @@ impl Source {
         }
     }
 
-    /// Why it does not give a dump of all but these, if so: MySQL's error.
+    /// Returns the MySQL error with which it refuses a dump request for `executed`, if any.
     pub fn refuses(&self, executed: &GtidSet) -> Option<&'static str> {
         let mut own = GtidSet::new();
         for (tsid, first, last) in executed.ranges() {
@@ -287,7 +281,7 @@ impl Source {
         None
     }
 
-    /// Whether it runs and a client is free to commit.
+    /// Whether the server is running and a client can commit.
     pub fn may_commit(&self) -> bool {
         self.up
             && !self.read_only
@@ -295,22 +289,22 @@ impl Source {
             && self.semi_sync.lets_commit(self.transactions.len())
     }
 
-    /// Whether it stops waiting for acknowledgements now.
+    /// Checks the semi-sync timeout. Returns whether it expires now.
     pub fn gives_up_waiting(&mut self, now_us: u64) -> bool {
         let gives_up = self.semi_sync.look_at_the_clock(&self.transactions, now_us);
         self.new_file_if_due();
         gives_up
     }
 
-    /// A replica has all transactions before this one. Whether the source waits again from now on.
+    /// Handles an acknowledgement of all transactions before `before`. Returns whether it
+    /// re-enables semi-sync.
     pub fn acknowledge(&mut self, before: usize) -> bool {
         let again = self.semi_sync.acknowledge(&self.transactions, before);
         self.new_file_if_due();
         again
     }
 
-    /// Commits a transaction, of about `len` bytes if that is given, and now and then begins a new
-    /// file.
+    /// Commits a transaction, of about `len` bytes if given, and occasionally rotates the binlog.
     pub fn commit(&mut self, world: &Settings, len: Option<usize>) -> usize {
         let rng = &mut self.rng;
         let tagged = rng.chance(world.tagged_ppm);
@@ -357,7 +351,7 @@ impl Source {
         ordinal
     }
 
-    /// Goes on shortly before the next place at which the 32 bits of a position run over.
+    /// Skips ahead to just before the next 32-bit position overflow.
     fn leave_gap(&mut self) {
         let file = self
             .files
@@ -380,14 +374,14 @@ impl Source {
         let tsid = Tsid { uuid, tag };
         let last = &mut self.last[usize::from(tagged)];
         *last += 1;
-        // Like MySQL, it takes the first number that is free.
+        // Like MySQL, use the first free number.
         while self.executed.contains(&Gtid { tsid, gno: *last }) {
             *last += 1;
         }
         Gtid { tsid, gno: *last }
     }
 
-    /// Writes a transaction, its own or one that it got from another server.
+    /// Appends a transaction that is either its own or replicated from another server.
     pub fn append(&mut self, recipe: Recipe) -> usize {
         let ordinal = self.transactions.len();
         let file = self.files.len() - 1;
@@ -407,19 +401,21 @@ impl Source {
         ordinal
     }
 
-    /// Ends the binlog file with a ROTATE, and begins the next.
+    /// Ends the binlog file with a ROTATE and starts the next.
     pub fn rotate(&mut self) {
         self.due = self.due.or(Some(NewFile::Usual));
         self.new_file_if_due();
     }
 
-    /// `SET GLOBAL binlog_checksum`: from the next file on, which begins at once.
+    /// Simulates `SET GLOBAL binlog_checksum`, which rotates the binlog and takes effect in the new
+    /// file.
     pub fn change_checksum(&mut self) {
         self.due = Some(NewFile::OtherChecksum);
         self.new_file_if_due();
     }
 
-    /// A file does not end before everything in it is committed; until then nothing more is.
+    /// Performs a pending rotation once everything in the file has committed. New commits are
+    /// blocked until then.
     fn new_file_if_due(&mut self) {
         let settled = !self.up || self.semi_sync.nothing_prepared(self.transactions.len());
         let Some(why) = self.due.take_if(|_| settled) else {
@@ -435,33 +431,33 @@ impl Source {
         self.begin_file(false);
     }
 
-    /// Its next files are begun in another second than those before.
+    /// Advances the clock so that later files have a different creation time.
     pub fn pass_a_second(&mut self) {
         self.hand.second += 1;
     }
 
-    /// The next start is that of a later version.
+    /// Makes the server run a later version after its next restart.
     pub fn upgrade(&mut self) {
         self.hand.patch += 1;
     }
 
-    /// Comes back after a crash, or after a shutdown, which says STOP.
+    /// Restarts after a crash, or after a clean shutdown, which writes a STOP event.
     pub fn restart(&mut self) {
         if self.rng.chance(300_000) {
-            // As the rest of the file, which may be from before a change that was lost.
+            // Use the file's checksum setting, which may predate a change that was lost.
             let mut hand = self.hand;
             hand.checksum = self.file().checksum;
             let start = self.file().len;
             self.control(events::stop(hand, start));
         }
         self.up = true;
-        // What waited in the binlog is committed by the recovery.
+        // Crash recovery commits the transactions that were waiting in the binlog.
         self.semi_sync.restarted(&self.transactions);
         self.due = None;
         self.begin_file(true);
     }
 
-    /// Forgets all files but the last `keep`, and no file from `used` on.
+    /// Purges all but the last `keep` files, but never file `used` or later ones.
     pub fn purge(&mut self, keep: usize, used: usize) {
         let to = (self.files.len() - keep.clamp(1, self.files.len())).min(used);
         if to > self.files_from {
@@ -471,7 +467,7 @@ impl Source {
         }
     }
 
-    /// `SET GLOBAL gtid_purged`: it counts these as executed, and no file will name them.
+    /// Simulates `SET GLOBAL gtid_purged`: the GTIDs count as executed but appear in no file.
     pub fn set_purged(&mut self, gtids: &GtidSet) {
         let new = gtids.minus(&self.executed);
         for set in [&mut self.given, &mut self.purged, &mut self.executed] {

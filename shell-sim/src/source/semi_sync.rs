@@ -1,33 +1,33 @@
-//! What a source's clients wait for: rpl_semi_sync_source_wait_point, the time-out, and the way back.
+//! Models semi-sync on the source: `rpl_semi_sync_source_wait_point`, the timeout, and the return
+//! from asynchronous replication.
 //!
-//! With AFTER_SYNC a transaction that waits is in the binlog and in `gtid_owned`; with AFTER_COMMIT it
-//! is executed, and only its client waits.
+//! With AFTER_SYNC a waiting transaction is in the binlog and in `gtid_owned`. With AFTER_COMMIT it
+//! is already executed, and only its client waits.
 
 use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Transaction;
 use crate::schedule::Settings;
 
-/// A source's clients.
+/// The semi-sync state of a source's clients.
 #[derive(Clone, Debug)]
 pub struct SemiSync {
     clients: usize,
     after_commit: bool,
     timeout_us: u64,
-    /// A replica has all transactions before this one, as far as the source was told.
+    /// A replica has acknowledged all transactions before this one.
     pub acknowledged: usize,
-    /// Clients were told that all transactions before this one are committed.
+    /// All transactions before this one have been reported to their clients as committed.
     told: usize,
-    /// The GTIDs of these.
+    /// The GTIDs of those transactions.
     told_set: GtidSet,
-    /// The source gave up waiting, until a replica has everything again.
+    /// The source has fallen back to asynchronous replication until a replica catches up.
     pub given_up: bool,
-    /// Since when the oldest one waits.
+    /// When the oldest waiting transaction started to wait.
     waits_since_us: Option<u64>,
 }
 
 impl SemiSync {
-    /// As the settings say.
     pub fn new(world: &Settings) -> SemiSync {
         SemiSync {
             clients: world.clients as usize,
@@ -41,7 +41,7 @@ impl SemiSync {
         }
     }
 
-    /// Whether the source has it at all.
+    /// Whether semi-sync is enabled.
     pub fn is_there(&self) -> bool {
         self.clients > 0
     }
@@ -50,22 +50,23 @@ impl SemiSync {
         self.clients > 0 && !self.given_up
     }
 
-    /// Whether it wants an acknowledgement of this one of `all`. Once it has given up, only of the last.
+    /// Whether the source requests an acknowledgement of transaction `ordinal` out of `all`. After
+    /// a fallback it does so only for the last one.
     pub fn asks(&self, ordinal: usize, all: usize) -> bool {
         ordinal >= self.acknowledged && (!self.given_up || ordinal + 1 == all)
     }
 
-    /// Whether a client is free to commit another one behind `all`.
+    /// Whether a client is free to commit, given `all` transactions so far.
     pub fn lets_commit(&self, all: usize) -> bool {
         !self.waits() || all - self.told < self.clients
     }
 
-    /// Whether no transaction of `all` is in the binlog and not committed.
+    /// Whether all `all` transactions in the binlog are committed.
     pub fn nothing_prepared(&self, all: usize) -> bool {
         self.after_commit || self.told == all
     }
 
-    /// `gtid_executed` and `gtid_owned` of a source with these GTIDs.
+    /// Returns `gtid_executed` and `gtid_owned` for a source whose binlog has these GTIDs.
     pub fn executed_and_owned(&self, all: &GtidSet) -> (GtidSet, GtidSet) {
         if self.after_commit {
             return (all.clone(), GtidSet::new());
@@ -74,7 +75,8 @@ impl SemiSync {
         (all.minus(&owned), owned)
     }
 
-    /// Everything so far is behind it: a history from before, or a binlog got otherwise.
+    /// Marks all transactions so far as acknowledged and committed. Used for initial history and
+    /// replicated transactions.
     pub fn all_are_told(&mut self, all: &[Transaction]) {
         self.given_up = false;
         self.acknowledged = all.len();
@@ -83,14 +85,15 @@ impl SemiSync {
         self.tell(all, all.len());
     }
 
-    /// A transaction was written.
+    /// Records that a transaction was written to the binlog.
     pub fn committed(&mut self, all: &[Transaction]) {
         if !self.waits() {
             self.tell(all, all.len());
         }
     }
 
-    /// A replica has all before `before`. Whether that ends a time without semi-sync.
+    /// Handles an acknowledgement of all transactions before `before`. Returns whether it
+    /// re-enables semi-sync.
     pub fn acknowledge(&mut self, all: &[Transaction], before: usize) -> bool {
         self.acknowledged = self.acknowledged.max(before);
         self.waits_since_us = None;
@@ -102,7 +105,7 @@ impl SemiSync {
         back
     }
 
-    /// Time passes. Whether the source gives up waiting now.
+    /// Checks the timeout. Returns whether the source falls back to asynchronous replication now.
     pub fn look_at_the_clock(&mut self, all: &[Transaction], now_us: u64) -> bool {
         if !self.waits() || self.timeout_us == 0 || self.told == all.len() {
             self.waits_since_us = None;
@@ -117,14 +120,14 @@ impl SemiSync {
         late
     }
 
-    /// After a crash everything in the binlog is committed.
+    /// Commits everything in the binlog, as crash recovery does.
     pub fn restarted(&mut self, all: &[Transaction]) {
         self.given_up = false;
         self.waits_since_us = None;
         self.tell(all, all.len());
     }
 
-    /// Only the first `kept` are still there.
+    /// Records that only the transactions in `all` survived.
     pub fn lost(&mut self, all: &[Transaction]) {
         self.acknowledged = self.acknowledged.min(all.len());
         self.told = 0;

@@ -1,4 +1,4 @@
-//! Transactions of every kind that a source writes.
+//! Generates every kind of transaction that a source writes.
 
 use kingbus_core::base::reader::put_lenenc;
 use kingbus_core::binlog::event::kind;
@@ -6,16 +6,16 @@ use kingbus_core::binlog::gtid::Gtid;
 
 use super::events::{Hand, VERSION_NUMBER, put, query};
 
-/// An event of a kind that nobody knows.
+/// An unknown event type.
 const UNKNOWN_KIND: u8 = 200;
 
 /// Table 1 is `d.tt`, with one LONGBLOB.
 const TABLE_MAP: &[u8] = b"\x01\0\0\0\0\0\0\0\x01d\0\x02tt\0\x01\xfc\x01\x04\0";
 
-/// An event with one row of it, up to the length of the value.
+/// The start of a one-row event for that table, up to the length of the value.
 const ROW_HEAD: &[u8] = b"\x01\0\0\0\0\0\x01\0\x02\0\x01\x01\0";
 
-/// What a transaction does.
+/// The kind of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// Rows in a transactional table: ends with XID.
@@ -24,26 +24,26 @@ pub enum Shape {
     Statement,
     /// DDL: one QUERY.
     Definition,
-    /// Nothing: BEGIN and COMMIT.
+    /// An empty transaction: only BEGIN and COMMIT.
     Empty,
     /// The first half of an XA transaction.
     XaPrepare,
     /// The second half: one QUERY, a transaction of its own.
     XaCommit,
-    /// CREATE TABLE ... SELECT: a definition and rows in one transaction.
+    /// CREATE TABLE ... SELECT: DDL and rows in one transaction.
     TableFromRows,
-    /// Rows, of which some are taken back.
+    /// Rows, some of which are rolled back to a savepoint.
     Savepoint,
-    /// All of it in one compressed event.
+    /// A compressed transaction in a single event.
     Payload,
-    /// Something is missing at the source, which says so.
+    /// An incident event, which reports that the source lost changes.
     Incident,
-    /// Rows between events of a kind that nobody knows.
+    /// Rows mixed with events of an unknown type.
     Unknown,
 }
 
 impl Shape {
-    /// The rarer ones.
+    /// The rare kinds.
     pub const RARE: [Shape; 8] = [
         Shape::Empty,
         Shape::XaPrepare,
@@ -56,26 +56,25 @@ impl Shape {
     ];
 }
 
-/// All that a transaction's bytes depend on, besides who writes it and where.
+/// Everything that determines a transaction's bytes, apart from the writing server and the
+/// position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recipe {
-    /// Its GTID.
     pub gtid: Gtid,
-    /// What it does.
     pub shape: Shape,
-    /// About its length.
+    /// Its approximate length.
     pub len: usize,
-    /// Longest event with rows.
+    /// The maximum length of a rows event.
     pub event_len: usize,
-    /// The server where it was committed first.
+    /// The server that originally committed it.
     pub server_id: u32,
-    /// The history in which it was: what a source writes after it lost its end is something else, whatever
-    /// its GTID.
+    /// The source history in which it originated. A transaction written after a source lost its
+    /// tail is a different one, even with the same GTID.
     pub life: u64,
 }
 
 impl Recipe {
-    /// How many rows it inserts, and does not take back.
+    /// Returns the number of rows that it inserts and does not roll back.
     pub fn rows(&self) -> usize {
         let rows = self.len.div_ceil(self.event_len);
         match self.shape {
@@ -91,15 +90,15 @@ impl Recipe {
     }
 }
 
-/// A whole transaction: its bytes, and where each of its events ends.
+/// An encoded transaction with its event boundaries.
 pub struct Made {
     /// The events.
     pub bytes: Vec<u8>,
-    /// One past the last byte of each event.
+    /// The end offset of each event.
     pub ends: Vec<usize>,
 }
 
-/// A transaction being written.
+/// Builds the events of a transaction.
 struct Pen {
     made: Made,
     hand: Hand,
@@ -133,8 +132,8 @@ impl Pen {
     }
 }
 
-/// Writes a transaction at `start` in its file. A server that writes another's transactions leaves
-/// their server id as it is.
+/// Encodes a transaction at file position `start`. A replicated transaction keeps its original
+/// server ID.
 pub fn transaction(recipe: Recipe, hand: Hand, start: u64) -> Made {
     let Recipe {
         gtid,
@@ -232,7 +231,7 @@ fn plain_gtid(gtid: Gtid, len: usize, committed_us: u64) -> Vec<u8> {
     body
 }
 
-/// Fields of MySQL's serialization library: number, then value.
+/// Encodes a tagged GTID event body in MySQL's serialization format: field number, then value.
 fn tagged_gtid(gtid: Gtid, len: usize, committed_us: u64) -> Vec<u8> {
     let mut fields = Vec::new();
     put_varint(&mut fields, 0);
@@ -253,7 +252,7 @@ fn tagged_gtid(gtid: Gtid, len: usize, committed_us: u64) -> Vec<u8> {
     put_varint(&mut fields, len as u64);
     let mut body = Vec::new();
     put_varint(&mut body, 1);
-    // The size counts itself; it takes two bytes, as every message of 128 to 16383 bytes does.
+    // The size includes its own field, which takes two bytes for messages of 128 to 16383 bytes.
     let size = fields.len() + 4;
     let size = if size < 128 { size - 1 } else { size };
     put_varint(&mut body, size as u64);
@@ -263,7 +262,8 @@ fn tagged_gtid(gtid: Gtid, len: usize, committed_us: u64) -> Vec<u8> {
     body
 }
 
-/// An integer whose first byte tells, by its trailing ones, how many bytes follow.
+/// Appends a variable-length integer. The trailing one bits of the first byte give the number of
+/// following bytes.
 fn put_varint(out: &mut Vec<u8>, value: u64) {
     let bits = 64 - value.leading_zeros().min(63);
     let len = bits.div_ceil(7);

@@ -1,7 +1,7 @@
-//! All sources that there are and were.
+//! Tracks all current and former sources.
 //!
-//! A *history* is a source as long as it only grows. One that comes back without its last transactions
-//! has another history from then on; the one before stays for comparing with.
+//! A *history* is the lifetime of a source during which its binlog only grows. A source that
+//! restarts without its last transactions starts a new history. The old one is kept for comparison.
 
 use kingbus_core::binlog::gtid::GtidSet;
 
@@ -11,21 +11,21 @@ use super::shapes::Recipe;
 use crate::oracles::OneHistory;
 use crate::schedule::Settings;
 
-/// Sources by history.
+/// All source histories.
 pub struct Sources {
     histories: Vec<Source>,
-    /// The present history of each source.
+    /// The current history of each source.
     now: Vec<usize>,
-    /// The source that clients write to, from 0.
+    /// The zero-based index of the source that clients write to.
     primary: usize,
     seed: u64,
 }
 
-/// The number of the server that can take the source's place, where there is one.
+/// The source number of the failover candidate, if there is one.
 pub const STANDBY: u64 = 2;
 
 impl Sources {
-    /// One source with some history, and a standby if there is to be one.
+    /// Creates one source with its initial history, and a standby if configured.
     pub fn new(seed: u64, world: &Settings) -> Sources {
         let mut histories = vec![Source::new(seed, world)];
         if world.standby > 0 {
@@ -42,8 +42,8 @@ impl Sources {
         }
     }
 
-    /// A server that follows the store gets what that has, but for so many transactions. Only who is
-    /// read-only and not the source does follow it.
+    /// Replicates the store's transactions, except the last `lag`, to a server. Does nothing unless
+    /// the server is read-only and not the primary.
     pub fn replica_reads(&mut self, number: u64, history: &OneHistory, lag: usize) {
         let at = self.now[number as usize - 1];
         if number as usize - 1 == self.primary || !self.histories[at].read_only {
@@ -59,57 +59,56 @@ impl Sources {
         standby.semi_sync.all_are_told(&standby.transactions);
     }
 
-    /// The time of day, for all servers. No clock goes back.
+    /// Sets the wall clock of all servers. Clocks never go backwards.
     pub fn clocks_say(&mut self, unix_s: u32) {
         for source in &mut self.histories {
             source.hand.second = source.hand.second.max(unix_s);
         }
     }
 
-    /// A server lets nobody write from now on, or somebody again.
+    /// Sets `read_only` on a server.
     pub fn set_read_only(&mut self, number: u64, read_only: bool) {
         let at = self.now[number as usize - 1];
         self.histories[at].read_only = read_only;
     }
 
-    /// The source that clients write to.
+    /// Returns the source that clients write to.
     pub fn primary(&self) -> &Source {
         &self.histories[self.now[self.primary]]
     }
 
-    /// The same, to change it.
     pub fn primary_mut(&mut self) -> &mut Source {
         &mut self.histories[self.now[self.primary]]
     }
 
-    /// The present history of the primary.
+    /// Returns the current history of the primary.
     pub fn primary_history(&self) -> usize {
         self.now[self.primary]
     }
 
-    /// A history, past or present.
+    /// Returns a current or former history.
     pub fn history(&self, history: usize) -> &Source {
         &self.histories[history]
     }
 
-    /// The same, to change it, if it is present.
+    /// Returns a history for modification, if it is current.
     pub fn present(&mut self, history: usize) -> Option<&mut Source> {
         self.now
             .contains(&history)
             .then(|| &mut self.histories[history])
     }
 
-    /// The present history of the source with this number.
+    /// Returns the current history of the source with this number.
     pub fn of_number(&self, number: u64) -> Option<usize> {
         self.now.get(number as usize - 1).copied()
     }
 
-    /// How many sources there are.
+    /// Returns the number of sources.
     pub fn count(&self) -> usize {
         self.now.len()
     }
 
-    /// A replica of the primary takes over.
+    /// Promotes a replica of the primary.
     pub fn promote(&mut self, world: &Settings, lag: usize, errant: usize) {
         let (number, life) = (self.now.len() as u64 + 1, self.histories.len() as u64);
         let inherits = Inheritance { lag, errant };
@@ -121,7 +120,7 @@ impl Sources {
         self.primary = number as usize - 1;
     }
 
-    /// Clients go to this source, as it stands.
+    /// Makes this source the primary, in its current state.
     pub fn return_to(&mut self, number: u64) {
         self.primary = (number.max(1) as usize - 1) % self.now.len();
         let source = self.primary_mut();
@@ -131,15 +130,15 @@ impl Sources {
         }
     }
 
-    /// How these transactions are made, as far as any source has or had them.
+    /// Returns the recipes of these transactions, from any history that has them.
     pub fn recipes(&self, of: &GtidSet) -> Vec<Recipe> {
         let all = self.histories.iter().flat_map(Source::transactions);
         let wanted = all.filter(|transaction| of.contains(&transaction.gtid()));
         wanted.map(|transaction| transaction.recipe).collect()
     }
 
-    /// How many of the primary's transactions another source, or the same one come back, may lack: all but
-    /// those that the store will never have.
+    /// Returns how many of the primary's last transactions a promoted or restarted source may be
+    /// missing: all except those that the store will never have.
     pub fn beyond_floor(&self, purged: &GtidSet, begin_after: u64) -> usize {
         let mut never = self.history(0).prefix(begin_after as usize);
         never.union(purged);
@@ -150,8 +149,9 @@ impl Sources {
             .saturating_sub(source.upto(&never))
     }
 
-    /// The primary gets what it lacks of the store's, as a replica of the store would that was set up with
-    /// what the store never had. Whether that was something.
+    /// Gives the primary the stored transactions that it is missing, as if it were a replica of the
+    /// store that was provisioned with everything the store never had. Returns whether it was
+    /// missing any.
     pub fn catch_up(&mut self, history: &OneHistory) -> bool {
         let mut recipes = self.recipes(history.purged());
         recipes.extend(history.transactions().iter().map(|stored| stored.recipe));
@@ -165,8 +165,9 @@ impl Sources {
         caught_up
     }
 
-    /// Whether the store can never follow the primary again. In the first version, at which a member stays
-    /// that is silent for good, what was put into `gtid_purged` counts as purged.
+    /// Whether the store can never replicate from the primary again. In cluster version 1, where a
+    /// permanently unreachable member keeps the cluster, GTIDs added to `gtid_purged` count as
+    /// purged.
     pub fn cannot_be_followed(&self, history: &OneHistory) -> bool {
         let source = self.primary();
         let purged = match history.speaks_first() {
@@ -176,14 +177,14 @@ impl Sources {
         source.lost || !purged.minus(history.executed()).is_empty()
     }
 
-    /// The primary gets what it lacks of the transactions that a store is to begin after.
+    /// Gives the primary any missing transactions from before the store's starting point.
     pub fn restore_beginning(&mut self, world: &Settings) {
         let first = self.history(0).transactions()[..world.begin_after as usize].to_vec();
         let recipes = first.into_iter().map(|transaction| transaction.recipe);
         self.primary_mut().catch_up(recipes);
     }
 
-    /// A replica of the store takes over.
+    /// Promotes a replica of the store.
     pub fn promote_follower(&mut self, world: &Settings, history: &OneHistory) {
         let (number, life) = (self.now.len() as u64 + 1, self.histories.len() as u64);
         let recipes = history.transactions().iter().map(|stored| stored.recipe);
@@ -194,13 +195,13 @@ impl Sources {
         self.primary = number as usize - 1;
     }
 
-    /// The primary, which is down, will come back without its last transactions.
+    /// Makes the primary, which is down, restart without its last `lost` transactions.
     pub fn lose_tail(&mut self, lost: usize) {
         self.rewrite(|source, seed, life| source.without_tail(lost, seed, life));
     }
 
-    /// The primary has another history from now on, which is made of the present one with the seed and the
-    /// number of the new one.
+    /// Replaces the primary's history. `make` derives the new one from the current history, the
+    /// seed and the new history's index.
     pub fn rewrite(&mut self, make: impl FnOnce(&Source, u64, u64) -> Source) {
         let life = self.histories.len() as u64;
         let source = make(self.primary(), self.seed, life);

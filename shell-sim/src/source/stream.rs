@@ -1,4 +1,5 @@
-//! A dump of the source: the events a client gets that asked with COM_BINLOG_DUMP_GTID.
+//! Models a binlog dump from the source: the events that a client receives after
+//! COM_BINLOG_DUMP_GTID.
 
 use std::collections::VecDeque;
 
@@ -8,35 +9,35 @@ use kingbus_core::binlog::gtid::GtidSet;
 
 use super::{Item, Source};
 
-/// Where a dump stands.
+/// The state of a dump.
 pub struct Stream {
     executed: GtidSet,
     file: usize,
     item: usize,
     event: usize,
-    /// Events made up for this dump, to be sent first.
+    /// Artificial events to send first.
     made: VecDeque<Bytes>,
-    /// Transactions were left out since the last event.
+    /// Transactions were skipped since the last event.
     skipped: bool,
-    /// The client asked for checksums in events that are made up.
+    /// The client requested checksums in artificial events.
     asked: bool,
-    /// The file that is read has them.
+    /// The current file has checksums.
     checksum: bool,
 }
 
-/// What comes next.
+/// The next item of a dump.
 pub enum Piece {
     /// An event.
     Event(Bytes),
     /// The last event of a transaction.
     End(Bytes, usize),
-    /// The client has this transaction; the source takes that for an acknowledgement.
+    /// A transaction that the client already has. The source treats it as acknowledged.
     Skipped(usize),
 }
 
 impl Stream {
-    /// A dump of all but these GTIDs. It begins with the newest file before which there is nothing
-    /// that the client lacks.
+    /// Starts a dump of all transactions not in `executed`, at the newest file before which the
+    /// client is missing nothing.
     pub fn new(source: &Source, executed: GtidSet) -> Stream {
         let complete = |file: &super::File| executed.contains_set(&file.previous);
         let file = source.files.iter().rposition(complete).unwrap_or(0);
@@ -60,13 +61,13 @@ impl Stream {
         stream
     }
 
-    /// The file that is read, by number from 0; none before it is needed any more.
+    /// Returns the zero-based index of the current file. Earlier files are no longer needed.
     pub fn file(&self) -> usize {
         self.file
     }
 
-    /// Transactions in the files before the one it begins with. The source takes it that the client
-    /// has them, and acknowledges them.
+    /// Returns the number of transactions before the starting file. The source assumes that the
+    /// client has them and treats them as acknowledged.
     pub fn files_before(&self, source: &Source) -> usize {
         let before = source
             .transactions
@@ -75,7 +76,7 @@ impl Stream {
         before.count()
     }
 
-    /// The next transaction that will be sent, or looked at.
+    /// Returns the next transaction that will be sent.
     pub fn next_transaction(&self, source: &Source) -> usize {
         let files = source.files[self.file..].iter().enumerate();
         let items = files.flat_map(|(n, file)| {
@@ -95,7 +96,7 @@ impl Stream {
             .unwrap_or(source.transactions.len())
     }
 
-    /// What comes next; None at the end.
+    /// Returns the next item, or `None` at the end of the binlog.
     pub fn next(&mut self, source: &Source) -> Option<Piece> {
         if let Some(event) = self.made.pop_front() {
             return Some(Piece::Event(event));
@@ -128,7 +129,7 @@ impl Stream {
         }
     }
 
-    /// The heartbeat of a dump that is at its end.
+    /// Returns the heartbeat for an idle dump.
     pub fn alive(&self, source: &Source) -> Bytes {
         let name = &source.files[self.file].name;
         let checksum = self.asked && self.checksum;
@@ -166,8 +167,8 @@ impl Stream {
         self.checksum = file.checksum;
     }
 
-    /// One heartbeat stands for the transactions that were left out. Position 0: where the control
-    /// event at hand begins, which only its own length tells.
+    /// Returns one heartbeat that covers any skipped transactions. A `position` of 0 means the
+    /// start of the current control event, which has to be computed.
     fn heartbeat(&mut self, source: &Source, position: u64) -> Option<Bytes> {
         if !std::mem::take(&mut self.skipped) {
             return None;
@@ -182,7 +183,7 @@ impl Stream {
         Some(make_heartbeat_v2(source.hand.server_id, &file.name, position, checksum).into())
     }
 
-    /// Where the item at hand begins.
+    /// Returns the start position of the current item.
     fn position(&self, source: &Source) -> u64 {
         let before = source.files[self.file].items[..self.item]
             .iter()

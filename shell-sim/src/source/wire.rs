@@ -1,5 +1,5 @@
-//! A connection to the source with all its bytes: the node's [`Session`] at one end, a [`Server`] at the
-//! other. Errors say what a real source would not take.
+//! Simulates a source connection byte by byte, between the node's [`Session`] and a [`Server`].
+//! Errors describe what a real source would reject.
 
 use std::collections::VecDeque;
 
@@ -19,21 +19,22 @@ use crate::mysql::{compression, read_len};
 use crate::rng::Rng;
 use crate::schedule::CLUSTER;
 
-/// What the sockets of both ends hold.
+/// The combined socket buffer size of both ends.
 const UNDER_WAY_BYTES_MAX: usize = 64 << 10;
 
-/// Both ends.
+/// Both ends of a source connection.
 pub struct Wire {
     session: Session,
     server: Server,
     packets: Packets,
     encrypted: bool,
     pub(super) stream: Option<Stream>,
-    /// What the source has sent and the node has not read. It is lost with the connection.
+    /// Bytes that the source has sent and the node has not read. They are lost if the connection
+    /// breaks.
     under_way: BytesMut,
     now_ms: u64,
     sent_ms: u64,
-    /// What the session has for its node.
+    /// Pending outputs from the session to its node.
     pub outputs: VecDeque<Output>,
     /// The session has acknowledged all transactions before this one.
     pub acknowledged: Option<usize>,
@@ -41,7 +42,7 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Logs in, and finds out about the source.
+    /// Logs in and queries the source's facts.
     pub fn connect(
         epoch: Epoch,
         source: &Source,
@@ -85,7 +86,7 @@ impl Wire {
         }
     }
 
-    /// Tells the session something, and the source what comes of that.
+    /// Feeds an input to the session and delivers the resulting bytes to the source.
     pub fn tell(&mut self, input: Input, source: &Source) -> Result<(), String> {
         self.session.step(input);
         while let Some(output) = self.session.poll() {
@@ -98,18 +99,18 @@ impl Wire {
         Ok(())
     }
 
-    /// Time passes for both ends.
+    /// Advances time on both ends.
     pub fn tick(&mut self, ms: u64, source: &Source) -> Result<(), String> {
         self.now_ms += ms;
         self.tell(Input::Tick(self.now_ms), source)
     }
 
-    /// Whether bytes of the source have not arrived.
+    /// Whether bytes from the source are still in flight.
     pub fn is_under_way(&self) -> bool {
         !self.under_way.is_empty()
     }
 
-    /// The source sends up to so many events, and the node reads once.
+    /// Lets the source send up to `events_max` events, then lets the node read once.
     pub fn pump(&mut self, source: &Source, events_max: u64) -> Result<Pumped, String> {
         let mut pumped = Pumped::default();
         let (mut payloads, mut bytes) = (Vec::new(), self.under_way.len());
@@ -168,7 +169,7 @@ impl Wire {
         }
     }
 
-    /// One read of the node's socket. Whether it brought something.
+    /// Performs one read on the node's socket. Returns whether it received anything.
     fn deliver(&mut self, source: &Source) -> Result<bool, String> {
         if !self.is_under_way() || !self.session.wants_input() {
             return Ok(false);

@@ -1,5 +1,6 @@
-//! An operator who tries all other requests, at any node and at any time: pauses, limits, consumers, the
-//! schema history, purges and searches by time, candidates.
+//! Simulates an operator who sends all other admin requests to random nodes at random times:
+//! pausing, limits, consumers, the schema history, purges and searches by time, and failover
+//! candidates.
 
 use kingbus_core::api::limits::Limits;
 use kingbus_core::api::search::Sought;
@@ -17,20 +18,20 @@ use crate::oracles::{Violation, found_by_time_is_true, hands_over_to_another};
 use crate::rng::Rng;
 use crate::source::STANDBY;
 
-/// Requests for the status directly before and behind a node's look at itself.
+/// The tokens of the status requests immediately before and after a node's health check.
 pub(super) const BEFORE_LOOK: u64 = ADMIN_TOKENS;
 pub(super) const AFTER_LOOK: u64 = ADMIN_TOKENS + 1;
 
-/// A node looks at itself once in so many ticks.
+/// The interval between a node's health checks.
 const LOOK_TICKS: u64 = 1_000 / TICK_MS;
 
-/// Of the looks at a status, those that a request follows.
+/// The share of status polls that are followed by a request.
 const ASKS_PPM: u64 = 200_000;
 
-/// No server has this number.
+/// A source number that no server has.
 const NOBODY: u64 = 99;
 
-/// That person.
+/// The state of the simulated operator.
 pub(super) struct Admin {
     token: u64,
     rng: Rng,
@@ -46,7 +47,8 @@ impl Admin {
 }
 
 impl World {
-    /// The node that has this status may get a request. After the faults, all is to run again.
+    /// May send a request to the node that reported this status. After the fault phase, resumes
+    /// whatever was paused.
     pub(super) fn admin_looks(&mut self, node: usize, life: u64, status: &Status) {
         if self.schedule.settings.admin == 0 {
             return;
@@ -184,7 +186,8 @@ impl World {
         }
     }
 
-    /// A node's clock ticks. If the node looks at itself now, its status is held against that.
+    /// Ticks a node's clock. If the tick triggers a health check, compares the resulting alerts
+    /// with the status.
     pub(super) fn tick_and_look(&mut self, node: usize, life: u64) -> Result<(), Violation> {
         let looks = (self.hosts[node].process.ticks + 1).is_multiple_of(LOOK_TICKS);
         if self.schedule.settings.admin == 0 || !looks {

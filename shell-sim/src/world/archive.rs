@@ -1,4 +1,5 @@
-//! The archive, as a repair sees it: it has all binlog, and is slow, away or wrong now and then.
+//! Models the archive as a source of repair copies. It has all binlog, but is sometimes slow,
+//! unavailable or wrong.
 
 use kingbus_core::base::checksum::crc32c;
 use kingbus_core::base::types::Index;
@@ -9,14 +10,14 @@ use kingbus_core::node::port::{AdminInput, Input};
 use super::{Event, World};
 use crate::rng::Rng;
 
-/// While there are faults: questions that it cannot answer, answers that begin with a body of another length,
-/// and the longest time to one.
+/// During the fault phase: the share of failed requests, the share of replies that start with a
+/// body of the wrong length, and the maximum latency.
 const AWAY_PPM: u64 = 300_000;
 const WRONG_PPM: u64 = 300_000;
 const ANSWER_US_MAX: u64 = 2_000_000;
 
 impl World {
-    /// A node lacks the bodies of these entries.
+    /// Answers a node's request for the bodies of these entries.
     pub(super) fn archive_asked(&mut self, node: usize, life: u64, first: Index, rows: &[Row]) {
         self.probes.hit("archive_asked");
         let (mut spares, mut us) = (Some(Vec::new()), 0);

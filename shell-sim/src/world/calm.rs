@@ -1,4 +1,5 @@
-//! Times without news: a majority that is left alone while faults last, and the rest after the end.
+//! Checks quiet periods: an undisturbed quorum during the fault phase, and the idle cluster after
+//! convergence.
 
 use kingbus_core::api::limits::Limits;
 use kingbus_core::base::types::{Index, NodeId};
@@ -12,21 +13,22 @@ use super::World;
 use super::damage::LOSS_PPM_MAX;
 use crate::oracles::{Violation, holds_nothing, uses_no_disk};
 
-/// Requests and forgotten connections have timed out so long after the end.
+/// Requests and abandoned connections have timed out this long after convergence.
 const SETTLED_US: u64 = 12_000_000;
 
-/// Idle nodes are watched for so long.
+/// How long idle nodes are observed.
 const IDLE_US: u64 = 2_000_000;
 
-/// With an index that takes longer for a row, a voter that is behind holds a majority up for many seconds.
+/// If reading an index row takes longer than this, a lagging voter can stall the quorum for many
+/// seconds.
 const ROW_US_MAX: u64 = 100_000;
 
-/// The time since everything is everywhere.
+/// The state of the idle phase after convergence.
 pub(super) struct Rest {
     since_us: u64,
-    /// For each node, the least that it held when it was idle: heartbeats come and go.
+    /// Each node's minimum queue usage while idle. The minimum ignores transient heartbeats.
     least: Vec<Vec<Bound>>,
-    /// The nodes that have put a checkpoint behind their last entry since they are idle.
+    /// The nodes that have written a checkpoint after their last entry since becoming idle.
     checkpointed: Vec<usize>,
 }
 
@@ -60,7 +62,8 @@ impl World {
             .watch(self.now_us, well, |node| hosts[node].leads, refuses)
     }
 
-    /// The nodes that take part, if all of them are well, and a majority for all that they know.
+    /// Returns the participating nodes if all are healthy and they form a quorum in every
+    /// configuration that they know.
     fn well_majority(&self) -> Option<Vec<usize>> {
         let (all, members) = (0..self.hosts.len(), &self.oracles.members);
         let takes_part = |node: &usize| {
@@ -90,9 +93,10 @@ impl World {
         (carries && catches_up && is_majority && nodes.iter().all(is_well)).then_some(nodes)
     }
 
-    /// Everything is everywhere. Whether the run may end.
+    /// Runs the idle checks after convergence. Returns whether the run may end.
     pub(super) fn has_rested(&mut self) -> Result<bool, Violation> {
-        // A request that is still on a slow link is no idle work when it arrives.
+        // A request still in flight on a slow link would be mistaken for idle activity when it
+        // arrives.
         if self.schedule.settings.rests == 0 || self.network.late_us > self.now_us {
             return Ok(true);
         }
@@ -128,13 +132,13 @@ impl World {
         Ok(idle_us >= IDLE_US)
     }
 
-    /// Whether everything is everywhere, and all time-outs have passed since.
+    /// Whether the cluster has converged and all timeouts have since expired.
     pub(super) fn is_idle(&self) -> bool {
         let rest = self.rest.as_ref();
         rest.is_some_and(|rest| rest.since_us + SETTLED_US < self.now_us)
     }
 
-    /// Whether retention may give an idle cluster something to do.
+    /// Whether retention limits may cause work on an idle cluster.
     pub(super) fn has_limits(&self) -> bool {
         let agreed = self.oracles.commands.behind(Index(u64::MAX)).limits;
         let Limits { bytes, seconds, .. } = agreed.unwrap_or(self.schedule.limits());

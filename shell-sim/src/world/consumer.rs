@@ -1,4 +1,5 @@
-//! A program that reads changes of rows at one node after the other, and is killed now and then.
+//! Simulates a consumer that reads row changes from one node after another and is occasionally
+//! killed.
 
 use bytes::Bytes;
 use kingbus_core::api::search::{FoundTransaction, Sought};
@@ -15,19 +16,19 @@ use crate::operator::FIND_TOKENS;
 use crate::oracles::{Consumed, Violation};
 use crate::rng::Rng;
 
-/// Pieces of its stream behind which it dies.
+/// The share of stream pieces after which the consumer is killed.
 const KILLED_PPM: u64 = 30_000;
 
-/// It leaves a node that is silent for so long.
+/// The consumer disconnects from a node that sends nothing for this long.
 const PATIENCE_US: u64 = 3_000_000;
 
-/// The program.
+/// The state of the simulated consumer.
 pub(super) struct Consumer {
     has: Consumed,
-    /// The number of its last request, for its search and its dump.
+    /// The token of its last request, used for both the search and the dump.
     asked: u64,
     request: Option<Request>,
-    /// It was refused, and reads the tables anew.
+    /// It was refused and has to reload its tables.
     reloads: bool,
     rng: Rng,
 }
@@ -53,7 +54,7 @@ impl Consumer {
 }
 
 impl World {
-    /// Without a stream, it may ask the node that has this status.
+    /// May connect the consumer to the node that reported this status, if it has no stream.
     pub(super) fn consumer_looks(&mut self, node: usize, life: u64, status: &Status) {
         if self.schedule.settings.consumer == 0 {
             return;
@@ -102,7 +103,7 @@ impl World {
         self.consumer_says(Input::Admin(AdminInput::Find { token, sought }));
     }
 
-    /// The answer to a search; None: it was refused.
+    /// Handles the reply to a search. `None` means that it was refused.
     pub(super) fn consumer_found(
         &mut self,
         token: u64,
@@ -136,7 +137,7 @@ impl World {
         self.consumer_says(Input::Replica(ReplicaInput::Dump { replica, request }));
     }
 
-    /// Takes an effect that is for one of its dumps.
+    /// Handles an effect for one of the consumer's dumps.
     pub(super) fn for_consumer(
         &mut self,
         replica: ReplicaId,
@@ -214,7 +215,7 @@ impl World {
         }
     }
 
-    /// What it lacks of the store.
+    /// Describes what the consumer is still missing, if anything.
     pub(super) fn consumer_lacks(&self) -> Option<String> {
         let history = &self.oracles.history;
         let (has, all) = (

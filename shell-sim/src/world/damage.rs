@@ -1,4 +1,4 @@
-//! Disks that cannot be trusted: what a node must do about it, and the operator who starts it again.
+//! Checks how nodes react to corrupt disks, and simulates the operator who restarts them.
 
 use bytes::Bytes;
 use kingbus_core::api::status::Status;
@@ -17,17 +17,17 @@ use crate::plant::Plant;
 use crate::schedule::BadReads;
 use crate::trace::Note;
 
-/// An operator looks after a node that does not trust its disk after so long.
+/// The operator restarts a node with a corrupt disk after this delay.
 const RESTART_US: u64 = 2_000_000;
 
-/// Of the failed reads of a disk that is unwell, those after which it takes no write either.
+/// The share of failed reads on a faulty disk after which writes fail too.
 const BROKEN_PPM: u64 = 300_000;
 
-/// A network that loses more is not well.
+/// A network with a higher loss rate is considered unhealthy.
 pub(super) const LOSS_PPM_MAX: u64 = 20_000;
 
 impl World {
-    /// The `fdatasync` that was stuck comes back.
+    /// Lets a hung `fdatasync` complete.
     pub(super) fn unstick(&mut self, node: usize) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         host.disk.stuck = host.disk.stuck.saturating_sub(1);
@@ -39,7 +39,8 @@ impl World {
         Ok(())
     }
 
-    /// A record's body for somebody else. None: it cannot be read, and the node will hear of it.
+    /// Reads a record body for sending. Returns `None` if it is unreadable, and notifies the node
+    /// of any read error.
     pub(super) fn read_body(
         &mut self,
         node: usize,
@@ -76,7 +77,7 @@ impl World {
         }
     }
 
-    /// A node learns that a body cannot be read, or that its disk fails altogether.
+    /// Notifies a node that a body is unreadable or that its whole disk has failed.
     pub(super) fn harmed(
         &mut self,
         node: usize,
@@ -126,7 +127,7 @@ impl World {
         self.note(Note::Damaged { node, text });
     }
 
-    /// Reads the log. None: the node does not trust its disk, rightly.
+    /// Recovers the log. Returns `None` if the node correctly rejects its disk.
     pub(super) fn open(&mut self, node: usize) -> Result<Option<Opened>, Violation> {
         let checkpoint_bytes = self.schedule.settings.checkpoint_bytes;
         let knows = self.hosts[node].knows;
@@ -160,8 +161,8 @@ impl World {
         }
     }
 
-    /// An operator starts a node again that does not trust its disk, in case it was the reading only. After
-    /// the faults, the operator first puts back what is missing.
+    /// Restarts a node with a corrupt disk, in case only the reads were faulty. After the fault
+    /// phase the operator first restores the lost data.
     pub(super) fn restart(&mut self, node: usize, life: u64) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         if host.life != life || !host.damaged {
@@ -186,7 +187,8 @@ impl World {
         Ok(())
     }
 
-    /// A disk works again. Its flaws stay, for the node to repair, unless the node has given up.
+    /// Ends a disk's faults. Existing corruption remains for the node to repair, unless the node
+    /// has given up on the disk.
     pub(super) fn heal_disk(&mut self, node: usize) -> Result<(), Violation> {
         let disk = &mut self.hosts[node].disk;
         disk.bad_reads = None;
@@ -196,7 +198,8 @@ impl World {
         self.restart(node, self.hosts[node].life)
     }
 
-    /// A leader with a stuck disk goes, where the others are well and nothing happens to them.
+    /// Checks that a leader with a hung disk transfers leadership, provided that the other nodes
+    /// are healthy and undisturbed.
     pub(super) fn stuck_hands_over(&mut self, node: usize) -> Result<(), Violation> {
         let host = &self.hosts[node];
         let stuck = host.disk.stuck > 0 && host.disk.is_syncing() && host.leads;
@@ -228,7 +231,7 @@ impl World {
         a_damaged_node_is_silent(node, self.hosts[node].damaged, does)
     }
 
-    /// What a node says of its disk is so.
+    /// Checks the disk state in a node's status.
     pub(super) fn says_damaged(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let says = status.disk.state == "damaged";
         if says && self.hosts[node].upkeep.may_give_up == Some(self.hosts[node].life) {

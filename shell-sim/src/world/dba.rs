@@ -1,5 +1,5 @@
-//! Somebody logs in to one node after the other: lists files, looks for transactions, reads binlog from a
-//! position, and changes accounts.
+//! Simulates a DBA who logs in to one node after another, lists files, searches for transactions,
+//! reads binlog from a position, and changes accounts.
 
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
@@ -19,10 +19,10 @@ use crate::oracles::{
 };
 use crate::rng::Rng;
 
-/// A node that is silent for so long is left.
+/// The DBA disconnects from a node that does not answer for this long.
 const PATIENCE_US: u64 = 3_000_000;
 
-/// Statements, each with a test for the change that it means.
+/// An account statement, with a predicate for the change that it should parse to.
 type Spoken = (&'static str, fn(&What) -> bool);
 const ABOUT_ACCOUNTS: [Spoken; 5] = [
     (
@@ -58,24 +58,24 @@ const ABOUT_ACCOUNTS: [Spoken; 5] = [
     }),
 ];
 
-/// That person.
+/// The state of the simulated DBA.
 pub(super) struct Dba {
-    /// The number of the last request.
+    /// The token of the last request.
     token: u64,
     visit: Option<Visit>,
     rng: Rng,
 }
 
-/// A connection, and its request.
+/// A DBA connection and its outstanding request.
 struct Visit {
     node: usize,
     life: u64,
     since_us: u64,
     applied: Index,
     client: Client,
-    /// The transaction that is looked for or read.
+    /// The transaction being searched for or read.
     at: usize,
-    /// Its bytes from the place that was named; None: that is inside of an event.
+    /// The expected bytes from the requested position. `None` if the position is inside an event.
     due: Option<Bytes>,
     events: Vec<u8>,
 }
@@ -91,7 +91,8 @@ impl Dba {
 }
 
 impl Visit {
-    /// The session gets its answer. The client must get rows that have these values.
+    /// Passes the node's reply to the session and checks that the client receives rows containing
+    /// `due`.
     fn ends(mut self, told: Told, due: Vec<Vec<String>>) -> Result<(), String> {
         let is_refused = matches!(told, Told::Refused(..));
         let bytes = self.client.tell(replica::Input::Told {
@@ -117,7 +118,7 @@ impl Visit {
 }
 
 impl World {
-    /// The node that has this status may get a visit.
+    /// May connect the DBA to the node that reported this status.
     pub(super) fn dba_looks(
         &mut self,
         node: usize,
@@ -162,7 +163,7 @@ impl World {
         self.dba_asks(visit, status).map_err(clients_are_understood)
     }
 
-    /// Tries an account of the log, then takes the operator's.
+    /// Tries to log in with a replicated account, then logs in as the operator.
     fn dba_logs_in(&mut self, node: usize) -> Result<Client, String> {
         let (host, rng) = (&self.hosts[node], &mut self.dba.rng);
         let password = *rng.pick(&["it's", "its", ""]);
@@ -221,7 +222,8 @@ impl World {
         Ok(())
     }
 
-    /// Asks for binlog from an event of the transaction, or from a byte behind its beginning.
+    /// Requests a dump from the start of one of the transaction's events, or from one byte after
+    /// it.
     fn dba_dumps(&mut self, mut visit: Visit) -> Result<(), String> {
         let (history, rng) = (&self.oracles.history, &mut self.dba.rng);
         let stored = &history.transactions()[visit.at];
@@ -357,7 +359,8 @@ impl World {
     }
 }
 
-/// A statement that the status answers, and values of its one row.
+/// Picks a statement that is answered from the status. Returns it with the expected values of its
+/// single row.
 fn about_status(status: &Status, rng: &mut Rng) -> (String, Vec<String>) {
     let (executed, purged, binlog) = (&status.executed, &status.purged, &status.binlog);
     match rng.below(3) {

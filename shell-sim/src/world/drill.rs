@@ -1,4 +1,5 @@
-//! Promise 8: what goes bad in what was durable is noticed when the node starts.
+//! Checks promise 8 by injecting corruption at startup: a node must detect corruption of durable
+//! data.
 
 use kingbus_core::base::version::Version;
 
@@ -9,15 +10,16 @@ use crate::oracles::{Violation, damage_is_noticed};
 use crate::rng::Rng;
 use crate::schedule::Harm;
 
-/// Starts before which something goes bad.
+/// The share of startups that are preceded by injected corruption.
 const DRILL_PPM: u64 = 100_000;
 
-/// Sectors or bits at most.
+/// The maximum number of corrupted sectors or bits.
 const COUNT_MAX: u64 = 4;
 
 impl World {
-    /// Now and then something that the node will read is bad when it starts. It must refuse its disk, or
-    /// know of the damage and have the right state. Then the disk is mended.
+    /// Occasionally corrupts data that the node reads at startup. The node must either reject its
+    /// disk, or report the corruption and recover the correct state. The disk is restored
+    /// afterwards.
     pub(super) fn drill(&mut self, node: usize) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         let number = ((node as u64) << 32) | host.life;
@@ -69,7 +71,8 @@ impl World {
         damage_is_noticed(node, missed)
     }
 
-    /// The log has lost its last records, and only the index tells that from a torn tail.
+    /// Checks the loss of the log's last records, which only the index distinguishes from a torn
+    /// tail.
     fn drill_lost_end(&mut self, node: usize) -> Result<(), Violation> {
         let disk = &mut self.hosts[node].disk;
         let Some(first) = disk.lose_end() else {

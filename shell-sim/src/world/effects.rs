@@ -1,4 +1,4 @@
-//! What a node wants done.
+//! Executes the effects that a node emits.
 
 use bytes::Bytes;
 use kingbus_core::base::types::{SegmentId, Slice};
@@ -69,7 +69,7 @@ impl World {
                 Ok(())
             }
             Effect::Members(members) => {
-                // One may leave and come back between two looks at the status.
+                // A member may leave and rejoin between two status polls.
                 self.hosts[node]
                     .known_us
                     .retain(|id, _| members.iter().any(|member| member.id.0 == *id));
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// The stored events that go to a client. None: they cannot be read.
+    /// Reads the stored events for a client. Returns `None` if they are unreadable.
     pub(super) fn read_slice(
         &mut self,
         node: usize,
@@ -249,13 +249,14 @@ impl World {
         }
         if !matches!(question, DiskEffect::ReadBody { .. }) {
             let host = &mut self.hosts[node];
-            // A shell answers in order: no failure overtakes the news that the index is whole.
+            // A shell answers in order, so a failure never overtakes the notification that the
+            // index was rebuilt.
             if host.upkeep.busy != Some(life) && host.disk.index_fails() {
                 self.probes.hit("index_given_up");
                 let failed = DiskInput::IndexFailed("it cannot be read".to_owned());
                 return self.input(node, life, Input::Disk(failed));
             }
-            // Nor does an answer of the new index. The node asks again when it has that news.
+            // Neither does a reply from the new index. The node retries once it has been notified.
             if host.disk.index_gone || host.process.is_reindexed {
                 return Ok(());
             }
@@ -278,7 +279,7 @@ impl World {
         }
     }
 
-    /// Whether a cursor will jump, and not only start.
+    /// Hits the probes for a cursor that jumps over a gap, as opposed to one that is starting.
     fn probe_jump(&mut self, node: usize, question: &DiskEffect, answer: &Option<DiskInput>) {
         let DiskEffect::FindCheckpoint { from, .. } = *question else {
             return;

@@ -1,4 +1,4 @@
-//! What can happen next, in the order of time.
+//! Defines the simulation's events and their ordering by time.
 
 use std::cmp::Ordering;
 
@@ -7,8 +7,8 @@ use kingbus_core::base::types::{Epoch, ReplicaId, Span};
 use kingbus_core::log::Done;
 use kingbus_core::node::port::{DiskEffect, Input, Order, SourceInput};
 
-/// An event. Nodes go by their number from 0; `life` counts a node's starts: what is meant for an
-/// earlier one is dropped.
+/// A simulation event. Node indexes are zero-based. `life` is the node's incarnation; events for an
+/// earlier one are dropped.
 #[derive(Debug)]
 pub enum Event {
     /// A node's clock ticks.
@@ -23,15 +23,15 @@ pub enum Event {
     },
     /// A node learns that messages to another are lost.
     Unreachable { node: usize, life: u64, peer: usize },
-    /// `fdatasync` comes back.
+    /// An `fdatasync` completes.
     Synced { node: usize, life: u64 },
-    /// A question to the disk is answered.
+    /// A disk read request completes.
     Answer {
         node: usize,
         life: u64,
         question: DiskEffect,
     },
-    /// A chore is over.
+    /// A maintenance job completes.
     Done {
         node: usize,
         life: u64,
@@ -44,9 +44,9 @@ pub enum Event {
         span: Span,
         text: String,
     },
-    /// An operator starts a node again that does not trust its disk.
+    /// An operator restarts a node with a corrupt disk.
     Restart { node: usize, life: u64 },
-    /// A node dies.
+    /// A node crashes.
     Crash {
         node: usize,
         life: u64,
@@ -54,7 +54,7 @@ pub enum Event {
     },
     /// A node starts.
     Start { node: usize },
-    /// The source is logged in to, or is not there.
+    /// A login to the source succeeds, or finds the source unreachable.
     SourceLogin {
         node: usize,
         life: u64,
@@ -67,7 +67,7 @@ pub enum Event {
         epoch: Epoch,
         source: u64,
     },
-    /// A server hears what a node tells it to do.
+    /// A server receives a failover action from a node.
     Order {
         node: usize,
         life: u64,
@@ -81,14 +81,14 @@ pub enum Event {
         life: u64,
         epoch: Epoch,
     },
-    /// An acknowledgement arrives at the source, unless the connection breaks `over` which it goes.
+    /// An acknowledgement arrives at the source, unless its connection, `over`, breaks first.
     SourceAck {
         history: usize,
         before: usize,
         by_itself: bool,
         over: Option<(usize, Epoch)>,
     },
-    /// The source does not give what a node asks for.
+    /// The source refuses a node's dump request.
     SourceRefuses {
         node: usize,
         life: u64,
@@ -101,25 +101,25 @@ pub enum Event {
         life: u64,
         epoch: Epoch,
     },
-    /// Something arrives at a node.
+    /// An input arrives at a node.
     Input {
         node: usize,
         life: u64,
         input: Box<Input>,
     },
-    /// Something of a connection to the source that is over arrives at a node.
+    /// An input from a closed source connection arrives at a node.
     Late {
         node: usize,
         life: u64,
         input: Box<SourceInput>,
     },
-    /// The operator tries to change the members.
+    /// The operator attempts a membership change.
     Wish,
     /// A client of the source commits.
     Commit,
-    /// The source comes back.
+    /// The source restarts.
     SourceUp,
-    /// A replica connects somewhere.
+    /// A replica connects to a node.
     ReplicaConnect { replica: usize },
     /// A replica's request arrives at a node.
     ReplicaDump { replica: usize, conn: u64 },
@@ -135,7 +135,7 @@ pub enum Event {
         conn: u64,
         why: &'static str,
     },
-    /// Bytes have left a node for a replica.
+    /// Bytes for a replica have drained from a node's send buffer.
     Drained {
         node: usize,
         life: u64,
@@ -148,13 +148,13 @@ pub enum Event {
         life: u64,
         id: ReplicaId,
     },
-    /// The operator looks whether there is something to do.
+    /// The operator checks for pending work.
     Operator,
-    /// Everybody is asked for the status, silent connections end, the end of the run is looked for.
+    /// Polls every node's status, times out idle connections, and checks for convergence.
     Watch,
-    /// A fault begins.
+    /// A fault starts.
     Fault(usize),
-    /// It is over.
+    /// A fault ends.
     FaultOver {
         fault: usize,
         node: usize,
@@ -165,7 +165,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// The node that must be awake for it.
+    /// Returns the node that must not be paused for this event to be delivered.
     pub fn node(&self) -> Option<usize> {
         match self {
             Event::Tick { node, .. }
@@ -205,7 +205,7 @@ impl Event {
     }
 }
 
-/// An event in the heap; the earliest is the greatest.
+/// An event in the heap, ordered so that the earliest is the greatest.
 #[derive(Debug)]
 pub struct Timed {
     pub(super) at_us: u64,

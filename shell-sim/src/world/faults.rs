@@ -1,4 +1,4 @@
-//! Faults begin, strike and end.
+//! Starts, triggers and ends the scheduled faults.
 
 use kingbus_core::base::version::Version;
 use kingbus_core::node::port::Input;
@@ -8,18 +8,18 @@ use crate::oracles::{Calm, Violation};
 use crate::schedule::{Fault, IndexLoss, Moment, Sides, Target, What};
 use crate::trace::Note;
 
-/// A crash is soon after a start if it comes within this time.
+/// A crash within this time of a startup counts as soon after it.
 const SOON_US: u64 = 100_000;
 
 impl World {
-    /// The node a fault is about, from 0.
+    /// Returns the zero-based index of a fault's target node.
     pub(super) fn resolve(&self, target: Target) -> usize {
         let leader = self.oracles.elections.leader();
         let leader = leader.map(|node| self.machine_of(node));
         self.runs_as(target.resolve(self.schedule.nodes as usize, leader))
     }
 
-    /// Whether it runs, and is the last leader there was.
+    /// Whether a node is running and is the most recently elected leader.
     pub(super) fn is_leader(&self, node: usize) -> bool {
         self.hosts[node].node.is_some() && self.oracles.elections.leader() == Some(node)
     }
@@ -207,7 +207,7 @@ impl World {
         self.hosts[node].armed.take(&self.schedule.faults, moment)
     }
 
-    /// A node has an `fdatasync` under way.
+    /// Triggers a crash that is armed for an `fdatasync` in progress.
     pub(super) fn strike_syncing(&mut self, node: usize) {
         if self.hosts[node].armed.is_empty() || !self.hosts[node].disk.is_syncing() {
             return;
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    /// A node has some parts of a transaction.
+    /// Triggers a crash that is armed for a partially applied transaction.
     pub(super) fn strike_inside(&mut self, node: usize) {
         if let Some(fault) = self.take_armed(node, Moment::Inside) {
             self.probes.hit("crash_inside_a_transaction");
@@ -229,7 +229,7 @@ impl World {
         }
     }
 
-    /// A node has read the beginning of a transaction from the source.
+    /// Triggers an armed cut of the source connection in the middle of a transaction.
     pub(super) fn strike_source_inside(&mut self, node: usize) {
         if std::mem::take(&mut self.armed_source) {
             self.probes.hit("source_cut_inside_a_transaction");
@@ -302,7 +302,7 @@ impl World {
         }
     }
 
-    /// A node dies, if it still runs.
+    /// Crashes a node if it is still running.
     pub(super) fn crash_planned(
         &mut self,
         node: usize,
@@ -333,7 +333,7 @@ impl World {
         Ok(())
     }
 
-    /// The process of a node is gone.
+    /// Clears the state of a node whose process has ended.
     pub(super) fn take_down(&mut self, node: usize) {
         self.disturbed_us = self.now_us;
         let host = &mut self.hosts[node];
@@ -364,7 +364,7 @@ impl World {
         }
     }
 
-    /// A node is about to die.
+    /// Hits the probes for a node that is about to crash.
     pub(super) fn probe_crash(&mut self, node: usize) {
         let host = &self.hosts[node];
         let owes = host.link.as_ref().is_some_and(|link| link.owes());
@@ -385,7 +385,7 @@ impl World {
         probes.hit_if(running == majority, "majority_lost");
     }
 
-    /// All faults are over: everything runs, and must be everywhere in time.
+    /// Ends all faults and starts everything. The cluster must then converge in time.
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
         self.healed_us = Some(self.now_us);
         self.note(Note::Healed);

@@ -1,4 +1,4 @@
-//! The operator has the leader hand over.
+//! Simulates an operator who transfers leadership.
 
 use kingbus_core::node::port::Input;
 

@@ -1,4 +1,4 @@
-//! Hardware fails, and works again.
+//! Injects and clears hardware faults.
 
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::port::Input;
@@ -87,7 +87,7 @@ impl World {
         Ok(())
     }
 
-    /// A clock makes up for so much at once.
+    /// Advances a node's clock by `by_ms` at once.
     fn jump(&mut self, node: usize, by_ms: u64) -> Result<(), Violation> {
         let host = &self.hosts[node];
         if host.node.is_none() || host.paused > 0 {
@@ -110,7 +110,7 @@ impl World {
             Hardware::ClockStop { .. } => {
                 let host = &mut self.hosts[node];
                 host.stopped = host.stopped.saturating_sub(1);
-                // It cannot know how long that was.
+                // The node cannot know how long its clock was stopped.
                 host.heard_us = self.now_us;
             }
             Hardware::Corrupt { .. }

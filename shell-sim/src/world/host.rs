@@ -1,4 +1,4 @@
-//! A machine: one node with its disk and its connections.
+//! Holds the state of a simulated machine: one node with its disk and connections.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,137 +18,138 @@ use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
 use crate::source::Link;
 
-/// A disk that takes this much longer is not well.
+/// A disk with this much added latency is considered unhealthy.
 const SLOW_US_MAX: u64 = 100_000;
 
-/// A machine.
+/// A simulated machine.
 pub struct Host {
-    /// The node while it runs.
+    /// The node, while it is running.
     pub node: Option<Node>,
-    /// Starts so far.
+    /// The incarnation: the number of times the node has started.
     pub life: u64,
-    /// The newest version that its program knows.
+    /// The highest version that its binary supports.
     pub knows: Version,
-    /// Its disk.
     pub disk: Disk,
-    /// It was told that its disk cannot be trusted, or found it out at its start.
+    /// It was notified that its disk is corrupt, or detected that at startup.
     pub damaged: bool,
-    /// Scrub and repair.
+    /// Scrub and repair state.
     pub upkeep: Upkeep,
-    /// Whether its disk was emptied.
+    /// Whether its disk was wiped.
     pub wiped: bool,
-    /// It does not start: another node went on without it, or its machine runs under another number.
+    /// The node does not start, because another node forced a new cluster without it or because its
+    /// machine runs under another node ID.
     pub is_absent: bool,
-    /// What it sent to learners that lack much, as the leader of its last term.
+    /// What it sent to lagging learners in its last term as leader.
     pub paced: Paced,
-    /// Whether it does not reach the source.
+    /// Whether it is partitioned from the source.
     pub walled: bool,
-    /// It says itself that its disk was emptied, and takes no part.
+    /// It reports that its disk was wiped, and does not participate.
     pub given_up: bool,
-    /// Does nothing by so many faults.
+    /// The number of active faults that pause it.
     pub paused: u32,
-    /// Its clock stands still by so many faults.
+    /// The number of active faults that stop its clock.
     pub stopped: u32,
-    /// What came in meanwhile.
+    /// Events that arrived while it was paused.
     pub parked: VecDeque<Event>,
-    /// When a message of another node arrived last, or it came up.
+    /// When it last received a message from another node, or started.
     pub heard_us: u64,
-    /// The version and checksum algorithm that it tells replicas.
+    /// The server version and checksum algorithm that it reports to replicas.
     pub greeting: Option<(String, String)>,
-    /// What else it has told its shell.
+    /// The other state that it has passed to its shell.
     pub shell: Shell,
-    /// What it was told since its start, and owes for that.
+    /// Inputs and obligations since its last startup.
     pub process: Process,
     /// Whether it serves replicas.
     pub serves: bool,
     /// The connection to the source.
     pub link: Option<Link>,
-    /// What it said of its source last.
+    /// The source error that it last reported.
     pub said: String,
-    /// It said that it follows no source before an operator names one.
+    /// It reported that it will not replicate until an operator configures a source.
     pub refused: bool,
-    /// What it was told by the source it has connected to, if it must be judged.
+    /// What the source reported on connect, if an oracle still has to check the node's reaction.
     pub told: Option<Told>,
-    /// Whether a `SourceRead` is under way.
+    /// Whether a `SourceRead` is pending.
     pub reading: bool,
     /// Replicas that dump from it.
     pub replicas: BTreeMap<ReplicaId, usize>,
-    /// Connections of replicas so far.
+    /// The number of replica connections so far.
     pub last_replica: u64,
     /// Sequence number of the last write.
     pub last_seq: u64,
-    /// Effects still to be carried out before it crashes, and the fault that says so.
+    /// The number of effects to execute before it crashes, and the fault responsible.
     pub effects_left: Option<(u64, usize)>,
-    /// Faults that wait for their moment.
+    /// Crashes that wait for their trigger.
     pub armed: Armed,
-    /// What it said last of its executed set, and of its last applied entry.
+    /// The executed set that it last reported.
     pub executed: GtidSet,
-    /// The last applied entry.
+    /// The applied index that it last reported.
     pub applied: u64,
-    /// The version that it says the cluster speaks.
+    /// The cluster version that it reports.
     pub speaks: u8,
-    /// The segment of the last part it applied, of a transaction that goes on.
+    /// The segment of the last applied chunk, if its transaction is incomplete.
     pub part_in: Option<SegmentId>,
-    /// Whether it says that it leads.
+    /// Whether it reports being the leader.
     pub leads: bool,
-    /// When another node confirmed that, if its clock has not ticked since.
+    /// When another node confirmed its leadership, if its clock has not ticked since.
     pub confirmed_us: Option<u64>,
-    /// When its last `fdatasync` began.
+    /// When its last `fdatasync` started.
     pub syncing_us: u64,
-    /// Since when it runs, and its clock goes.
+    /// The time since which it has been running with a working clock.
     pub well_us: Option<u64>,
-    /// Since when it does not run.
+    /// The time since which it has been down.
     pub silent_us: Option<u64>,
-    /// Since when it knows members, and that they say how they are.
+    /// For each member, the time since which this node has known it and expected its health
+    /// reports.
     pub known_us: BTreeMap<u64, u64>,
-    /// What it says is wrong, but for what is shown for long.
+    /// Its active alerts, except those that stay raised for a long time.
     pub findings: Vec<String>,
-    /// When it started last.
+    /// When it last started.
     pub started_us: u64,
     /// Length of a tick of its clock.
     pub tick_us: u64,
     pub(super) rng: Rng,
 }
 
-/// What ends with the process of a node.
+/// State that is reset when a node's process ends.
 #[derive(Default)]
 pub struct Process {
     /// Its ticks so far.
     pub ticks: u64,
-    /// Whether it was told that its disk is full.
+    /// Whether it was notified that its disk is full.
     pub is_full: bool,
-    /// Whether it was told that the archive is behind.
+    /// Whether it was notified that the archive is lagging.
     pub is_unarchived: bool,
-    /// The commit time of what it applied last, and the tick.
+    /// The commit time of its last applied transaction, and the tick at which it was applied.
     pub last_commit: Option<(u64, u64)>,
     /// The commit index in its log.
     pub commit_written: Index,
-    /// Whether its new index is whole, and it has not heard so.
+    /// Whether its index has been rebuilt and it has not been notified yet.
     pub is_reindexed: bool,
     /// Whether its log ends with a seal.
     pub is_sealed: bool,
-    /// The tick of its last patch, and the log's first entry then.
+    /// The tick of its last patch, and the log's first entry at that time.
     pub patched: Option<(u64, Index)>,
-    /// The last entry of its log, as it said last.
+    /// The last log entry that it reported.
     pub last: u64,
-    /// What others have to get before they can take over from its stuck disk.
+    /// The entries that other nodes need before they can take over from its hung disk.
     pub backlog: Backlog,
     /// Dumps that it has ended.
     pub ended: BTreeSet<ReplicaId>,
     /// Requests that it has not answered.
     pub requests: Requests,
-    /// Numbers of its orders that are not answered.
+    /// The IDs of its outstanding failover actions.
     pub orders: BTreeSet<u64>,
     /// Inputs of its last connection to the source.
     pub of_source: Vec<SourceInput>,
-    /// What it saw when it looked at itself.
+    /// The results of its health checks.
     pub looks: Looks,
-    /// What it has to write into its notes.
+    /// What it has yet to persist in its notes.
     pub unnoted: Unnoted,
 }
 
 impl Host {
-    /// A machine that has never run.
+    /// Creates a machine that has never run.
     pub fn new(seed: u64, number: u64, world: &Settings) -> Host {
         let drift_us = TICK_US * world.drift_ppm / 1_000_000;
         let mut clock = Rng::new(seed, "clock", number);
@@ -199,7 +200,7 @@ impl Host {
         }
     }
 
-    /// Whether it runs, and nothing is wrong with its clock or its disk.
+    /// Whether it is running with a healthy clock and disk.
     pub fn is_well(&self) -> bool {
         let writes = self.disk.stuck == 0 && !self.disk.full && self.disk.slow_us < SLOW_US_MAX;
         let runs = self.node.is_some() && self.paused == 0 && self.stopped == 0;
@@ -210,7 +211,7 @@ impl Host {
             && writes
     }
 
-    /// A client connects to it while it serves.
+    /// Accepts a client connection. The node must be serving.
     pub fn accept(&self, rng: Rng) -> Client {
         Client::new(
             self.greeting.clone().expect("it serves"),
@@ -219,7 +220,7 @@ impl Host {
         )
     }
 
-    /// Whether it runs and belongs to this start.
+    /// Whether it is running as incarnation `life`.
     pub fn is(&self, life: u64) -> bool {
         self.node.is_some() && self.life == life
     }

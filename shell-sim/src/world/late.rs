@@ -1,4 +1,4 @@
-//! Inputs of a connection to the source that reach a node when it has begun the next one.
+//! Delivers inputs from a closed source connection after the node has opened the next one.
 
 use std::mem::discriminant;
 
@@ -8,17 +8,17 @@ use kingbus_core::node::port::{Input, ReplicaInput, SourceInput};
 use super::{Event, World};
 use crate::oracles::{Violation, is_ignored};
 
-/// So late they come at most.
+/// The maximum delay of such an input.
 const LATE_US_MAX: u64 = 30_000;
 
-/// A fingerprint takes long: so many of them in one run.
+/// The maximum number of late inputs per run. Computing a fingerprint is slow.
 const INPUTS_MAX: u64 = 8;
 
-/// A node has done all that it can without news after so many steps, or it is busy.
+/// A node that has not settled after this many no-op steps is considered busy.
 const STEPS_MAX: usize = 4;
 
 impl World {
-    /// Remembers the last input of each kind that a connection has brought.
+    /// Remembers the last input of each kind from a connection.
     pub(super) fn keep_for_later(&mut self, node: usize, input: &SourceInput) {
         let is_of_none = matches!(
             input,
@@ -35,7 +35,7 @@ impl World {
         }
     }
 
-    /// The node connects anew.
+    /// Schedules the remembered inputs when the node reconnects.
     pub(super) fn bring_late_inputs(&mut self, node: usize, life: u64) {
         for input in std::mem::take(&mut self.hosts[node].process.of_source) {
             self.late_inputs += 1;

@@ -1,4 +1,4 @@
-//! The operator changes who belongs to the cluster.
+//! Simulates an operator who changes the cluster membership.
 
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::{Members, Role};
@@ -10,11 +10,11 @@ use crate::oracles::{Violation, members_text};
 use crate::schedule::{Change, Target};
 use crate::trace::Note;
 
-/// Pause between two tries.
+/// The pause between attempts.
 const PAUSE_US: u64 = 200_000;
 
 impl World {
-    /// The operator wants one more step.
+    /// Queues a membership change.
     pub(super) fn wish(&mut self, changes: &[(Change, Target)]) {
         let resolved = changes.iter().map(|(change, target)| {
             let node = self.resolve(*target);
@@ -54,7 +54,7 @@ impl World {
         self.input(node, life, Input::Admin(ask))
     }
 
-    /// The node that was asked answers.
+    /// Handles the reply to a membership change.
     pub(super) fn wish_answered(&mut self, node: usize, token: u64, done: bool) {
         self.note(Note::Operator {
             node: node as u64 + 1,
@@ -65,7 +65,7 @@ impl World {
             .hit_if(waited && !done, "change_of_members_refused");
     }
 
-    /// A node applies an entry: who belongs to the cluster may change.
+    /// Tracks membership changes when a node applies an entry.
     pub(super) fn members_applied(&mut self, node: usize, row: &Row) -> Result<(), Violation> {
         let body = match row.content {
             Content::Members => Some(self.hosts[node].disk.row_body(row)),

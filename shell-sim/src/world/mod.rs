@@ -1,4 +1,5 @@
-//! The world: a heap of events, nodes and models between which they go, oracles that watch.
+//! The discrete-event simulation: an event heap, the nodes and models that exchange the events, and
+//! the oracles that check them.
 
 mod admin;
 mod archive;
@@ -58,10 +59,10 @@ use crate::trace::{Note, Trace};
 const TICK_US: u64 = TICK_MS * 1_000;
 const WATCH_US: u64 = 250_000;
 
-/// A node's queues are looked at once in so many events.
+/// A node's queue bounds are checked once per this many events.
 const BOUNDS_STEPS: u64 = 16;
 
-/// Everything there is in a run.
+/// The complete state of a run.
 pub struct World {
     schedule: Schedule,
     plant: Option<Plant>,
@@ -77,63 +78,64 @@ pub struct World {
     dba: Dba,
     admin: Admin,
     purge_wishes: PurgeWishes,
-    /// Inputs that came when their connection was over.
+    /// The number of inputs delivered after their connection had closed.
     late_inputs: u64,
-    /// What nodes were told, of those that are recorded.
+    /// Recordings of the nodes' inputs, if enabled.
     recorded: Option<Recorded>,
     naming: Naming,
-    /// The source was named more than once.
+    /// The source was configured more than once.
     named_again: bool,
-    /// Requests about the standby that were taken.
+    /// The number of standby configuration requests that succeeded.
     standby_named: u64,
-    /// Whether the cluster has agreed for how long binlog is kept.
+    /// Whether the cluster-wide retention period has been set.
     age_agreed: bool,
     wishes: Wishes,
-    /// Whether the next try is coming.
+    /// Whether the next membership change attempt is scheduled.
     wish_planned: bool,
-    /// Term and leader when the last joint configuration began.
+    /// The term and leader when the last joint configuration was entered.
     joint_of: Option<(u64, usize)>,
-    /// The connection to the source is cut as soon as it is inside of a transaction.
+    /// Cut the source connection as soon as it is in the middle of a transaction.
     armed_source: bool,
     /// The same for connections of these replicas.
     armed_replicas: BTreeSet<usize>,
     oracles: Oracles,
     /// When the last leader was elected.
     led_since_us: u64,
-    /// The entry by which the store had left its source when a server was last told to take over.
+    /// The entry that had stopped replication from the old source when a server was last promoted.
     promotes_for: Option<Index>,
     healed_us: Option<u64>,
-    /// When a node last got further transactions.
+    /// When a node last received new transactions.
     advanced_us: u64,
-    /// When a fault began or ended last, or a node came or went.
+    /// When a fault last started or ended, or a node started or stopped.
     disturbed_us: u64,
     complete: bool,
     calm: Calm,
     steady: Steady,
     rest: Option<calm::Rest>,
-    /// Events so far.
+    /// The number of events processed.
     pub steps: u64,
-    /// The node, from 0, that is being told something or asked what it does; it panicked if it is the last.
+    /// The zero-based index of the node that is being stepped or polled. After a panic it
+    /// identifies the node that panicked.
     pub acting: Option<usize>,
     /// The event log.
     pub trace: Trace,
-    /// Rare situations.
+    /// Hit counts of rare situations.
     pub probes: Probes,
 }
 
-/// Where a run stands.
+/// The state of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// It goes on.
+    /// The run continues.
     Going,
-    /// Everything is everywhere.
+    /// The cluster has converged.
     Complete,
-    /// The healed world had its time.
+    /// The cluster did not converge in time after healing.
     TooLate,
 }
 
 impl World {
-    /// The world of a schedule, before anything has happened.
+    /// Creates the initial state for a schedule.
     pub fn new(schedule: Schedule, plant: Option<Plant>, trace: Trace) -> World {
         let (seed, nodes) = (schedule.seed, schedule.numbers());
         let world = &schedule.settings;
@@ -214,7 +216,7 @@ impl World {
         self.after(self.schedule.settings.faults_ms * 1_000, Event::Heal);
     }
 
-    /// Something happens in so many microseconds.
+    /// Schedules an event `us` microseconds from now.
     fn after(&mut self, us: u64, event: Event) {
         self.at(self.now_us + us, event);
     }
@@ -234,7 +236,7 @@ impl World {
         self.trace.note(self.now_us, note);
     }
 
-    /// Takes the next event.
+    /// Processes the next event.
     pub fn step(&mut self) -> Result<Progress, Violation> {
         let Timed { at_us, event, .. } = self.heap.pop().expect("watching never ends");
         self.now_us = at_us;
@@ -252,7 +254,8 @@ impl World {
         })
     }
 
-    /// Where a rate is limited, a backlog may take any time as long as it shrinks.
+    /// Whether the convergence deadline has passed. With a rate limit, a backlog may take any
+    /// amount of time as long as it shrinks.
     fn is_late(&self, healed_us: u64) -> bool {
         let settings = &self.schedule.settings;
         let is_over = |since_us: u64| since_us + settings.heal_ms_max * 1_000 < self.now_us;
@@ -405,7 +408,7 @@ impl World {
         }
     }
 
-    /// Gives a node an input, and carries out what it wants.
+    /// Feeds an input to a node and executes the resulting effects.
     fn input(&mut self, node: usize, life: u64, input: Input) -> Result<(), Violation> {
         if !self.hosts[node].is(life) {
             return Ok(());
@@ -430,7 +433,7 @@ impl World {
         Ok(())
     }
 
-    /// Notes what oracles have to know of an input.
+    /// Records what the oracles need to know about an input.
     fn observe(&mut self, node: usize, input: &Input) {
         if let Some(recorded) = &mut self.recorded {
             recorded.input(node, input);

@@ -1,4 +1,4 @@
-//! The operator, who names the source, and the watch that asks everybody for the status.
+//! Simulates the operator who configures the source, and polls and checks every node's status.
 
 use kingbus_core::api::finding::{FindingStatus, Kind};
 use kingbus_core::api::status::Status;
@@ -13,10 +13,10 @@ use crate::oracles::{
 };
 use crate::trace::Note;
 
-/// The operator tries again after so long.
+/// The operator's retry interval.
 const PATIENCE_US: u64 = 1_000_000;
 
-/// A node is far behind if it lacks so many entries that another has applied.
+/// A node counts as lagging far behind when another has applied this many more entries.
 const FAR_BEHIND: u64 = 100;
 
 impl World {
@@ -33,7 +33,7 @@ impl World {
         self.name_source()
     }
 
-    /// The source is to be named once more.
+    /// Marks the source as needing to be configured again.
     pub(super) fn name_source_again(&mut self) {
         self.naming.again();
         self.named_again = true;
@@ -131,7 +131,7 @@ impl World {
         let alone = self.oracles.members.is_alone(node);
         let host = &mut self.hosts[node];
         if alone {
-            // Who is not alone any more has not heard of others yet.
+            // A node that has just stopped being the sole voter has not heard from the others yet.
             host.heard_us = self.now_us;
         }
         if !host.serves || host.stopped > 0 || alone {
@@ -184,7 +184,7 @@ impl World {
         Ok(())
     }
 
-    /// Holds a status against what the node was told and does.
+    /// Checks a status against the node's inputs and behavior.
     fn is_true(&self, node: usize, status: &Status) -> Result<(), Violation> {
         let host = &self.hosts[node];
         let Process {
@@ -195,7 +195,7 @@ impl World {
         } = host.process;
         host.process.requests.watch(node, ticks)?;
         if self.is_idle() && self.takes_part(node) {
-            // Nothing before a seal is a tail, and a purge may just have been committed.
+            // Nothing before a seal can be a torn tail, and a purge may have just been committed.
             let is_due = !host.process.is_sealed && !self.has_limits();
             has_settled(status, is_due.then_some(host.process.commit_written))?;
         }
@@ -208,9 +208,10 @@ impl World {
         the_status_is_true(status, &seen, &self.oracles)
     }
 
-    /// A node says who is silent. What was tried in another's name is shown for minutes, these replicas and a
-    /// source of before have transactions of their own, and not every binlog file can be purged. Only the
-    /// next transaction shows that a source waits again.
+    /// Checks that a node reports unreachable members, and records its alerts. Some alerts are
+    /// ignored because they persist in a healthy run: an identity mismatch stays raised for
+    /// minutes, the replicas and a former source have errant GTIDs, not every binlog file can be
+    /// purged, and only the next transaction shows that a source has resumed semi-sync.
     fn misses_the_silent(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let found = status.findings.iter();
         let lasting = [
@@ -227,7 +228,7 @@ impl World {
         self.probes
             .hit_if(status.findings.iter().any(missed), "silent_node_found");
         let host = &mut self.hosts[node];
-        // Before version 2 nobody says how it is, and nobody tells a node that was removed.
+        // There are no health reports before version 2, and none are sent to a removed node.
         let speaks = status.speaks >= 2 && status.role != "outside";
         let is_known = |id: &u64| speaks && status.nodes.iter().any(|member| member.node == *id);
         host.known_us.retain(|id, _| is_known(id));
@@ -246,7 +247,7 @@ impl World {
         a_silent_node_is_found(status, self.now_us, silent)
     }
 
-    /// Notes who runs.
+    /// Records which nodes are running.
     fn watch_hosts(&mut self) {
         let now_us = self.now_us;
         for host in &mut self.hosts {
@@ -292,7 +293,7 @@ impl World {
         self.hosts[node].leads = status.role == "leader";
     }
 
-    /// What is not everywhere yet.
+    /// Describes the first thing that has not converged yet.
     pub fn lacks(&mut self) -> Option<String> {
         let said = self.hosts.iter().map(|host| Said {
             executed: &host.executed,

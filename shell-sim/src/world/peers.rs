@@ -1,4 +1,4 @@
-//! Messages between nodes, as frames on the network.
+//! Sends and delivers messages between nodes as frames on the simulated network.
 
 use bytes::Bytes;
 use kingbus_core::base::types::{Index, NodeId};
@@ -68,7 +68,7 @@ impl World {
             MessageType::MsgSnapshot => self.probes.hit("snapshot_sent"),
             MessageType::MsgTimeoutNow => {
                 self.probes.hit("leader_handed_over");
-                // To a node that is nearer to the source, which takes a while to show.
+                // Leadership moves to a node nearer the source, which takes a while to detect.
                 self.rest = None;
             }
             _ => {}
@@ -85,7 +85,7 @@ impl World {
             lost: false,
         };
         let Some(frame) = self.frame_bytes(node, life, envelope) else {
-            // As where the connection drops it.
+            // Behave as if the connection had dropped the message.
             self.after(
                 1_000,
                 Event::Unreachable {
@@ -152,7 +152,7 @@ impl World {
         Ok(())
     }
 
-    /// Counts what goes to a learner that lacks much.
+    /// Checks the rate limit on entries sent to a lagging learner.
     fn paces(&mut self, node: usize, envelope: &Envelope) -> Result<(), Violation> {
         let message = &envelope.message;
         let lacks_much = message.index + PROMOTED_BEHIND_MAX < self.oracles.last_written(node);
@@ -170,7 +170,7 @@ impl World {
         self.hosts[node].paced.sends(node, bytes, bytes_s)
     }
 
-    /// A node speaks as the leader of a term.
+    /// Hits the probes for a message that a node sends as leader of `term`.
     fn probe_leader(&mut self, node: usize, term: u64) {
         let Some((last, leader)) = self.oracles.elections.last() else {
             return;
@@ -182,8 +182,8 @@ impl World {
         self.probes.hit_if(again, "leader_elected_again");
     }
 
-    /// The frame as a shell would put it on the wire: payloads that lie in the log are read. None: one
-    /// cannot be.
+    /// Encodes a frame as a shell would, reading payloads from the log. Returns `None` if a payload
+    /// cannot be read.
     fn frame_bytes(&mut self, node: usize, life: u64, envelope: Envelope) -> Option<Bytes> {
         let read = |span| {
             self.probes.hit("entry_read_from_the_log");
@@ -214,7 +214,7 @@ impl World {
             return Ok(());
         }
         self.hosts[to].heard_us = self.now_us;
-        // On a slow link, a node is heard long after it has stopped.
+        // On a slow link, a node's messages arrive long after it has stopped.
         self.hosts[from].silent_us = self.hosts[from].silent_us.map(|_| self.now_us);
         let crc = crate::trace::mark(&frame);
         let (from, life) = (from as u64 + 1, self.hosts[to].life);
@@ -225,7 +225,7 @@ impl World {
         });
         let mut envelope = frames_read_back(Envelope::from_frame(frame, &[]))?;
         nobody_is_sent_what_it_cannot_read(to, self.hosts[to].knows, &envelope)?;
-        // Half of what comes twice is said in another node's name the second time.
+        // Half of the duplicates claim to come from a different node.
         let nodes = self.hosts.len() as u64;
         if copy && crc % 2 == 1 && nodes > 2 {
             let others = (1..=nodes).filter(|id| *id != from && *id != to as u64 + 1);
@@ -239,7 +239,8 @@ impl World {
     }
 }
 
-/// What a leader says to be committed by this input, if it is of one: a note says nothing of it.
+/// Returns the commit index in this input if it is a message from a leader. A `NOTE` announces no
+/// commits.
 pub(super) fn commit_told(input: &Input) -> Option<Index> {
     let Input::Peer(PeerInput::Message(envelope)) = input else {
         return None;
@@ -252,7 +253,7 @@ pub(super) fn commit_told(input: &Input) -> Option<Index> {
     leads.then_some(Index(message.commit))
 }
 
-/// Whether this answers a leader that asked if it still leads.
+/// Whether this input answers a leader's request to confirm its leadership.
 pub(super) fn confirms_lead(input: &Input) -> bool {
     let Input::Peer(PeerInput::Message(Envelope { message, .. })) = input else {
         return false;

@@ -1,4 +1,4 @@
-//! Nodes of two versions: each is stopped, and started with another program.
+//! Simulates mixed-version clusters by restarting nodes with a different binary.
 
 use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
@@ -8,7 +8,7 @@ use crate::oracles::{Violation, may_run};
 use crate::schedule::IndexLoss;
 
 impl World {
-    /// Whether a node may run a program that knows so many versions.
+    /// Whether a node may run a binary that supports versions up to `version`.
     pub(super) fn may_run(&self, node: usize, version: Version) -> bool {
         let members = self.oracles.members.last();
         let others = self.hosts.iter().enumerate();
@@ -34,7 +34,7 @@ impl World {
         self.crash_planned(node, life, fault)
     }
 
-    /// In the healed world all nodes run the same program.
+    /// Upgrades all remaining nodes when the faults heal.
     pub(super) fn end_upgrade(&mut self) {
         for node in 0..self.hosts.len() {
             if self.hosts[node].knows == Version::LAST {

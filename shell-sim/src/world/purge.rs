@@ -1,4 +1,4 @@
-//! What is purged: the operator's word, and what nodes delete.
+//! Sends the operator's purge requests and checks what nodes delete.
 
 use kingbus_core::base::types::{Index, SegmentId};
 use kingbus_core::base::version::Version;
@@ -13,8 +13,8 @@ use crate::oracles::{Violation, is_beyond_limits, young_binlog_stays};
 use crate::trace::Note;
 
 impl World {
-    /// The operator has everything purged before one of the source's last files. Now and then another node
-    /// than the leader is asked.
+    /// Requests a purge of everything before one of the newest files. Sometimes sends the request
+    /// to a node other than the leader.
     pub(super) fn ask_purge(&mut self, keep: u64) -> Result<(), Violation> {
         let Some(to) = self.oracles.history.files.newest(keep) else {
             return Ok(());
@@ -46,7 +46,7 @@ impl World {
         });
     }
 
-    /// A node applies an entry, which may purge something.
+    /// Checks an entry that a node applies, including any purge in it.
     pub(super) fn entry_applied(&mut self, node: usize, row: &Row) -> Result<(), Violation> {
         let body = self.hosts[node].disk.row_body(row);
         let before = self.oracles.purges.first(node);
@@ -69,7 +69,8 @@ impl World {
         Ok(())
     }
 
-    /// The log's last entry purges what is before `base`, for the operator of a node or for nobody.
+    /// Checks the purge, in the log's last entry, of everything before `base`. `by` is the node
+    /// that an operator asked, or 0 for an automatic purge.
     fn is_due(&mut self, by: u64, base: &Base) -> Result<(), Violation> {
         let ordinal = base
             .applied
@@ -90,7 +91,7 @@ impl World {
         young_binlog_stays(first, self.latest_unix_s(), settings.retain_s)
     }
 
-    /// A member that has not deleted a segment of which all is purged.
+    /// Describes a member that has not deleted a fully purged segment, if there is one.
     pub(super) fn lacks_deletion(&self) -> Option<String> {
         (0..self.hosts.len())
             .filter(|node| self.takes_part(*node))

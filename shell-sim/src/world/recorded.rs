@@ -1,4 +1,4 @@
-//! What nodes are told, recorded as `kingbus serve --record` does it.
+//! Records each node's inputs as `kingbus serve --record` does.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +9,29 @@ use kingbus_core::node::{Config, Node};
 
 use super::World;
 
-/// Recordings of all lives of all nodes.
+/// The recordings of every incarnation of every node.
 #[derive(Default)]
 pub(super) struct Recorded {
     running: BTreeMap<usize, (Recorder, Vec<u8>)>,
-    /// Of lives that are over.
+    /// The recordings of incarnations that have ended.
     ended: Vec<Vec<u8>>,
 }
 
 impl Recorded {
-    /// A node begins a life.
+    /// Starts the recording of a new incarnation.
     pub(super) fn begin(&mut self, node: usize, config: &Config, recovered: &Recovered) {
         let (recorder, head) = Recorder::begin(config, recovered);
         let before = self.running.insert(node, (recorder, head.to_vec()));
         self.ended.extend(before.map(|(_, file)| file));
     }
 
-    /// It is about to be told something.
+    /// Records an input before the node processes it.
     pub(super) fn input(&mut self, node: usize, input: &Input) {
         let (recorder, file) = self.running.get_mut(&node).expect("it began");
         file.extend(recorder.input(input));
     }
 
-    /// It wants something done.
+    /// Records an effect.
     pub(super) fn effect(&mut self, node: usize, effect: &Effect) {
         let (recorder, _) = self.running.get_mut(&node).expect("it began");
         recorder.effect(effect);
@@ -46,19 +46,19 @@ impl Recorded {
 }
 
 impl World {
-    /// Records all nodes from now on; to be called before the first step.
+    /// Enables recording on all nodes. Call it before the first step.
     pub fn record(&mut self) {
         self.recorded = Some(Recorded::default());
     }
 
-    /// All effects of an input are out.
+    /// Records a node's state, if due, once all effects of an input have been emitted.
     pub(super) fn record_state(&mut self, node: usize) {
         if let (Some(recorded), Some(running)) = (&mut self.recorded, &self.hosts[node].node) {
             recorded.settled(node, running);
         }
     }
 
-    /// The recordings, one a life. Those that still run end here.
+    /// Returns one recording per incarnation, finishing those of nodes that are still running.
     pub fn into_recordings(mut self) -> Vec<Vec<u8>> {
         let Some(mut recorded) = self.recorded.take() else {
             return Vec::new();

@@ -1,4 +1,5 @@
-//! The operator gives up the cluster, and has one node go on alone: `kingbus recover`.
+//! Simulates `kingbus recover`: the operator abandons the cluster and forces a new one on a single
+//! node.
 
 use kingbus_core::base::types::DiskId;
 use kingbus_core::base::version::Version;
@@ -9,11 +10,13 @@ use super::World;
 use crate::oracles::{Violation, a_survivor_begins_anew};
 use crate::schedule::{Change, IndexLoss, Target};
 
-/// Writes of a recovery in which the machine dies; the operator then runs it again.
+/// The share of recovery writes during which the machine crashes. The operator then reruns the
+/// command.
 const INTERRUPTED_PPM: u64 = 150_000;
 
 impl World {
-    /// The first member from `from` on that has all that is committed survives. Spare nodes join it.
+    /// Forces a new cluster on the first member, starting at `from`, that has all committed
+    /// entries. Spare nodes then join it.
     pub(super) fn recover(&mut self, from: usize) -> Result<(), Violation> {
         let nodes = self.hosts.len();
         let mut all = (from..from + nodes).map(|node| node % nodes);
@@ -49,7 +52,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether it came to its end.
+    /// Runs the recovery once. Returns whether it completed.
     fn write_alone(&mut self, node: usize) -> Result<bool, Violation> {
         let before = self.read_log(node)?.expect("its disk is sound");
         let host = &mut self.hosts[node];

@@ -1,5 +1,5 @@
-//! A node with an emptied disk comes back under a new number. Each number has a host of its own, of which one
-//! for each machine is present.
+//! Simulates a wiped node that rejoins with a new node ID. Each ID has its own host, and one host
+//! per machine is active at a time.
 
 use kingbus_core::base::types::NodeId;
 
@@ -7,19 +7,20 @@ use super::World;
 use crate::oracles::{Violation, only_an_empty_node_is_renumbered};
 
 impl World {
-    /// The host that has the number of a node's configuration.
+    /// Returns the host with the ID in this node's configuration file, which identifies its
+    /// machine.
     pub(super) fn machine_of(&self, node: usize) -> usize {
         node % self.schedule.rejoin_step() as usize
     }
 
-    /// The host that stands for a machine now.
+    /// Returns the host that is currently active on a machine.
     pub(super) fn runs_as(&self, machine: usize) -> usize {
         let mut all = (machine..self.hosts.len()).step_by(self.schedule.rejoin_step() as usize);
         all.find(|node| !self.hosts[*node].is_absent)
             .unwrap_or(machine)
     }
 
-    /// The shell deletes the log, and starts the node again under this number.
+    /// Deletes the log and restarts the node with this ID, as the shell does.
     pub(super) fn renumber(&mut self, node: usize, id: NodeId) -> Result<(), Violation> {
         let next = id.0 as usize - 1;
         let is_own = next < self.hosts.len() && self.machine_of(next) == self.machine_of(node);
@@ -35,7 +36,8 @@ impl World {
         self.start(next)
     }
 
-    /// Where nodes may rejoin, none stays away, and as many vote as at the beginning.
+    /// If rejoining is enabled, describes a node that has not rejoined or a voter count that
+    /// differs from the initial one.
     pub(super) fn lacks_rejoin(&self) -> Option<String> {
         if self.hosts.len() as u64 == self.schedule.nodes || self.oracles.history.speaks_first() {
             return None;

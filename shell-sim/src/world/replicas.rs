@@ -1,4 +1,4 @@
-//! Nodes and replicas.
+//! Simulates the connections between nodes and replicas.
 
 use bytes::Bytes;
 use kingbus_core::api::status::Status;
@@ -16,10 +16,10 @@ use crate::plant::Plant;
 use crate::replica::Conn;
 use crate::trace::Note;
 
-/// A node learns after so long that a connection is gone of which nobody told it.
+/// The time a node takes to notice a connection that was lost silently.
 const FORGOTTEN_US: u64 = 8_000_000;
 
-/// Pause before a replica tries again.
+/// The pause before a replica reconnects.
 const RETRY_US: u64 = 60_000;
 
 impl World {
@@ -99,7 +99,7 @@ impl World {
         )
     }
 
-    /// The connection of a node's replica, as the replica knows it.
+    /// Returns the replica's side of one of a node's connections.
     fn conn_of(&mut self, node: usize, id: ReplicaId) -> Option<(usize, &mut Conn)> {
         let replica = *self.hosts[node].replicas.get(&id)?;
         let life = self.hosts[node].life;
@@ -136,7 +136,7 @@ impl World {
         let used = outstanding >= REPLICA_CREDIT_BYTES;
         self.probes.hit_if(used, "replica_credit_used_up");
         let crc = crate::trace::mark(&bytes);
-        // A socket takes bytes before they arrive, and they may never do.
+        // A socket accepts bytes before they arrive, and they may never arrive.
         let (bytes, leaves_us) = match &mut conn.client {
             Some(client) => (client.frame(&bytes).into(), now_us),
             None if skip => (Bytes::new(), at),
@@ -155,7 +155,7 @@ impl World {
                 bytes,
             },
         );
-        // Bytes leave for the socket as the replica reads.
+        // Bytes drain into the socket as the replica reads.
         let life = self.hosts[node].life;
         let drain_us = self.replicas[replica].drain_us(&self.schedule.settings);
         self.at(
@@ -170,7 +170,7 @@ impl World {
         Ok(())
     }
 
-    /// An error follows what was sent.
+    /// Sends an error after the bytes already in flight.
     pub(super) fn send_error(
         &mut self,
         node: usize,
@@ -221,7 +221,7 @@ impl World {
         )
     }
 
-    /// What a node says of semi-synchronous replicas.
+    /// Checks what a node's status reports about semi-sync replicas.
     pub(super) fn says_what_is_acknowledged(
         &self,
         node: usize,
@@ -277,7 +277,7 @@ impl World {
         Ok(())
     }
 
-    /// A node refuses a replica, which is then set up from the source.
+    /// Checks a node's refusal of a replica, then reprovisions the replica from the source.
     pub(super) fn refuse_replica(
         &mut self,
         node: usize,
@@ -300,7 +300,7 @@ impl World {
             self.oracles.refuses_what_is_ahead(node, executed, text)?;
             self.probes
                 .hit("replica_refused_for_more_than_the_source_has");
-            // It is made anew.
+            // Rebuild the replica.
             self.replicas[replica].forget(&self.schedule.settings, self.sources.history(0));
             return self.end_replica(node, id, "refused");
         }
@@ -312,7 +312,7 @@ impl World {
         self.end_replica(node, id, "refused")
     }
 
-    /// The node ends a connection, behind what it sent.
+    /// Closes a connection from the node's side, after the bytes already sent.
     pub(super) fn end_replica(
         &mut self,
         node: usize,
@@ -330,7 +330,7 @@ impl World {
         Ok(())
     }
 
-    /// All connections of a node that died.
+    /// Closes all replica connections of a node that crashed.
     pub(super) fn end_replicas_of(&mut self, node: usize) {
         let replicas: Vec<usize> = std::mem::take(&mut self.hosts[node].replicas)
             .into_values()
@@ -354,7 +354,7 @@ impl World {
         }
     }
 
-    /// The replica's end of a connection is gone.
+    /// Closes a connection on the replica's side.
     pub(super) fn replica_end(
         &mut self,
         replica: usize,
@@ -388,8 +388,8 @@ impl World {
         Ok(())
     }
 
-    /// A replica's connection is gone, and the node hears of it only much later. The replica comes
-    /// again to the same node.
+    /// Drops a replica's connection so that the node notices only much later. The replica
+    /// reconnects to the same node.
     pub(super) fn lose_replica(&mut self, number: u64) {
         let Some(replica) = self.replicas.iter().position(|r| r.number == number) else {
             return;
@@ -423,7 +423,7 @@ impl World {
         )
     }
 
-    /// A fault that waits for the middle of a transaction strikes.
+    /// Triggers a cut that is armed for the middle of a transaction.
     fn strike_replica_inside(&mut self, replica: usize) -> Result<(), Violation> {
         if self.armed_replicas.remove(&replica) {
             let conn = self.replicas[replica]
@@ -435,7 +435,7 @@ impl World {
         Ok(())
     }
 
-    /// Connections from which nothing came for too long end.
+    /// Closes connections that have been idle for too long.
     pub(super) fn end_silent_replicas(&mut self) -> Result<(), Violation> {
         let longest_us = self.schedule.settings.silence_ms_max * 1_000;
         let heartbeats = self.schedule.settings.heartbeat_ms > 0;

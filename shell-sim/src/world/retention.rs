@@ -1,4 +1,5 @@
-//! Binlog is kept for a time, where a schedule says so: the operator who sets it, and the time of day.
+//! Simulates time-based retention if the schedule enables it: the operator who sets the period, and
+//! the wall clocks.
 
 use kingbus_core::api::limits::Limits;
 use kingbus_core::node::port::{AdminInput, Input};
@@ -12,11 +13,11 @@ use crate::source::events::FIRST_SECOND;
 /// How far a wrong clock is ahead.
 const YEAR_S: u64 = 365 * 24 * 60 * 60;
 
-/// For so long a replica or a node holds what is old.
+/// How long a lagging replica or node may pin expired binlog.
 const HELD_S: u64 = 2;
 
 impl World {
-    /// The operator sets the time, until the cluster has taken it.
+    /// Sets the retention period, retrying until the cluster has accepted it.
     pub(super) fn set_age(&mut self) -> Result<(), Violation> {
         let seconds = self.schedule.settings.retain_s;
         let node = self.runs_as((self.now_us / 1_000_000 % self.schedule.nodes) as usize);
@@ -35,7 +36,7 @@ impl World {
         self.input(node, self.hosts[node].life, Input::Admin(ask))
     }
 
-    /// Sources and nodes look at their clocks.
+    /// Updates the wall clocks of sources and nodes.
     pub(super) fn tell_time(&mut self) -> Result<(), Violation> {
         if self.schedule.settings.retain_s + self.schedule.settings.admin == 0 {
             return Ok(());
@@ -56,9 +57,9 @@ impl World {
         u64::from(FIRST_SECOND) + self.now_us / 1_000_000
     }
 
-    /// The latest time that a clock can show which is not wrong.
+    /// Returns the latest time that a correct clock can show.
     pub(super) fn latest_unix_s(&self) -> u64 {
-        // Nodes count on by their ticks, and a source that is rewritten may leap a second.
+        // Nodes extrapolate from their ticks, and a rewritten source may skip a second.
         let leaps = self.schedule.faults.iter().map(|fault| match fault.what {
             What::Hardware(Hardware::ClockJump { by_ms, .. }) => by_ms.div_ceil(1_000),
             What::Upstream(_) => 1,

@@ -1,4 +1,4 @@
-//! A node's connection to the source, in runs that play all its bytes.
+//! Drives a node's source connection in runs that simulate it byte by byte.
 
 use kingbus_core::node::port::{Input, SourceInput};
 use kingbus_core::source::{self, Output};
@@ -7,7 +7,7 @@ use super::{WATCH_US, World};
 use crate::oracles::{Violation, the_source_is_understood};
 
 impl World {
-    /// Tells the session of a node something, if it has one.
+    /// Feeds an input to a node's source session, if it has one.
     pub(super) fn tell_session(
         &mut self,
         node: usize,
@@ -26,7 +26,7 @@ impl World {
         Ok(())
     }
 
-    /// Heartbeats are due, and a silent connection times out.
+    /// Advances the session's clock, which triggers heartbeats and the idle timeout.
     pub(super) fn watch_session(&mut self, node: usize) -> Result<(), Violation> {
         let Some(link) = &mut self.hosts[node].link else {
             return Ok(());
@@ -40,7 +40,7 @@ impl World {
         self.hear_session(node)
     }
 
-    /// Gives a node what its session has for it.
+    /// Delivers a session's outputs to its node.
     pub(super) fn hear_session(&mut self, node: usize) -> Result<(), Violation> {
         let life = self.hosts[node].life;
         while let Some(link) = &mut self.hosts[node].link

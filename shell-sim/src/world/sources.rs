@@ -1,4 +1,4 @@
-//! Nodes and the source.
+//! Simulates the connections between nodes and the source.
 
 use bytes::Bytes;
 use kingbus_core::base::types::Epoch;
@@ -19,10 +19,10 @@ use crate::plant::Plant;
 use crate::source::{Link, Wire};
 use crate::trace::Note;
 
-/// Events that arrive at once.
+/// The maximum number of events per read.
 const EVENTS_MAX: u64 = 24;
 
-/// So much longer is the way to the source from a node that is not near it.
+/// The extra latency to the source from a node that is not near it.
 const FAR_US: u64 = 25_000;
 
 impl World {
@@ -38,12 +38,12 @@ impl World {
                 let next = self.oracles.state.next(node);
                 let left = self.oracles.history.left.is_some_and(|at| at < next);
                 a_left_source_is_left(node, left)?;
-                // No node can notice that time stood still right behind the confirmation.
+                // No node can detect that it was paused immediately after the confirmation.
                 let knew_us = self.hosts[node].confirmed_us.unwrap_or(self.now_us);
                 let leads_us = knew_us.saturating_sub(self.led_since_us);
                 let wall = self.hosts.iter().any(|host| host.walled) && !self.hosts[node].walled;
                 self.probes.hit_if(wall, "led_by_who_reaches_the_source");
-                // Who is alone leads without a word to anybody.
+                // A sole voter becomes leader without sending any message.
                 if !self.oracles.members.is_alone(node) {
                     let leader = self.oracles.elections.leader();
                     only_who_leads_follows(node, leader, leads_us)?;
@@ -229,7 +229,7 @@ impl World {
         )
     }
 
-    /// The source says what it says of itself, on another connection.
+    /// Reports the source's facts on a second connection.
     pub(super) fn source_look(
         &mut self,
         node: usize,
@@ -250,7 +250,7 @@ impl World {
         )
     }
 
-    /// There may be something to read.
+    /// Schedules a read from the source, unless one is pending.
     pub(super) fn read_soon(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         let Some(epoch) = host.link.as_ref().map(|link| link.epoch) else {
@@ -294,7 +294,7 @@ impl World {
             self.strike_source_inside(node);
         }
         if begins {
-            // A source names its file at once, whatever comes then.
+            // A source sends its file name immediately, whatever follows.
             let begun = SourceInput::Begun { epoch };
             self.input(node, life, Input::Source(begun))?;
         }
@@ -302,7 +302,7 @@ impl World {
         self.hear_session(node)
     }
 
-    /// A node finds something wrong with what its source sends.
+    /// Checks an error that a node detected in its source's stream.
     pub(super) fn stream_failed(&mut self, node: usize, failure: Failure) -> Result<(), Violation> {
         let link = self.hosts[node].link.as_ref().expect("it was read");
         let (may, probe) = match &failure.finding {
@@ -390,8 +390,8 @@ impl World {
         )
     }
 
-    /// The source takes it soon that the store has all before `before`. `by_itself`: because it passes
-    /// over what the request names.
+    /// Schedules an acknowledgement of all transactions before `before`. `by_itself` means that the
+    /// source infers it from skipping transactions in the dump request.
     pub(super) fn acknowledge_soon(&mut self, node: usize, before: Option<usize>, by_itself: bool) {
         if let Some((before, link)) = before.zip(self.hosts[node].link.as_ref()) {
             let (history, over) = (link.history, link.wire.as_ref().map(|_| (node, link.epoch)));
@@ -406,7 +406,7 @@ impl World {
         }
     }
 
-    /// Whether this connection of a node to the source is gone.
+    /// Whether this source connection of a node is closed or broken.
     pub(super) fn is_broken(&self, (node, epoch): (usize, Epoch)) -> bool {
         self.hosts[node]
             .link
@@ -465,7 +465,8 @@ impl World {
         }
     }
 
-    /// A node's connection to the source breaks. The node learns of it a little later, or by its time-out.
+    /// Breaks a node's source connection. The node notices shortly afterwards or through its
+    /// timeout.
     pub(super) fn break_link(&mut self, node: usize) {
         let us = self.source_way_us(node);
         let host = &mut self.hosts[node];
@@ -493,7 +494,7 @@ impl World {
     }
 }
 
-/// The connection, if it is this one.
+/// Returns the connection if it has this epoch.
 fn current(link: &mut Option<Link>, epoch: Epoch) -> Option<&mut Link> {
     link.as_mut().filter(|link| link.epoch == epoch)
 }

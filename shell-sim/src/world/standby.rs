@@ -1,5 +1,5 @@
-//! A server that follows the store and can take the source's place, where a schedule has one: what nodes
-//! tell it and the source to do.
+//! Simulates a failover candidate that replicates from the store, if the schedule has one, and
+//! executes the failover actions that nodes send to it and to the source.
 
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::log::state::succession::{Candidate, Policy, Server, SuccessionChange};
@@ -12,17 +12,17 @@ use crate::oracles::{Violation, a_successor_has_everything, order_is_told_apart}
 use crate::source::STANDBY;
 use crate::trace::Note;
 
-/// Requests for a switch have this number.
+/// The token offset of switchover requests.
 const SWITCHES: u64 = 100;
 
-/// The standby lacks so many transactions at most when it is asked how it is.
+/// The maximum lag of the standby, in transactions, when it is polled.
 const LAG_MAX: u64 = 3;
 
-/// An answer to an order takes so long at most.
+/// The maximum delay of an action's result.
 const LATE_US_MAX: u64 = 4_000_000;
 
 impl World {
-    /// The operator names the standby and says when it takes over, until both are taken.
+    /// Adds the standby as a candidate and sets the failover policy, retrying until both succeed.
     pub(super) fn name_standby(&mut self) -> Result<(), Violation> {
         let settings = &self.schedule.settings;
         let done = self.standby_named;
@@ -52,7 +52,7 @@ impl World {
         self.input(node, life, Input::Admin(ask))
     }
 
-    /// The operator has another server take over, whatever the source does.
+    /// Requests a switchover, regardless of the source's state.
     pub(super) fn ask_switch(&mut self) -> Result<(), Violation> {
         let leader = self.oracles.elections.leader();
         let Some(node) = leader.filter(|node| self.hosts[*node].paused == 0) else {
@@ -63,14 +63,14 @@ impl World {
         self.input(node, life, Input::Admin(ask))
     }
 
-    /// An answer to that.
+    /// Handles the reply to a standby configuration request.
     pub(super) fn standby_answered(&mut self, token: u64, done: bool) {
         if done && token == SUCCESSION_TOKEN + self.standby_named {
             self.standby_named += 1;
         }
     }
 
-    /// A node tells a server something; it arrives a little later.
+    /// Sends a failover action from a node to a server, with network latency.
     pub(super) fn order_server(
         &mut self,
         node: usize,
@@ -110,7 +110,8 @@ impl World {
         let history = self.sources.of_number(server);
         let history = history.filter(|_| !self.hosts[node].walled);
         let is_there = history.filter(|history| self.sources.history(*history).up);
-        // An order cannot be called back. Whoever names a source meanwhile has to see to the candidate.
+        // An action cannot be recalled. An operator who configures a source in the meantime has to
+        // fence the candidate.
         let is_overruled = self.promotes_for.is_some() && self.oracles.history.left.is_none();
         let trouble_ppm = self.schedule.settings.order_trouble_ppm;
         let mut has_trouble = || {
@@ -148,7 +149,8 @@ impl World {
         Ok(())
     }
 
-    /// It names the standby, mostly with the first source; while faults last, it fails now and then.
+    /// Answers an SRV lookup with the standby and usually the first source. Occasionally fails
+    /// during the fault phase.
     fn name_server_answers(&mut self) -> Result<Outcome, String> {
         let numbers: &[u64] = match self.commits.below(8) {
             _ if self.healed_us.is_some() => &[STANDBY, 1],

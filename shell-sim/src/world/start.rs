@@ -1,4 +1,4 @@
-//! A node starts: its disk is recovered as a shell does it.
+//! Starts a node, recovering its disk as a real shell does.
 
 use kingbus_core::base::types::{Index, SegmentId};
 use kingbus_core::log::Recovered;
@@ -14,10 +14,10 @@ use crate::plant::Plant;
 use crate::schedule::Moment;
 use crate::trace::Note;
 
-/// Of the crashes at a start, those after the log was read.
+/// The share of startup crashes that happen after the log has been read.
 const STARTED_PPM: u64 = 500_000;
 
-/// Effects that such a node carries out at most.
+/// The maximum number of effects that such a node executes before it crashes.
 const EFFECTS_MAX: u64 = 8;
 
 impl World {
@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// A new process reads the log. None: it does not trust the disk, or dies.
+    /// Recovers the log in a new process. Returns `None` if the node rejects its disk or crashes.
     pub(super) fn read_log(&mut self, node: usize) -> Result<Option<Recovered>, Violation> {
         let number = node as u64 + 1;
         let host = &mut self.hosts[node];
@@ -115,8 +115,9 @@ impl World {
         self.drain(node, life)
     }
 
-    /// A record says of what is committed as much as its entry came with: a node may recover as applied what
-    /// no running node has applied.
+    /// Checks entries that are first applied during recovery. A record carries the commit index
+    /// that arrived with its entry, so a node may recover as applied what no running node has
+    /// applied.
     fn applied_at_the_start(&mut self, node: usize, opened: &Opened) -> Result<(), Violation> {
         for row in self.unseen_rows(node, opened) {
             self.entry_applied(node, &row)?;
@@ -126,7 +127,8 @@ impl World {
         Ok(())
     }
 
-    /// What the node has not applied while it ran, if some of it no node has.
+    /// Returns the recovered rows that the node did not apply while running, if no node has applied
+    /// some of them.
     fn unseen_rows(&self, node: usize, opened: &Opened) -> Vec<Row> {
         let (state, applied) = (&self.oracles.state, opened.recovered.applied.index);
         if state.last().is_some_and(|(last, _)| applied <= last) {
@@ -155,8 +157,8 @@ impl World {
         );
     }
 
-    /// Whether a node that has read its log dies before it runs. If it is due it may also die with its
-    /// first effects.
+    /// Whether a node crashes after reading its log and before it runs. An armed crash may instead
+    /// be deferred to its first effects.
     fn dies_starting(&mut self, node: usize) -> Result<bool, Violation> {
         if self.hosts[node].armed.is_empty() || self.healed_us.is_some() {
             return Ok(false);

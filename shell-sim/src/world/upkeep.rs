@@ -1,5 +1,5 @@
-//! Scrub, repair and a new index: the chores of a node, what must come of them, and the operator who has a
-//! backup where no copy is left.
+//! Runs and checks a node's maintenance jobs (scrub, repair and index rebuild), and simulates the
+//! operator who restores a backup when no copy is left.
 
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, NodeId};
@@ -13,29 +13,30 @@ use crate::oracles::{
     damage_is_remembered, heartbeats_go_on, only_what_nobody_has_is_lost, repairs_are_paced,
 };
 
-/// An operator puts back what nobody has so long after the faults.
+/// The operator restores data that no node has this long after the fault phase.
 const BACKUP_US: u64 = 15_000_000;
 
-/// What is known of the upkeep of one node.
+/// The simulator's view of one node's maintenance.
 #[derive(Default)]
 pub struct Upkeep {
-    /// The life that waits for a chore.
+    /// The incarnation that is waiting for a job.
     pub busy: Option<u64>,
-    /// The life that has met damage which it cannot go on with.
+    /// The incarnation that encountered corruption from which it cannot continue.
     pub may_give_up: Option<u64>,
-    /// How many flaws its notes have, unless they went bad.
+    /// The number of corrupt ranges in its notes, unless the notes themselves were corrupted.
     pub noted: Option<usize>,
     /// The term of its last heartbeat, and its ticks since then.
     pub heartbeat: Option<(u64, u64)>,
-    /// Whether it says that it has damage of which no other member has a copy. Who lacks that part waits.
+    /// Whether it reports corruption of which no other member has a copy. Anyone who needs that
+    /// range has to wait.
     pub is_helpless: bool,
-    /// When it last said that it is at work on damage.
+    /// When it last reported that it is handling corruption.
     knew_us: u64,
-    /// Its first damage, and a member that has had a copy ever since that was found.
+    /// Its first corrupt range, and a member that has had a copy ever since the range was found.
     witness: Option<((u64, u64), Option<usize>)>,
-    /// Whether its disk ever had a flaw, or failed to read, when it was asked for a copy.
+    /// Whether its disk was ever corrupt or unreadable when it was asked for a copy.
     was_unsound: bool,
-    /// Its learners when it last led and had applied everything, and the term.
+    /// The term and its learners when it was last leader with everything applied.
     learners: (u64, Vec<u64>),
 }
 
@@ -52,13 +53,13 @@ impl World {
         }
         let host = &mut self.hosts[node];
         if let Chore::Reindex { .. } = chore {
-            // A failure of the index ends a repair, and the next one begins without a pause.
+            // An index failure aborts a repair, and the next one starts without a pause.
             host.process.patched = None;
         }
         if let Chore::Patch(..) = chore {
             let tick = host.process.ticks;
             let before = host.process.patched.replace((tick, log.first));
-            // A patch that a purge has overtaken is made again at once.
+            // A patch that a purge has overtaken is retried immediately.
             let before = before.filter(|(_, first)| *first == log.first);
             repairs_are_paced(node, tick, before.map(|(tick, _)| tick))?;
         }
@@ -112,7 +113,7 @@ impl World {
         self.input(node, life, Input::Disk(DiskInput::Done(done)))
     }
 
-    /// How much a running node has in one of its queues.
+    /// Returns the current usage of one of a running node's queues.
     fn fill(&self, node: usize, name: &str) -> usize {
         let bounds = self.hosts[node].node.as_ref().expect("it runs").bounds();
         bounds
@@ -122,7 +123,7 @@ impl World {
             .used
     }
 
-    /// A node has just started.
+    /// Checks that a node that has just started remembers its corrupt ranges.
     pub(super) fn remembers_damage(&mut self, node: usize) -> Result<(), Violation> {
         let Some(noted) = self.hosts[node].upkeep.noted else {
             return Ok(());
@@ -131,7 +132,7 @@ impl World {
         damage_is_remembered(node, noted, self.fill(node, "flaws"))
     }
 
-    /// Holds what a node says against its disk, and against the others.
+    /// Checks a node's status against its own disk and the other nodes' disks.
     pub(super) fn watch_upkeep(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         self.watch_leader(node, status)?;
         self.watch_losses(node, status)?;
@@ -141,7 +142,7 @@ impl World {
         let is_free = is_calm && !host.disk.index_gone && status.role != "damaged";
         let process = &mut host.process;
         process.unnoted.watch(process.ticks, status, is_free)?;
-        // The scrub ends where entries wait to be applied.
+        // The scrub stops at the first unapplied entry.
         if status.applied < status.last
             || !status.disk.damage.is_empty()
             || host.disk.index_gone
@@ -206,7 +207,7 @@ impl World {
         is_member && !self.hosts[node].given_up
     }
 
-    /// What a member has still to repair.
+    /// Describes what a member has yet to repair, if anything.
     pub(super) fn lacks_repair(&self) -> Option<String> {
         (0..self.hosts.len())
             .filter(|node| self.takes_part(*node))
@@ -281,14 +282,14 @@ impl World {
         if let Some((_, ticks)) = upkeep.heartbeat.filter(|(term, _)| *term == status.term) {
             let waiting = self.fill(node, "states that wait for the disk");
             if waiting >= kingbus_core::node::config::PENDING_MAX / 2 {
-                // With all of them, no time passes for Raft.
+                // When this queue is full, Raft does not tick.
                 self.hosts[node].upkeep.heartbeat = None;
             } else {
                 heartbeats_go_on(node, ticks)?;
             }
         }
         promoted.map_or(Ok(()), |id| {
-            // The disk that it has checked may be lost by now.
+            // The disk that it verified may have been wiped since.
             let host = &self.hosts[id as usize - 1];
             a_voter_has_checked_its_log(id, host.disk.has_checked || host.is_absent)
         })

@@ -1,5 +1,5 @@
-//! What happens on the source's side: another source takes over, the binlog is purged or loses its end,
-//! versions change. And what the store must say of it.
+//! Applies events on the source's side (promotion of another server, binlog purges, lost tails and
+//! upgrades) and checks what the store reports about them.
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::api::status::Status;
@@ -15,7 +15,7 @@ use crate::trace::Note;
 /// See [`World::rewritten`].
 const SAME_SECOND_US: u64 = 100_000;
 
-/// The number of the source that an operator has named.
+/// Returns the number of the source that an operator configured.
 pub(super) fn source_number(definition: &SourceDefinition) -> u64 {
     definition
         .host
@@ -87,7 +87,7 @@ impl World {
         Ok(())
     }
 
-    /// The source's machine dies, and so many of its last transactions are gone.
+    /// Crashes the source's host and loses its last `lost` transactions.
     fn lose_tail(&mut self, lost: usize, lasts_us: u64) {
         if self.sources.primary().up {
             self.source_down();
@@ -97,8 +97,8 @@ impl World {
         }
     }
 
-    /// The source comes back after this time. If it is very quick, what it writes then begins in the second
-    /// in which it wrote what is gone.
+    /// Restarts the source after `lasts_us`. After a very short outage, its new files have the same
+    /// creation second as the lost ones.
     fn rewritten(&mut self, lasts_us: u64) {
         if lasts_us >= SAME_SECOND_US {
             self.sources.primary_mut().pass_a_second();
@@ -106,14 +106,14 @@ impl World {
         self.after(lasts_us, Event::SourceUp);
     }
 
-    /// How many transactions a source may lack of those that the primary has.
+    /// Returns how many of the primary's transactions another source may be missing.
     fn beyond_floor(&self) -> usize {
         let begin_after = self.schedule.settings.begin_after;
         let purged = self.oracles.history.purged();
         self.sources.beyond_floor(purged, begin_after)
     }
 
-    /// A replica of the source takes over; the operator names it.
+    /// Promotes a replica of the source and configures it as the new source.
     fn promote(&mut self, lag: u64, errant: u64, dead: bool) -> Result<(), Violation> {
         let lag = (lag as usize).min(self.beyond_floor());
         if dead {
@@ -132,13 +132,13 @@ impl World {
         self.name_again()
     }
 
-    /// The operator names the source at once, and again until it is taken.
+    /// Configures the source immediately, and retries until that succeeds.
     fn name_again(&mut self) -> Result<(), Violation> {
         self.name_source_again();
         self.name_source()
     }
 
-    /// The source gets what it lacks of the store's.
+    /// Gives the source the stored transactions that it is missing.
     fn catch_up(&mut self) {
         if self.sources.catch_up(&self.oracles.history) {
             self.probes.hit("source_caught_up");
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Files are purged that no connection reads.
+    /// Purges the source's files that no connection is reading.
     fn purge(&mut self, keep: usize) {
         let history = self.sources.primary_history();
         let links = self.hosts.iter().filter_map(|host| host.link.as_ref());
@@ -164,8 +164,8 @@ impl World {
             .hit_if(more && !needed.is_empty(), "source_purged_what_is_needed");
     }
 
-    /// All faults are over. A source that cannot be followed any more is replaced by one that has
-    /// everything, as the store says that it must.
+    /// Repairs the source side once all faults have ended. A source that can no longer be
+    /// replicated from is replaced by one that has everything, as the store demands.
     pub(super) fn settle_upstream(&mut self) {
         if self.oracles.history.files.is_empty() {
             self.sources.restore_beginning(&self.schedule.settings);
@@ -184,7 +184,7 @@ impl World {
         self.watch_upstream();
     }
 
-    /// In the healed world the source follows the store like any replica, and is told of changes.
+    /// After healing, keeps the source caught up with the store as if it were a replica.
     pub(super) fn watch_upstream(&mut self) {
         let lacking = self
             .sources
@@ -195,7 +195,7 @@ impl World {
         }
     }
 
-    /// An acknowledgement, or what the source takes for one, is there.
+    /// Handles an explicit or implicit acknowledgement that arrives at the source.
     pub(super) fn source_acknowledged(
         &mut self,
         history: usize,
@@ -228,7 +228,8 @@ impl World {
         Ok(())
     }
 
-    /// A source has said this of itself. A node is asked only for what it has said that it has.
+    /// Records the facts that a source reported to a node. The node is judged only against the
+    /// GTIDs that it has itself reported.
     pub(super) fn source_told(&mut self, node: usize, facts: &SourceFacts) {
         let host = &mut self.hosts[node];
         let begun = !self.oracles.history.files.is_empty() && !host.executed.is_empty();
@@ -244,7 +245,7 @@ impl World {
         });
     }
 
-    /// A node that does not follow its source says why.
+    /// Checks that a node that does not replicate from its source reports why.
     pub(super) fn says_why(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let error = status.source.error.as_deref().unwrap_or_default();
         let probes = &mut self.probes;
@@ -265,7 +266,7 @@ impl World {
         }
     }
 
-    /// A dump begins behind a file of another source.
+    /// Hits the probes for a dump that starts after a file from another source.
     pub(super) fn probe_switch(&mut self, stored: Option<&StoredFile>, history: usize) {
         let Some(stored) = stored.filter(|stored| !stored.of_source) else {
             return;

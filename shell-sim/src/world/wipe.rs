@@ -1,4 +1,4 @@
-//! A node loses its disk and comes again under its old number, with an empty one.
+//! Simulates a node that loses its disk and restarts with an empty one under its old node ID.
 
 use kingbus_core::api::status::Status;
 use raft::eraftpb::{Message, MessageType};
@@ -7,8 +7,8 @@ use super::{Event, World};
 use crate::trace::Note;
 
 impl World {
-    /// A node dies, and when it starts again its disk is empty. Not before the cluster has begun: it begins
-    /// with all its voters, or has nothing to lose and is begun anew.
+    /// Crashes a node and wipes its disk. Does nothing before the cluster is bootstrapped: it
+    /// either starts with all its voters, or has nothing to lose and is bootstrapped again.
     pub(super) fn wipe(&mut self, node: usize, down_us: u64) {
         if !self.oracles.members.have_begun() {
             return;
@@ -23,7 +23,7 @@ impl World {
             self.end_replicas_of(node);
         }
         self.empty(node);
-        // The number under which it came back was on that disk.
+        // The node ID under which it rejoined was stored on that disk.
         let machine = self.machine_of(node);
         if machine != node {
             self.hosts[node].is_absent = true;
@@ -34,7 +34,7 @@ impl World {
         }
     }
 
-    /// The disk of a node that does not run has nothing any more.
+    /// Wipes the disk of a stopped node.
     pub(super) fn empty(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         host.disk.lose_all(self.schedule.seed, node as u64 + 1);
@@ -46,7 +46,8 @@ impl World {
         self.note(Note::Damaged { node, text });
     }
 
-    /// Whether a node that lost its disk says so; it is out of the cluster until an operator replaces it.
+    /// Records whether a wiped node reports its data loss. It then stays out of the cluster until
+    /// an operator replaces it.
     pub(super) fn notices_wipe(&mut self, node: usize, status: &Status) {
         let host = &mut self.hosts[node];
         host.given_up = host.wiped && status.disk.state == "damaged";
@@ -54,7 +55,7 @@ impl World {
         self.probes.hit_if(given_up, "emptied_node_noticed");
     }
 
-    /// A node that lost its disk grants a vote, for nobody has told it.
+    /// Hits the probe for a wiped node that grants a vote before it has learned of the wipe.
     pub(super) fn probe_emptied(&mut self, node: usize, message: &Message) {
         let says = |kind| self.hosts[node].wiped && message.msg_type == kind && !message.reject;
         let votes = says(MessageType::MsgRequestVoteResponse)

@@ -1,46 +1,47 @@
-//! Blocks of a file, each a frame of zstd that can be read by itself. Behind them is a table of them, in
-//! zstd's seekable format: a frame that readers skip, so `zstd -d` gives the file.
+//! Compresses a file as blocks, each an independent zstd frame. A seek table in zstd's seekable
+//! format follows them. It is a skippable frame, so `zstd -d` restores the file.
 
 use std::io;
 
-/// A block before it is compressed. The simulator's files are short.
+/// Uncompressed block size. It is small in the simulator, whose files are short.
 pub(super) const BLOCK_BYTES: usize = if cfg!(feature = "simulated") {
     4 << 10
 } else {
     1 << 20
 };
 
-/// Longest block that is read, compressed or not.
+/// Maximum block size accepted when reading, compressed or not.
 pub(super) const BLOCK_BYTES_MAX: usize = 8 << 20;
 
-/// Higher levels win little with binlog, and take long.
+/// Higher levels gain little on binlog and are much slower.
 const LEVEL: i32 = 1;
 
 const SKIPPABLE_MAGIC: u32 = 0x184D_2A5E;
 const TABLE_MAGIC: u32 = 0x8F92_EAB1;
-/// Number of blocks, flags, and magic.
+/// The footer holds the block count, flags and magic number.
 const FOOTER_LEN: usize = 9;
 
-/// One block.
+/// Compresses one block.
 pub(super) fn pack(block: &[u8]) -> io::Result<Vec<u8>> {
     let mut packer = zstd::bulk::Compressor::new(LEVEL)?;
     packer.include_checksum(true)?;
     packer.compress(block)
 }
 
-/// The length of the compressed block that these bytes begin with. None: not all of it is here.
+/// Returns the length of the compressed block at the start of `bytes`, or `None` if it is
+/// incomplete.
 pub(super) fn packed_len(bytes: &[u8]) -> Option<usize> {
     zstd::zstd_safe::find_frame_compressed_size(bytes).ok()
 }
 
-/// None: it is damaged.
+/// Decompresses one block. Returns `None` if it is corrupt.
 pub(super) fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
     let len = zstd::zstd_safe::get_frame_content_size(packed).ok()??;
     let block = zstd::bulk::decompress(packed, BLOCK_BYTES_MAX.min(len as usize));
     block.ok().filter(|block| !block.is_empty())
 }
 
-/// How long each block is, compressed and as it was.
+/// The seek table: each block's compressed and uncompressed length.
 #[derive(Debug, Default)]
 pub(super) struct Table(Vec<(u32, u32)>);
 
@@ -61,7 +62,7 @@ impl Table {
             out.extend([packed.to_le_bytes(), block.to_le_bytes()].concat());
         }
         out.extend((self.0.len() as u32).to_le_bytes());
-        // No checksums in the table: the frames have theirs.
+        // The table has no checksums, because the frames have their own.
         out.push(0);
         out.extend(TABLE_MAGIC.to_le_bytes());
         out
@@ -87,7 +88,7 @@ mod tests {
         let all = zstd::decode_all(&packed[..]).expect("unpacked");
         assert_eq!(all, blocks.concat());
 
-        // As the format says: the footer first, then the table before it.
+        // Parse as the format specifies: the footer first, then the table before it.
         let number = |at: usize| {
             u32::from_le_bytes(packed[at..at + 4].try_into().expect("four bytes")) as usize
         };

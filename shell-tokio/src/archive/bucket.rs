@@ -1,4 +1,4 @@
-//! The objects of an archive: their names, and the manifests among them.
+//! Names, lists and deletes an archive's objects, and reads and writes their manifests.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -15,25 +15,25 @@ use super::place::{self, Requests};
 use crate::config;
 use crate::os::timestamp as moment;
 
-/// Endings of objects: what is in a file, its bytes, and its encrypted bytes.
+/// Object name suffixes: the manifest, the compressed file and the encrypted file.
 const MANIFEST: &str = ".json";
 const PACKED: &str = ".zst";
 const SEALED: &str = ".zst.enc";
 
-/// Manifests that are fetched at once.
+/// Maximum number of concurrent manifest fetches.
 const FETCHES_MAX: usize = 32;
 
-/// Longest manifest: GTID sets may be in many pieces.
+/// Maximum manifest size. GTID sets can be heavily fragmented.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
-/// Storage may answer with a whole page.
+/// Storage errors are truncated, because they can be whole web pages.
 const ERROR_CHARS_MAX: usize = 300;
 
-/// A folder or a bucket that was opened; cheap to clone.
+/// An open archive directory or bucket. Cheap to clone.
 #[derive(Clone)]
 pub struct Bucket {
     pub(super) store: Arc<dyn ObjectStore>,
-    /// For puts of a whole object.
+    /// The client for single-part uploads.
     pub(super) puts: Arc<dyn ObjectStore>,
     prefix: Path,
     given: Arc<config::Archive>,
@@ -43,12 +43,12 @@ pub struct Bucket {
 struct Object {
     file: String,
     ending: &'static str,
-    /// Seconds since 1970.
+    /// Last modification, in Unix seconds.
     written_s: u64,
 }
 
 impl Bucket {
-    /// Nothing is sent yet. Error: what is wrong with the place.
+    /// Opens the archive without sending a request. Fails if the location is invalid.
     pub fn open(given: &config::Archive) -> Result<Bucket, String> {
         let (store, prefix) = place::open(given, Requests::Others)?;
         Ok(Bucket {
@@ -59,7 +59,7 @@ impl Bucket {
         })
     }
 
-    /// What it was opened with.
+    /// Returns the configuration that the archive was opened with.
     pub fn given(&self) -> &config::Archive {
         &self.given
     }
@@ -68,7 +68,7 @@ impl Bucket {
         self.prefix.clone().join(format!("{name}{ending}"))
     }
 
-    /// Where the bytes of a file are.
+    /// Returns the path of a file's data object.
     pub(super) fn path_of(&self, file: &Manifest) -> Path {
         self.path(&file.name, if file.key.is_some() { SEALED } else { PACKED })
     }
@@ -87,7 +87,7 @@ impl Bucket {
         }
     }
 
-    /// Error: the file is encrypted with a key that is not among those given.
+    /// Fails if the file is encrypted with a key that is not configured.
     pub(super) fn check_key(&self, file: &Manifest) -> Result<(), String> {
         match &file.key {
             Some(print)
@@ -105,7 +105,7 @@ impl Bucket {
         }
     }
 
-    /// In the order of the log; of each file the manifest first.
+    /// Lists the objects in binlog order, each file's manifest first.
     async fn objects(&self) -> Result<Vec<Object>, String> {
         place::check_mounted(&self.given)?;
         let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
@@ -126,7 +126,7 @@ impl Bucket {
         Ok(all)
     }
 
-    /// Whether an object is there.
+    /// Whether an object exists.
     pub(super) async fn has(&self, path: &Path) -> Result<bool, String> {
         match self.store.head(path).await {
             Ok(_) => Ok(true),
@@ -166,7 +166,8 @@ impl Bucket {
         }
     }
 
-    /// From now on the file is archived. Another node may have said the same.
+    /// Writes the manifest, which marks the file as archived. Another node may already have written
+    /// the same one.
     pub(super) async fn put_manifest(&self, file: &Manifest) -> Result<(), String> {
         let text = serde_json::to_string_pretty(file).expect("it can be written") + "\n";
         let path = self.path(&file.name, MANIFEST);
@@ -193,8 +194,8 @@ impl Bucket {
         self.failed(name, "archived", text)
     }
 
-    /// Deletes a file and all before it, the oldest first, so that a refusal leaves no gap. A manifest goes
-    /// before its bytes, which the next call finds if they are left.
+    /// Deletes `last` and all earlier files, oldest first, so that a failure leaves no gap. Each
+    /// manifest is deleted before its data object, and the next call removes any orphaned data.
     pub(super) async fn delete_up_to(&self, last: &Manifest) -> Result<(), String> {
         let is_old =
             |object: &&Object| (Some(0)..=number(&last.name)).contains(&number(&object.file));
@@ -213,8 +214,8 @@ impl Bucket {
     }
 }
 
-/// The first cause of an error, in the storage's own words if it has some. The rest would name the request,
-/// whose address may hold a token.
+/// Returns an error's root cause, in the storage's own words if possible. The outer errors would
+/// include the request URL, which may contain a token.
 pub(super) fn reason(error: &Error) -> String {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
         error.source()
@@ -232,12 +233,13 @@ pub(super) fn reason(error: &Error) -> String {
     format!("{:.ERROR_CHARS_MAX$}", words.join(" "))
 }
 
-/// The manifests of a bucket by name, or why one cannot be read.
+/// A bucket's manifests by file name, with an error for each unreadable one.
 #[derive(Default)]
 pub struct Manifests(BTreeMap<String, Result<Arc<Manifest>, String>>);
 
 impl Manifests {
-    /// Fetches those of the newest files that are not known yet. What came before an error stays known.
+    /// Fetches the uncached manifests of the newest `files_max` files. Manifests fetched before an
+    /// error stay cached.
     pub async fn update(&mut self, bucket: &Bucket, files_max: usize) -> Result<(), String> {
         let objects = bucket.objects().await?.into_iter().rev();
         let objects = objects
@@ -269,12 +271,12 @@ impl Manifests {
         Ok(())
     }
 
-    /// Those that can be read.
+    /// Returns the inventory of the readable manifests.
     pub fn inventory(&self) -> Inventory {
         Inventory::new(self.0.values().flatten().cloned().collect())
     }
 
-    /// What is wrong with the others.
+    /// Returns the errors of the unreadable manifests.
     pub fn unreadable(&self) -> Vec<String> {
         self.0
             .values()

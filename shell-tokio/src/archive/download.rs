@@ -1,4 +1,4 @@
-//! A file on its way out of the archive. No byte of a block is given out before the block is verified.
+//! Downloads a file from the archive. Each block is verified before any of it is returned.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,35 +19,35 @@ use crate::metrics::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
 use crate::metrics::gauge::Counted;
 use crate::os;
 
-/// Files that are read at once. Each takes about 8 MiB of memory on its way to a client.
+/// Maximum number of concurrent downloads. Each uses about 8 MiB of memory on its way to a client.
 const READERS_MAX: usize = 32;
 
-/// Requests in a row that bring no byte, and the pause between them.
+/// Maximum number of consecutive requests that return no data, and the delay between them.
 const TRIES_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Read from a folder at once.
+/// Read size for a directory archive.
 const FOLDER_BYTES: u64 = 1 << 20;
 
-/// One file, block by block. A broken answer is asked for again from where it ended.
+/// Downloads one file block by block. An interrupted response is resumed where it ended.
 pub struct Download {
     bucket: Bucket,
     file: Arc<Manifest>,
-    /// The object's length, once it is known, and how much of it came.
+    /// The object's size, once known, and the number of bytes received.
     size: Option<u64>,
     received: u64,
     body: BoxStream<'static, object_store::Result<Bytes>>,
-    /// What came, and is no whole block yet.
+    /// Received bytes that do not yet form a complete block.
     packed: BytesMut,
     table: Table,
-    /// Of the file, so far.
+    /// Uncompressed bytes returned so far.
     bytes: u64,
     digest: Option<Sha256>,
     _counted: Counted<'static>,
 }
 
 impl Download {
-    /// For a reader. Nothing is sent yet.
+    /// Creates a download for a reader, without sending a request yet.
     pub fn new(bucket: &Bucket, file: &Arc<Manifest>) -> Result<Download, Trouble> {
         if ARCHIVE_READERS.load(Ordering::Relaxed) >= READERS_MAX {
             let text =
@@ -60,7 +60,7 @@ impl Download {
         })
     }
 
-    /// One that proves at the end that the bytes have the SHA-256 of the manifest.
+    /// Creates a download that also verifies the manifest's SHA-256 at the end.
     pub fn proving(bucket: &Bucket, file: &Arc<Manifest>) -> Result<Download, Trouble> {
         bucket.check_key(file).map_err(Trouble::Away)?;
         Ok(Download {
@@ -77,7 +77,7 @@ impl Download {
         })
     }
 
-    /// The next block. None: the file has ended, as it should.
+    /// Returns the next block, or `None` at the expected end of the file.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Trouble> {
         if self.bytes >= self.file.bytes {
             return self.end().await.map(|()| None);
@@ -134,7 +134,8 @@ impl Download {
         }
     }
 
-    /// Waits for more of the object. False: there is none, or too much has come without a block.
+    /// Waits for more data. Returns false at the end of the object, or if too much has arrived
+    /// without a complete block.
     async fn receive(&mut self) -> Result<bool, Trouble> {
         let mut trouble = Trouble::Away(self.bucket.failed(
             &self.file.name,
@@ -182,7 +183,7 @@ impl Download {
         let mut got = store.get_opts(&path, options).await?;
         self.body = match got.payload {
             GetResultPayload::Stream(body) => body,
-            // As a stream, it would wake a thread for each 8 KiB.
+            // Streaming the file would wake a thread for every 8 KiB.
             GetResultPayload::File(..) => {
                 got.range.end = got.range.end.min(self.received + FOLDER_BYTES);
                 got.bytes().into_stream().boxed()

@@ -1,5 +1,5 @@
-//! Archives the files that are closed, on the node that leads, and deletes those that have expired. The
-//! storage says which files it has, so another leader goes on where the last one stopped.
+//! Archives closed binlog files and deletes expired ones, on the leader. Progress is derived from
+//! the storage's contents, so a new leader resumes where the last one stopped.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,14 +26,15 @@ use crate::node::handle::{Requests, SILENT};
 use crate::os::{self, timestamp as moment};
 use crate::replicas::own_dump::{OwnDumps, OwnFile};
 
-/// Pause between two looks whether there is something to do, and after a failure.
+/// Polling interval, and the delay after a failure.
 const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_FAILED: Duration = Duration::from_secs(2);
 
-/// That pause doubles up to this while a file fails on its way: each try costs its bytes.
+/// The delay doubles up to this limit while an upload keeps failing, since each attempt transfers
+/// the file again.
 const PAUSE_FAILED_MAX: Duration = Duration::from_secs(60);
 
-/// Pause after the storage refused to delete, as it does under a lock.
+/// Delay after the storage refuses a delete, as it does under an object lock.
 const PAUSE_LOCKED: Duration = Duration::from_secs(3600);
 
 pub(super) struct Keeper {
@@ -41,16 +42,16 @@ pub(super) struct Keeper {
     dumps: OwnDumps,
     requests: Arc<Requests>,
     cluster: Uuid,
-    /// Its own connections: those of readers are not to wait for this thread.
+    /// A separate client, so that readers' connections never wait for this thread.
     bucket: Option<Bucket>,
-    /// What the last round that was done began with.
+    /// The state at the start of the last completed round.
     done: Option<Situation>,
     deletes_from: Instant,
-    /// Files that were begun since one was archived.
+    /// Upload attempts since the last success.
     tries: u32,
 }
 
-/// A round has nothing to do unless this changes.
+/// The state that a round depends on. A round has nothing to do unless it changes.
 #[derive(PartialEq)]
 struct Situation {
     term: u64,
@@ -74,7 +75,7 @@ impl Keeper {
         }
     }
 
-    /// Works until the node is gone.
+    /// Runs until the node stops.
     pub(super) async fn run(mut self) {
         os::work_in_background();
         while let Some(status) = self.requests.next_status().await {
@@ -106,7 +107,7 @@ impl Keeper {
         }
         self.done = None;
         if situation.noted.is_none() && status.first_file.is_some() {
-            // Binlog is kept from now on, even if the storage never answers.
+            // Pin the binlog from now on, even if the storage never responds.
             self.note(Scn(0), Index(status.first)).await?;
         }
         let Some(seen) = self.archive.list(status).await? else {
@@ -133,7 +134,7 @@ impl Keeper {
         if inventory.is_of_other_history(&status.executed) {
             return Err(bucket.is_taken("binlog"));
         }
-        // A node with a key of its own would write what no other one can read.
+        // A node with a different key would write files that no other node can read.
         inventory
             .files()
             .last()
@@ -159,7 +160,7 @@ impl Keeper {
                 let is_same = now.first == status.first
                     && self.archive.given().as_ref() == Some(bucket.given());
                 if now.role != "leader" || !is_same {
-                    // That is another situation, and the next round deals with it.
+                    // The state has changed. The next round handles it.
                     break;
                 }
                 let scn = self.scn(status, number).await?;
@@ -177,7 +178,7 @@ impl Keeper {
         self.archive.list(status).await.map(|_| ())
     }
 
-    /// Of the transaction with this number.
+    /// Returns the SCN of the transaction with this sequence number.
     async fn scn(&self, status: &Status, number: u64) -> Result<Scn, String> {
         let meant = Scn::new(status.first_scn.generation(), number);
         match number < status.first_scn.number() {
@@ -186,7 +187,7 @@ impl Keeper {
         }
     }
 
-    /// Has the log know that all before this entry is archived.
+    /// Records in the Raft log that everything before `entry` is archived.
     async fn note(&self, scn: Scn, entry: Index) -> Result<(), String> {
         let consumer = Consumer {
             name: ARCHIVE.to_owned(),
@@ -198,7 +199,7 @@ impl Keeper {
         noted.map_err(|text| format!("binlog is not kept for the archive: {text}"))
     }
 
-    /// What is known of a file before it is read.
+    /// Builds the part of a manifest that is known before the file is read.
     fn manifest(
         &self,
         bucket: &Bucket,
@@ -219,7 +220,8 @@ impl Keeper {
     }
 
     async fn archive_file(&self, bucket: &Bucket, file: Manifest) -> Result<(), String> {
-        // An earlier leader may have left the bytes, and a lock may forbid to write them again.
+        // An earlier leader may have uploaded the data, and an object lock may forbid overwriting
+        // it.
         let is_there = bucket.has(&bucket.path_of(&file)).await?;
         let file = self
             .copy(bucket, &file, Some(PutMode::Create).filter(|_| !is_there))
@@ -248,7 +250,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Completes the manifest, and with a `mode` uploads the file.
+    /// Reads the file to complete its manifest, and uploads it if `mode` is given.
     async fn copy(
         &self,
         bucket: &Bucket,
@@ -314,7 +316,7 @@ impl Keeper {
     }
 }
 
-/// Whether it is still the archive that was listed: a disk that is not mounted any more leaves its folder.
+/// Checks that the listed archive is still there. An unmounted disk leaves its mount point behind.
 async fn check_mounted(seen: &Seen) -> Result<(), String> {
     match seen.inventory.files().last() {
         Some(last) if !seen.bucket.has_manifest(&last.name).await? => {

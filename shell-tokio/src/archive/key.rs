@@ -1,10 +1,11 @@
-//! The user's key for the archive, and the encrypted form of a block.
+//! Parses archive encryption keys, and encrypts and decrypts blocks.
 //!
 //! ```text
 //! length of the rest, u32 little endian | nonce, 24 bytes | the block, by XChaCha20-Poly1305 | tag, 16 bytes
 //! ```
 //!
-//! The associated data is `NAME:NUMBER`, so that a block opens in its own place alone.
+//! The associated data is `NAME:NUMBER`, so a block decrypts only at its own position in its own
+//! file.
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
@@ -18,7 +19,7 @@ const KEY_LEN: usize = 32;
 const LENGTH_LEN: usize = 4;
 const NONCE_LEN: usize = 24;
 
-/// A key. It does not show in `{:?}`.
+/// An archive encryption key. It is redacted in `{:?}` output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key(Zeroizing<[u8; KEY_LEN]>);
 
@@ -29,7 +30,7 @@ impl std::fmt::Debug for Key {
 }
 
 impl Key {
-    /// The keys in the text of a file, one a line. Error: what is wrong, without a part of a key.
+    /// Parses a key file with one key per line. Errors never contain key material.
     pub fn all_in(text: &str) -> Result<Vec<Key>, String> {
         let how = "a key is 64 hexadecimal digits, as `openssl rand -hex 32` makes them";
         let lines = text.split(['\n', '\r']).map(str::trim);
@@ -55,7 +56,7 @@ impl Key {
         digits.next().is_none().then_some(key)
     }
 
-    /// By which it is known again, and cannot be found out.
+    /// Returns a fingerprint that identifies the key without revealing it.
     pub(super) fn fingerprint(&self) -> String {
         hex(&mac(&*self.0, &[b"kingbus archive key"])[..8])
     }
@@ -68,7 +69,7 @@ impl Key {
         [&len.to_le_bytes()[..], &nonce, &sealed].concat()
     }
 
-    /// None: it is damaged, of another place, or of another key.
+    /// Decrypts a block. Returns `None` if it is corrupt, misplaced or encrypted with another key.
     pub(super) fn open(&self, place: (&str, usize), sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, msg) = sealed.get(LENGTH_LEN..)?.split_at_checked(NONCE_LEN)?;
         let aad = &associated(place);
@@ -86,7 +87,8 @@ fn associated((name, number): (&str, usize)) -> Vec<u8> {
     format!("{name}:{number}").into_bytes()
 }
 
-/// The length of the encrypted block that these bytes begin with. None: not all of it is here.
+/// Returns the length of the encrypted block at the start of `bytes`, or `None` if it is
+/// incomplete.
 pub(super) fn sealed_len(bytes: &[u8]) -> Option<usize> {
     let len = LENGTH_LEN + u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     (len <= bytes.len()).then_some(len)

@@ -1,8 +1,9 @@
-//! The archive: each closed binlog file in object storage, byte for byte. See docs/internals/archive.md.
+//! Archives each closed binlog file to object storage, byte for byte, and reads it back. See
+//! docs/internals/archive.md.
 //!
 //! ```text
-//! leader      keeper ──> Upload ──> NAME.zst ──> read back ──> NAME.json
-//! each node   Archive: the manifests ──> recall ──> Download ──> Replay ──> client
+//! leader      archiver ──> Upload ──> NAME.zst ──> read back ──> NAME.json
+//! each node   Archive: the manifests ──> archive dump ──> Download ──> Replay ──> client
 //! ```
 
 mod blocks;
@@ -34,25 +35,26 @@ pub use self::watch::{Waiting, watch};
 use crate::config::{self, Config};
 use crate::node::handle::{Requests, SILENT};
 
-/// A node knows and serves so many files, the newest ones. Each takes about 2 kB of its memory.
+/// A node tracks and serves at most this many archived files, the newest ones. Each uses about 2 kB
+/// of memory.
 const FILES_MAX: usize = 100_000;
 
-/// Whether this can be the place of an archive. Error: what is wrong with it.
+/// Validates an archive URL.
 pub fn check_url(text: &str) -> Result<(), String> {
     place::url(text).map(|_| ())
 }
 
-/// In hexadecimal digits.
+/// Formats bytes as lowercase hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Why the archive does not give something.
+/// An error reading from the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// It may do so later, or at another node.
+    /// A transient failure: a retry or another node may succeed.
     Away(String),
-    /// It is missing or damaged.
+    /// The data is missing or corrupt.
     Lost(String),
 }
 
@@ -64,40 +66,38 @@ impl From<Trouble> for String {
     }
 }
 
-/// The archive as this node knows it. The default has none.
+/// This node's view of the archive. The default value has no archive configured.
 #[derive(Default)]
 pub struct Archive {
     config: Option<Receiver<Arc<Config>>>,
-    /// Held while the storage is listed.
+    /// Locked while the storage is being listed.
     opened: tokio::sync::Mutex<Option<(Bucket, Manifests)>>,
     seen: Mutex<Option<Seen>>,
-    /// Why the keeper's last round failed.
+    /// Why the archiver's last round failed.
     trouble: Mutex<Option<String>>,
     pace: pace::Pace,
 }
 
-/// What a listing showed.
+/// The result of listing the archive.
 #[derive(Clone)]
 pub struct Seen {
-    /// The storage.
     pub bucket: Bucket,
-    /// Its files.
     pub inventory: Arc<Inventory>,
-    /// Why other manifests cannot be read.
+    /// Errors of the manifests that could not be read.
     pub unreadable: Vec<String>,
-    /// The first file of the nodes at that time.
+    /// The oldest file on the nodes at the time of the listing.
     first_file: Option<String>,
 }
 
 impl Seen {
-    /// Whether nothing was purged since.
+    /// Whether nothing has been purged since the listing.
     pub fn is_current(&self, status: &Status) -> bool {
         self.first_file == status.first_file
     }
 }
 
 impl Archive {
-    /// As the configuration says at each moment.
+    /// Creates a view that follows configuration reloads.
     pub fn new(config: Receiver<Arc<Config>>) -> Archive {
         Archive {
             config: Some(config),
@@ -105,12 +105,12 @@ impl Archive {
         }
     }
 
-    /// None: there is no archive.
+    /// Returns the archive configuration, or `None` if there is no archive.
     pub fn given(&self) -> Option<config::Archive> {
         self.config.as_ref()?.borrow().archive.clone()
     }
 
-    /// What was listed last; waits for nothing.
+    /// Returns the latest listing without blocking.
     pub fn seen(&self) -> Option<Seen> {
         let given = self.given()?;
         locked(&self.seen)
@@ -118,7 +118,7 @@ impl Archive {
             .filter(|seen| *seen.bucket.given() == given)
     }
 
-    /// A listing that has all that was purged. None: there is no archive.
+    /// Returns a listing made after the latest purge, or `None` if there is no archive.
     pub async fn current(&self, status: &Status) -> Result<Option<Seen>, String> {
         match self.seen().filter(|seen| seen.is_current(status)) {
             Some(seen) => Ok(Some(seen)),
@@ -126,7 +126,7 @@ impl Archive {
         }
     }
 
-    /// Lists the storage anew. None: there is no archive.
+    /// Lists the storage again. Returns `None` if there is no archive.
     pub async fn list(&self, status: &Status) -> Result<Option<Seen>, String> {
         let mut opened = self.opened.lock().await;
         let Some(given) = self.given() else {
@@ -154,7 +154,7 @@ impl Archive {
         Ok(Some(locked(&self.seen).insert(seen).clone()))
     }
 
-    /// Has the status begin where archive and nodes begin together.
+    /// Extends the binlog range in `status` back to include the archived files.
     pub fn widen(&self, status: &mut Status) {
         if let Some(seen) = self.seen() {
             let Oldest { purged, scn, file } = seen.inventory.widen(&Oldest::from(&*status));
@@ -162,7 +162,7 @@ impl Archive {
         }
     }
 
-    /// Where a transaction is, on the nodes or in the archive. Error: why it is not found.
+    /// Locates a transaction on the nodes or in the archive.
     pub async fn find(
         &self,
         requests: &Requests,
@@ -210,7 +210,7 @@ impl Archive {
     }
 }
 
-/// The number of the last transaction that the log knows to be archived.
+/// Returns the sequence number of the last transaction that the Raft log records as archived.
 fn noted(status: &Status) -> Option<u64> {
     let archive = status.consumers.iter().find(|known| known.name == ARCHIVE);
     archive.map(|known| known.scn.number())

@@ -1,4 +1,5 @@
-//! The archive shares cores and disks with commits. It takes its time while they come and little waits.
+//! Throttles the archiver, which shares CPU and disks with commits. It runs slowly while commits
+//! arrive and the backlog is small.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -8,16 +9,16 @@ use tokio::time::sleep;
 
 use super::blocks::BLOCK_BYTES;
 
-/// Rest after each block that is uploaded or read back: about a minute for 1 GiB.
+/// Delay after each block uploaded or read back: about a minute per GiB.
 const REST: Duration = Duration::from_millis(25);
 
-/// With more binlog waiting, the archive hurries: MySQL's largest file, twice.
+/// Throttling stops above this backlog, which is twice MySQL's maximum binlog file size.
 const WAITING_BYTES_MAX: u64 = 2 << 30;
 
-/// A source that sent nothing for so long is idle.
+/// The source is considered idle after this long without a transaction.
 const QUIET_MS: u64 = 1_000;
 
-/// How fast the keeper works.
+/// The archiver's rate limiter.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     hurries: AtomicBool,
@@ -25,7 +26,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// So many bytes wait. It hurries long before retention stops keeping them, and when space runs short.
+    /// Updates the throttle for a backlog of `waiting` bytes. Throttling stops well before
+    /// retention would purge the backlog, and when disk space runs low.
     pub(super) fn set(&self, waiting: u64, limits: &Limits, quiet_ms: u64, has_space: bool) {
         let is_much = waiting > WAITING_BYTES_MAX.min(limits.held_bytes / 4);
         let is_idle = waiting > 0 && quiet_ms >= QUIET_MS;
@@ -33,7 +35,7 @@ impl Pace {
             .store(is_much || is_idle || !has_space, Ordering::Relaxed);
     }
 
-    /// The keeper has dealt with so many bytes more.
+    /// Accounts for `bytes` more processed bytes, sleeping if throttled.
     pub(super) async fn rest(&self, bytes: usize) {
         if let Some(rest) = self.due(bytes) {
             sleep(rest).await;

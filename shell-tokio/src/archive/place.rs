@@ -1,4 +1,4 @@
-//! Where an archive is: a folder, or a bucket of S3, Google or Azure.
+//! Opens the object store for an archive URL: a directory, or an S3, Google Cloud or Azure bucket.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,8 +14,9 @@ use url::Url;
 
 use crate::config::Archive;
 
-/// Kinds of object storage: the prefix of its settings in the environment, and those that say who we are. One
-/// of them must be there: otherwise an address is asked that answers on machines of that provider alone.
+/// The cloud providers, each with the prefix of its environment variables and the variables that
+/// hold credentials. One of those must be set. Otherwise the client would query the instance
+/// metadata service, which exists only on that provider's machines.
 const CLOUDS: [(&str, &[&str]); 3] = [
     (
         "aws_",
@@ -45,17 +46,17 @@ const CLOUDS: [(&str, &[&str]); 3] = [
     ),
 ];
 
-/// A request that fails is repeated so often, and for so long. Then the failure is reported.
+/// Retry limits of a failed request, after which the failure is reported.
 const RETRIES_MAX: usize = 4;
 const RETRIES_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Time for one request. A longer download goes on with another one.
+/// Timeout of one request. A longer download continues with a new request.
 const REQUEST_TIMEOUT: &str = "60s";
 
-/// The setting that has S3 sent a checksum with each put.
+/// The setting that sends S3 a checksum with each put.
 const CHECKSUM: &str = "aws_checksum_algorithm";
 
-/// A folder may be written as a path.
+/// Parses an archive URL. A directory may be given as a plain path.
 pub(super) fn url(text: &str) -> Result<Url, String> {
     let url = match text.starts_with('/') {
         true => Url::from_file_path(text).map_err(|()| "it is no path".to_owned()),
@@ -79,10 +80,11 @@ fn cloud(url: &Url) -> Option<&'static (&'static str, &'static [&'static str])> 
     }
 }
 
-/// What a client is for.
+/// The kind of request that a client is used for.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Requests {
-    /// Puts of a whole object. Under an object lock, S3 wants a header with them that it refuses elsewhere.
+    /// Single-part uploads. Under an object lock, S3 requires a header on them that it rejects on
+    /// other requests.
     Puts,
     Others,
 }
@@ -105,7 +107,7 @@ pub(super) fn open(
     let mut settings = vec![(format!("{prefix}timeout"), REQUEST_TIMEOUT.to_owned())];
     settings.extend(of_environment.filter(|(name, _)| name.starts_with(prefix)));
     let has = |name: &str| settings.iter().any(|(known, _)| known == name);
-    // Other forms of the URL have the account in them.
+    // The other URL forms include the account name.
     if url.scheme() == "az" && url.username().is_empty() && !has("azure_storage_account_name") {
         return Err(format!(
             "{}: no storage account: set AZURE_STORAGE_ACCOUNT_NAME in the environment",
@@ -141,7 +143,7 @@ pub(super) fn open(
             .iter()
             .all(|(name, _)| !name.starts_with("aws_endpoint"))
     {
-        // S3 wants it under an object lock. Not all other servers know it.
+        // S3 requires it under an object lock, but not all compatible servers support it.
         settings.insert(0, (CHECKSUM.to_owned(), "sha256".to_owned()));
     }
     let mut headers = HeaderMap::new();
@@ -169,7 +171,7 @@ fn open_cloud(
         retry_timeout: RETRIES_TIMEOUT,
         ..RetryConfig::default()
     };
-    // The builders have the same methods, and no trait.
+    // The builders have the same methods but no common trait.
     macro_rules! built {
         ($builder:ident) => {{
             let mut builder = $builder::new().with_url(url.as_str()).with_retry(retry);
@@ -191,13 +193,14 @@ fn open_cloud(
     Ok((store, path))
 }
 
-/// Error: it is a folder, and that is gone.
+/// Fails if the archive is a directory that no longer exists.
 pub(super) fn check_mounted(given: &Archive) -> Result<(), String> {
     let url = url(&given.url)?;
     cloud(&url).map_or_else(|| folder(&url).map(|_| ()), |_| Ok(()))
 }
 
-/// It is not made: where a disk is not mounted, the archive would fill the one below.
+/// Returns the archive directory. It is never created: if its disk is not mounted, the archive
+/// would fill the underlying file system.
 fn folder(url: &Url) -> Result<PathBuf, String> {
     let folder = url
         .to_file_path()
@@ -238,7 +241,7 @@ mod tests {
             Err(text) => text,
         };
         assert!(text("/none/of/these").contains("/none/of/these"));
-        // Others may have credentials in the environment of their tests.
+        // The test environment may have real credentials set.
         if std::env::vars().all(|(name, _)| !name.starts_with("GOOGLE_")) {
             assert!(text("gs://b/f").contains("GOOGLE_SERVICE_ACCOUNT"));
         }

@@ -1,4 +1,4 @@
-//! Serves a dump from the archive until it reaches what the nodes have.
+//! Serves a dump from the archive until it reaches the binlog that the nodes still have.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use super::{Archive, Bucket, Download, Trouble};
 use crate::node::handle::{Requests, SILENT};
 use crate::replicas::feed::Outlet;
 
-/// Sends a client what it wants and only the archive has. Returns the request for the rest. None: the archive
-/// has nothing to do with this request.
+/// Sends a client the requested transactions that only the archive has. Returns the request for the
+/// remainder, or `None` if the archive is not involved.
 pub async fn recall(
     archive: &Archive,
     requests: &Requests,
@@ -35,7 +35,7 @@ pub async fn recall(
     let Some(mut replay) = Replay::new(request, server_id, &Oldest::from(&*status)) else {
         return Ok(None);
     };
-    // A refusal stops a replica for good, so only a new listing may cause one.
+    // A rejection stops a replica permanently, so it must be based on a fresh listing.
     let mut doubts = false;
     loop {
         let seen = match doubts {

@@ -1,4 +1,4 @@
-//! Takes from the archive what a repair needs and no node has.
+//! Fetches repair copies from the archive when no node has them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use tracing::warn;
 use super::{Archive, Download, Trouble};
 use crate::node::handle::{Requests, SILENT};
 
-/// A file stays open so long: large damage is asked for piece by piece.
+/// How long a download stays open, because a large corrupt range is requested in pieces.
 const OPEN_MAX: Duration = Duration::from_secs(10);
 
-/// A file that is being read.
+/// An archived file being read.
 struct Open {
     ordinal: u64,
     download: Download,
     recut: Recut,
 }
 
-/// Answers each of the node's wishes.
+/// Answers the node's requests for repair copies.
 pub async fn give_spares(archive: Arc<Archive>, requests: Arc<Requests>) {
     let (mut wishes, mut open) = (requests.wanted.subscribe(), None);
     wishes.mark_changed();
@@ -80,7 +80,7 @@ async fn spares(
     Ok(spares)
 }
 
-/// None: the file is not archived.
+/// Starts downloading a file. Returns `None` if it is not archived.
 async fn begin(
     archive: &Archive,
     requests: &Requests,

@@ -1,4 +1,4 @@
-//! A file on its way into the archive. Its memory is bounded, however long it is.
+//! Uploads a file to the archive in bounded memory, regardless of its size.
 
 use std::collections::VecDeque;
 
@@ -14,10 +14,10 @@ use super::blocks::{self, BLOCK_BYTES, Table};
 use super::bucket::reason;
 use crate::os;
 
-/// What is sent with one request. S3 takes 10,000 of them, and so 80 GB of compressed binlog.
+/// Size of one upload part. S3 allows 10,000 parts, or 80 GB of compressed binlog.
 const PART_BYTES: usize = 8 * BLOCK_BYTES;
 
-/// Blocks that are compressed at once, and requests that run at once.
+/// Maximum number of blocks compressed, and of parts uploaded, concurrently.
 const BLOCKS_MAX: usize = 2;
 const PARTS_MAX: usize = 2;
 
@@ -26,20 +26,21 @@ pub(super) struct Upload {
     name: String,
     path: Path,
     mode: PutMode,
-    /// What is not compressed yet.
+    /// Data not yet compressed.
     block: Vec<u8>,
-    /// Blocks that are being compressed, each with its length.
+    /// Blocks being compressed, each with its uncompressed length.
     packing: VecDeque<(usize, BoxFuture<'static, Option<Vec<u8>>>)>,
     table: Table,
-    /// What is not sent yet.
+    /// Data not yet sent.
     part: PutPayloadMut,
-    /// Once there is more than one part.
+    /// The multipart upload, once there is more than one part.
     parts: Option<Box<dyn MultipartUpload>>,
     sending: JoinSet<object_store::Result<()>>,
 }
 
 impl Upload {
-    /// Only an object of one part is put by `mode`; a longer one replaces what is there.
+    /// Creates an upload. `mode` applies only to single-part objects; a multipart upload always
+    /// overwrites.
     pub(super) fn new(bucket: &Bucket, file: &Manifest, mode: PutMode) -> Upload {
         Upload {
             bucket: bucket.clone(),
@@ -55,7 +56,7 @@ impl Upload {
         }
     }
 
-    /// The next bytes of the file.
+    /// Appends the next bytes of the file.
     pub(super) async fn take(&mut self, mut bytes: &[u8]) -> Result<(), String> {
         while !bytes.is_empty() {
             let room = BLOCK_BYTES - self.block.len();
@@ -71,7 +72,7 @@ impl Upload {
         Ok(())
     }
 
-    /// The object is there then.
+    /// Completes the upload, after which the object exists.
     pub(super) async fn finish(&mut self) -> Result<(), String> {
         if !self.block.is_empty() {
             self.pack();
@@ -83,17 +84,17 @@ impl Upload {
                 .map_err(|error| reason(&error))?;
         }
         match self.complete().await {
-            // The caller reads back what is there.
+            // The caller verifies the object by reading it back.
             Ok(()) | Err(Error::AlreadyExists { .. }) => Ok(()),
             Err(error) => Err(reason(&error)),
         }
     }
 
-    /// No part is left behind, as far as the storage can still be told.
+    /// Aborts the upload and deletes its parts, if the storage is still reachable.
     pub(super) async fn give_up(mut self) {
         self.sending.shutdown().await;
         if let Some(parts) = &mut self.parts {
-            // The error that led here is the one to tell.
+            // The original error is the one to report.
             let _ = parts.abort().await;
         }
     }
@@ -109,7 +110,7 @@ impl Upload {
             let packed = blocks::pack(&block).ok()?;
             Some(match bucket.given().keys.first() {
                 Some(key) => key.seal((&name, number), &packed),
-                // Without the room that a block might have needed.
+                // Release the buffer's spare capacity.
                 None => packed.into_boxed_slice().into(),
             })
         });
@@ -117,7 +118,7 @@ impl Upload {
             .push_back((len, packed.map(Option::flatten).boxed()));
     }
 
-    /// Waits until only so many blocks are being compressed.
+    /// Waits until at most `left` blocks are being compressed.
     async fn packed(&mut self, left: usize) -> Result<(), String> {
         while self.packing.len() > left {
             let (len, packed) = self.packing.pop_front().expect("there is one");
@@ -128,7 +129,8 @@ impl Upload {
         Ok(())
     }
 
-    /// Some servers want all parts but the last one to have the same length.
+    /// Appends to the current part. Some servers require all parts but the last to be the same
+    /// size.
     async fn put(&mut self, bytes: Vec<u8>) -> object_store::Result<()> {
         let mut bytes = bytes::Bytes::from(bytes);
         while !bytes.is_empty() {
@@ -141,7 +143,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Sends a part, and waits until only so many are on their way.
+    /// Sends a part and waits until at most `left` are in flight.
     async fn send(&mut self, left: usize) -> object_store::Result<()> {
         let parts = match &mut self.parts {
             Some(parts) => parts,

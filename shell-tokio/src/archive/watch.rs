@@ -1,4 +1,4 @@
-//! Keeps a node's view of the archive current, and says what is not archived, since when, and why.
+//! Keeps a node's archive listing current, and reports what is not archived, since when, and why.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,34 +18,35 @@ use crate::node::handle::Requests;
 use crate::os::{self, timestamp as moment};
 use crate::replicas::own_dump::OwnDumps;
 
-/// Pause between two looks at the node.
+/// Polling interval for the node's status.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The storage is listed when the log says that it has changed, and after this time; sooner while files wait.
+/// The storage is listed whenever the Raft log records a change, and at least this often. The
+/// interval is shorter while there is a backlog.
 const LISTED_MAX: Duration = Duration::from_secs(600);
 const LISTED_WAITING_MAX: Duration = Duration::from_secs(15);
 
-/// Files that wait without a break for so long are worth a finding, even if nothing fails.
+/// A backlog that persists this long raises an alert, even if nothing fails.
 const WAITING_MAX: Duration = Duration::from_secs(1800);
 
-/// The log says no more often that the reason has changed.
+/// Minimum interval between warnings about a changed reason.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
-/// The closed files that are not archived.
+/// The backlog: closed files that are not archived yet.
 #[derive(Clone, Debug, Default)]
 pub struct Waiting {
-    /// How many.
     pub files: usize,
-    /// Their lengths.
+    /// Their total size.
     pub bytes: u64,
-    /// The first of them.
+    /// The oldest file.
     pub first: Option<String>,
-    /// The last commit in the first one that tells it, in microseconds since 1970.
+    /// The last commit time of the oldest file for which it is known, in Unix microseconds.
     pub since_us: Option<u64>,
 }
 
 impl Waiting {
-    /// Among the files of the nodes. While the storage was never listed, the log says how far it is.
+    /// Computes the backlog among the nodes' `files`. Until the storage has been listed, the
+    /// position in the Raft log is used.
     pub fn among(files: &[ListedFile], archive: &Archive, status: &Status) -> Waiting {
         let (seen, mut number) = (archive.seen(), status.first_scn.number().saturating_sub(1));
         let mut waiting = Waiting::default();
@@ -79,7 +80,7 @@ impl Waiting {
     }
 }
 
-/// Looks after the archive from the moment that one is configured, until the node is gone.
+/// Runs the archive tasks from the moment an archive is configured until the node stops.
 pub async fn watch(dumps: OwnDumps, requests: Arc<Requests>, cluster: Uuid) {
     let archive = dumps.archive().clone();
     while archive.given().is_none() {
@@ -104,7 +105,7 @@ async fn list(archive: &Archive, requests: &Requests) {
         let now = Some((archive.given(), noted(&status), status.first));
         if listed != now || at.elapsed() >= longest {
             if let Err(text) = archive.list(&status).await {
-                // The leader reports it, and each client that needs the archive is told.
+                // The leader reports the error, and so does every dump that needs the archive.
                 debug!("{text}");
             }
             (listed, at) = (now, Instant::now());

@@ -1,4 +1,5 @@
-//! `kingbus archive`: reads the archive itself, so that it works when no node does.
+//! Implements `kingbus archive`. It reads the archive directly, so it works when all nodes are
+//! down.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::{local_node as own_node, pretty, say};
 use crate::archive::{Bucket, Download, Manifests};
 use crate::config::{self, typed};
 
-/// An empty archive is the wrong place, or one that was lost.
+/// An empty archive means that the URL is wrong or the archive was lost.
 pub(crate) const EMPTY: &str = "nothing is archived there: look at the URL";
 
 /// What is done with it.
@@ -83,7 +84,7 @@ impl PlaceArgs {
     }
 }
 
-/// With the keys of `--key-file`, if that is given.
+/// Opens the archive, with the keys from `--key-file` if given.
 pub(crate) fn open(mut given: config::Archive, key_file: Option<&Path>) -> Result<Bucket, String> {
     if let Some(file) = key_file {
         given.keys = config::Archive::keys_in(file).map_err(|text| format!("--key-file {text}"))?;
@@ -91,7 +92,7 @@ pub(crate) fn open(mut given: config::Archive, key_file: Option<&Path>) -> Resul
     Bucket::open(&given)
 }
 
-/// Runs the work of a command.
+/// Runs a command's future to completion on a new runtime.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -101,7 +102,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Resu
         .block_on(work)
 }
 
-/// All that is archived, and the flaws that show without reading the files.
+/// Returns the archive's inventory and the problems that are detectable without reading the files.
 pub(crate) async fn listed(
     bucket: &Bucket,
     oldest: Option<&Oldest>,
@@ -180,14 +181,14 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String>
         }
         progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
     }
-    // mysqlbinlog goes over a gap without a word.
+    // mysqlbinlog silently skips over a gap.
     match names.is_empty() && !flaws.is_empty() {
         true => Err(flaws.join("\n")),
         false => Ok(()),
     }
 }
 
-/// Reads all files. Returns how many there are, and what is wrong.
+/// Reads every archived file. Returns the file count and the problems found.
 pub(super) async fn verify(
     bucket: &Bucket,
     oldest: Option<&Oldest>,

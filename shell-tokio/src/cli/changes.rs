@@ -1,4 +1,4 @@
-//! `kingbus changes`: what `GET /v1/changes` says, in a terminal.
+//! Implements `kingbus changes`, which prints the output of `GET /v1/changes`.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! The command line's way to a running node.
+//! The HTTP client that the command line uses to talk to a node's admin port.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::time::Duration;
@@ -18,47 +18,47 @@ use crate::http::cross_site as web;
 use crate::secret::Secret;
 use crate::tls::{self, Authority};
 
-/// A request takes this long at most; changing the source waits for a majority.
+/// Request timeout. Changing the source has to wait for a quorum.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The same, if the node may have to read the archive.
+/// Timeout of requests for which the node may have to read the archive.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Longest answer: a list of all files.
+/// Maximum response size. The largest response is the list of all files.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
-/// Read of a file at once.
+/// Read buffer size for downloads.
 const READ_BYTES: usize = 128 << 10;
 
-/// A name that is in each certificate of a cluster's own authority.
+/// A name present in every certificate issued by the cluster's own CA.
 const ANY_NODE: &str = "localhost";
 
 const JSON: &str = "application/json";
 
-/// A node's port for operators.
+/// A client for one node's admin port.
 pub(crate) struct Client {
     address: String,
-    /// What the node is called when it is asked over TLS.
+    /// The server name used for TLS.
     tls_name: String,
     encryption: Encryption,
     token: Option<Secret>,
-    /// Why there is no token.
+    /// Why no token could be loaded.
     token_trouble: Option<String>,
     agent: Agent,
 }
 
-/// Whether what goes to a node is encrypted.
+/// Whether requests to a node use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encryption {
-    /// As version 0.1 did it.
+    /// Plain HTTP, as in version 0.1.
     Never,
-    /// Unless the node cannot.
+    /// TLS, unless the node does not support it.
     IfPossible,
-    /// Or nothing goes there.
+    /// TLS, or the request fails.
     Always,
 }
 
-/// Looks up this address, whatever name a request has.
+/// A resolver that always resolves this address, regardless of the request's host name.
 #[derive(Debug)]
 struct At(String);
 
@@ -76,12 +76,12 @@ impl Resolver for At {
     }
 }
 
-/// What to do with a resource.
+/// The HTTP method of a request, which also determines its timeout.
 pub(crate) enum Method {
     Get,
-    /// The node may take long to find it.
+    /// A GET that may take a long time.
     Search,
-    /// To be read for as long as it goes on.
+    /// A streaming GET without a timeout.
     Follow,
     Put(Value),
     Post(Value),
@@ -89,8 +89,8 @@ pub(crate) enum Method {
 }
 
 impl Client {
-    /// To the node at `at`, which is called `address`. Its certificate has to come from an authority of the
-    /// PEM text `ca`, if there is one.
+    /// Creates a client that connects to `at` and addresses the node as `address`. If `ca` (PEM) is
+    /// given, the node's certificate must be issued by one of its CAs.
     pub(crate) fn new(
         address: String,
         at: String,
@@ -103,7 +103,7 @@ impl Client {
         let authorities = authorities.map_err(|text| format!("--ca {text}"))?;
         let all = authorities.as_ref();
         let is_cluster = all.is_some_and(|all| all.iter().all(Authority::is));
-        // What reaches a node need not be a name that a certificate could have.
+        // The node's address is not necessarily a valid certificate name.
         let is_name = ServerName::try_from(web::name(&address)).is_ok();
         let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(tls::provider());
         let tls = match &authorities {
@@ -115,7 +115,7 @@ impl Client {
         };
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
-            // What goes to a node, a password among it, goes to that node alone.
+            // Requests may contain passwords, so they go directly to the node.
             .proxy(None)
             .max_redirects(0)
             .http_status_as_error(false)
@@ -134,13 +134,13 @@ impl Client {
         })
     }
 
-    /// The answer, or what went wrong and what to do.
+    /// Sends a request. Returns the JSON response, or an error message with a suggested fix.
     pub(crate) fn ask(&self, method: Method, path: &str) -> Result<Value, String> {
         let answer = self.request(&method, path)?;
         self.read(answer)
     }
 
-    /// Hands on an answer that takes as long as it takes, as it comes.
+    /// Copies a streaming response to `to` as it arrives.
     pub(crate) fn follow(&self, path: &str, to: &mut impl Write) -> Result<(), String> {
         let answer = self.request(&Method::Follow, path)?;
         if answer.status().as_u16() != 200 {
@@ -152,7 +152,7 @@ impl Client {
             let read =
                 read.map_err(|error| format!("{}: the answer ended: {error}", self.address))?;
             let len = read.len();
-            // Whoever closed standard output has read enough.
+            // A closed standard output means that the reader has had enough.
             if len == 0 || to.write_all(read).and_then(|()| to.flush()).is_err() {
                 return Ok(());
             }
@@ -160,13 +160,13 @@ impl Client {
         }
     }
 
-    /// The answer as this type.
+    /// Sends a GET and deserializes the response.
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         let read = serde_json::from_value(self.ask(Method::Search, path)?);
         read.map_err(|error| format!("an answer of another version: {error}"))
     }
 
-    /// Hands on the bytes of a file as they come.
+    /// Downloads a file, passing each block to `each` as it arrives.
     pub(crate) fn download(
         &self,
         path: &str,
@@ -274,7 +274,7 @@ impl Client {
         }
     }
 
-    /// Why there is no answer, and what to do.
+    /// Explains why a request failed and how to fix it.
     fn reason(&self, error: &Error) -> String {
         let address = &self.address;
         let wrong = match tls_error(error) {
@@ -314,7 +314,7 @@ fn with<B>(token: Option<HeaderValue>, request: RequestBuilder<B>) -> RequestBui
     }
 }
 
-/// What went wrong with the encryption.
+/// Extracts the underlying TLS error, if any.
 fn tls_error(error: &Error) -> Option<&TlsError> {
     match error {
         Error::Rustls(error) => Some(error),
@@ -323,7 +323,7 @@ fn tls_error(error: &Error) -> Option<&TlsError> {
     }
 }
 
-/// A text as one part of a path, or as a value behind it.
+/// Percent-encodes a path segment or query value.
 pub fn encoded(name: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
     let each = name.bytes().map(|byte| match is_plain(byte) {
@@ -333,9 +333,9 @@ pub fn encoded(name: &str) -> String {
     each.collect()
 }
 
-/// Says something beside the answer.
+/// Prints a note to standard error.
 pub(super) fn note(text: &str) {
-    // Whoever closed standard error does not want to know.
+    // Ignore a closed standard error.
     let _ = writeln!(std::io::stderr(), "kingbus: {text}");
 }
 
@@ -361,7 +361,7 @@ mod tests {
         Authority::of_each(&Keys::new(&Secret::new(secret))).remove(0)
     }
 
-    /// Whether a node finds a request encrypted that is sent on this way.
+    /// Sends a request with these settings and returns the node's response.
     fn asked(at: &str, encryption: Encryption, ca: Option<&str>) -> Result<Value, String> {
         asked_as(at, at, encryption, ca)
     }

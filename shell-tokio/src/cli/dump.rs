@@ -1,4 +1,5 @@
-//! `kingbus dump`: binlog files out of a running store and its archive, named and cut as on the source.
+//! Implements `kingbus dump`, which fetches binlog files from a running cluster and its archive,
+//! with the same names and boundaries as on the source.
 
 use std::path::PathBuf;
 
@@ -91,8 +92,8 @@ impl DumpArgs {
     }
 }
 
-/// What was said, and whether it is a time from before the first transaction. `whole` is the position of a
-/// file without one.
+/// Parses a bound, and also returns whether it is a time before the first transaction. `whole` is
+/// the position to use for a file name without one.
 fn bound(client: &Client, said: &str, whole: u64) -> Result<(Bound, bool), String> {
     let place = |file: &str, position| {
         Bound::Place(Coordinate {
@@ -117,7 +118,7 @@ fn bound(client: &Client, said: &str, whole: u64) -> Result<(Bound, bool), Strin
     }
 }
 
-/// The files between the bounds. Error: there are none, or something is missing.
+/// Selects the files between the bounds. Fails if there are none or there is a gap.
 fn choose<'a>(
     all: &'a [RemoteFile],
     from: Option<&Bound>,
@@ -154,7 +155,7 @@ fn choose<'a>(
     }
 }
 
-/// Whether these files have all that follows the bound.
+/// Checks that `files` contain everything after the bound.
 fn check_begins(from: &Bound, files: &[RemoteFile]) -> Result<(), String> {
     match (from, files.first()) {
         (Bound::Gtids(has), Some(first)) if !has.contains_set(&first.before) => Err(format!(

@@ -1,4 +1,4 @@
-//! `kingbus source candidates`, `add`, `remove`, `failover` and `switch`.
+//! Implements `kingbus source candidates`, `add`, `remove`, `failover` and `switch`.
 
 use clap::Args;
 use kingbus_core::api::status::SuccessionStatus;
@@ -174,7 +174,7 @@ impl SwitchArgs {
         say(&look_command::over(&client, &begun)?)
     }
 
-    /// What would be done. Error: nothing can be.
+    /// Describes the steps of the switchover, or fails if it is not possible.
     fn plan(&self, status: &SuccessionStatus) -> Result<String, String> {
         let to = match &self.to {
             Some(to) => crate::http::failover::server(to)?.to_string(),

@@ -1,4 +1,4 @@
-//! `kingbus find`: where a transaction is.
+//! Implements `kingbus find`, which locates a transaction in the binlog.
 
 use std::collections::VecDeque;
 
@@ -14,10 +14,10 @@ use super::{pretty, say};
 use crate::http::v1::Place;
 use crate::os::timestamp as moment;
 
-/// A UUID has so many characters; times have fewer.
+/// The length of a UUID. Timestamps are shorter.
 const GTID_CHARS_MIN: usize = 36;
 
-/// So much of a statement is shown to people.
+/// Statements are truncated to this length in text output.
 const STATEMENT_CHARS_MAX: usize = 200;
 
 /// What is looked for.
@@ -94,7 +94,7 @@ impl FindArgs {
         }
     }
 
-    /// Reads the files, the newest first, until enough is found.
+    /// Searches the files, newest first, until there are enough matches.
     fn search_in(
         &self,
         client: &Client,
@@ -149,13 +149,13 @@ impl FindArgs {
     }
 }
 
-/// The transaction before this one, if the store has it.
+/// Returns the preceding transaction, if it is stored.
 fn before(client: &Client, gtid: &str) -> Option<Place> {
     let find = |what: &str| client.get::<Place>(&place_path(what).ok()?).ok();
     find(&format!("scn:{}", find(gtid)?.scn.0.checked_sub(1)?))
 }
 
-/// The request for a transaction that is named by its GTID, as `scn:NUMBER`, or by a time.
+/// Builds the request path that looks up a transaction by GTID, `scn:NUMBER` or time.
 pub(super) fn place_path(what: &str) -> Result<String, String> {
     let what = what.trim();
     let is_gtid = what.contains(':') && what.len() > GTID_CHARS_MIN;

@@ -1,4 +1,4 @@
-//! Reads the whole log of a node that does not run, and holds the index against it.
+//! Verifies the whole log of a stopped node and compares the index with it.
 
 use std::collections::VecDeque;
 
@@ -17,10 +17,10 @@ use crate::disk::open::read_log;
 use crate::disk::{index_folder, log_folder};
 use crate::node::identity::Identity;
 
-/// Rows that are read from the index at once.
+/// Rows read from the index at once.
 const ROWS_MAX: usize = 4096;
 
-/// Returns what is wrong, and where the binlog begins if the log could be read.
+/// Returns the problems found and, if the log is readable, where the binlog starts.
 pub(crate) fn inspect(
     config: &Config,
     bytes_s_max: Option<u64>,
@@ -33,7 +33,7 @@ pub(crate) fn inspect(
     let files = Files::open(&log).map_err(failed)?;
     let segments = files.list().map_err(failed)?;
     let mut progress = Progress::new(segments.values().sum(), bytes_s_max);
-    // An index that is missing is no damage.
+    // A missing index is not corruption.
     let mut compared = index
         .exists()
         .then(|| Index::open(&index).and_then(Comparison::new))
@@ -96,7 +96,7 @@ pub(crate) fn inspect(
     ))
 }
 
-/// What the head of a file names, and the store did not have before it.
+/// Reports the GTIDs that a file's header lists as previous but the store did not have by then.
 fn gap(files: &Files, file: &BinlogFile, had: &GtidSet) -> Option<String> {
     let body = read_at(
         &*files.get(file.span.segment).ok()?,
@@ -120,13 +120,13 @@ fn gap(files: &Files, file: &BinlogFile, had: &GtidSet) -> Option<String> {
     })
 }
 
-/// The index that is there, beside the one that the log would make.
+/// Compares the existing index with the one that the log would produce.
 struct Comparison {
     index: Index,
-    /// The index may end before the log does.
+    /// The index's last row. The index may end before the log does.
     last: Option<Row>,
     rows: VecDeque<Row>,
-    /// The last entry that differs. The log may have purged entries that the index has forgotten.
+    /// The last entry that differs. Purged entries may be missing from the index.
     differs: Option<LogIndex>,
 }
 

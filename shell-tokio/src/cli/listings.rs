@@ -1,4 +1,5 @@
-//! `kingbus binlogs` and `replicas`: what is in the store, and who reads it.
+//! Implements `kingbus binlogs` and `kingbus replicas`, which list the stored files and the
+//! connected clients.
 
 use clap::Args;
 use kingbus_core::api::status::Status;
@@ -22,7 +23,7 @@ pub(super) struct LookArgs {
 }
 
 impl LookArgs {
-    /// Asks for something, and shows it by `text` unless it is to be JSON.
+    /// Fetches `path` and prints it as JSON or formatted by `text`.
     fn show<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -54,7 +55,7 @@ impl LookArgs {
     }
 
     pub(super) fn replicas(&self) -> Result<(), String> {
-        // Nodes of version 0.1 know this request, too.
+        // The text form uses `/status`, which version 0.1 nodes also support.
         if self.json {
             return self.show("/v1/replicas", |_: serde_json::Value| String::new());
         }
@@ -93,7 +94,7 @@ impl LookArgs {
     }
 }
 
-/// Waits until something that was begun at a node is over. Error: why it failed, and what to do.
+/// Waits for an operation to finish. Returns its result text, or its error.
 pub fn over(client: &Client, begun: &serde_json::Value) -> Result<String, String> {
     let id = begun["id"].as_str().ok_or("the node did not begin it")?;
     let path = format!("/v1/operations/{}", encoded(id));

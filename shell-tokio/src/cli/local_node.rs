@@ -1,4 +1,5 @@
-//! The node of this machine, as its configuration has it: so that `kingbus status` needs no more words there.
+//! Finds the local node's admin address and token in its configuration, so that `kingbus status`
+//! needs no arguments there.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};
@@ -8,17 +9,18 @@ use std::path::{Path, PathBuf};
 
 use crate::config::{Operators, typed};
 
-/// Where a configuration is looked for, unless one is named.
+/// Default locations of the configuration file.
 const PLACES: [&str; 2] = ["kingbus.toml", "/etc/kingbus/kingbus.toml"];
 
-/// Where the configuration of this machine is, or would be.
+/// Returns the path of the local configuration file, which may not exist.
 pub(super) fn place() -> PathBuf {
     let found = PLACES.iter().find(|place| Path::new(place).exists());
     PathBuf::from(found.unwrap_or(&PLACES[0]))
 }
 
-/// What the configuration says that is named or found. None: there is none that this user may read. Error:
-/// the named one cannot be used. `say` hears of others that cannot.
+/// Reads the admin settings from the named file or a default location. Returns `None` if there is
+/// no file that this user can read, and an error if the named file is unusable. Other unusable
+/// files are reported to `say`.
 pub(super) fn find(named: Option<&Path>, say: impl Fn(&str)) -> Result<Option<Operators>, String> {
     if let Some(file) = named {
         let text = typed::read(file).map_err(|error| error.to_string());
@@ -39,8 +41,8 @@ pub(super) fn find(named: Option<&Path>, say: impl Fn(&str)) -> Result<Option<Op
     Ok(None)
 }
 
-/// The text of a configuration that nobody named. It says whom a token is sent to, and which file holds one:
-/// so it is not to be that of another user, in whose folder this command happens to run.
+/// Reads a configuration from a default location. It decides which token file is read and where the
+/// token is sent, so a file in the working directory is rejected if another user controls it.
 fn read_found(place: &Path) -> Result<Option<String>, String> {
     let mut file = match File::open(place) {
         Ok(file) => file,
@@ -63,7 +65,7 @@ fn read_found(place: &Path) -> Result<Option<String>, String> {
     text.map(Some).map_err(|error| error.to_string())
 }
 
-/// Whether an operator who writes this address means that one.
+/// Whether the address as typed by the operator refers to `address`.
 pub(super) fn is_at(address: SocketAddr, written: &str) -> bool {
     let means = |written: &str| written.parse() == Ok(address);
     match written.strip_prefix("localhost:") {

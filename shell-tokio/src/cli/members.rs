@@ -1,4 +1,4 @@
-//! `kingbus members`: which nodes belong to the cluster.
+//! Implements `kingbus members`, which shows and changes cluster membership.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -12,16 +12,16 @@ use super::node_args::NodeArgs;
 use super::{pretty, say, status_text as show};
 use crate::http::Change;
 
-/// A node that catches up is looked at so often.
+/// Polling interval while a node catches up.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// A node that runs says how it is in this time.
+/// A running node sends a health report within this time.
 const HEARD_MAX: Duration = Duration::from_secs(10);
 
-/// Times that a change is tried again because the leader has made one itself.
+/// Maximum number of retries of a change that raced with one made by the leader itself.
 const OVERTAKEN_MAX: u32 = 5;
 
-/// A leader gives a new number to a node that it misses in this time.
+/// The leader assigns a new node ID to a rejoining node within this time.
 const RENUMBERED_MAX: Duration = Duration::from_secs(30);
 
 /// What is done with members.
@@ -94,7 +94,7 @@ pub enum MembersCommand {
 }
 
 impl MembersCommand {
-    /// Does it. Error: one text for the user.
+    /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         let (node, changes) = match self {
             MembersCommand::List { node, json } => {
@@ -165,7 +165,7 @@ fn is_to_vote(member: &MemberStatus) -> bool {
     member.role == "voter" || member.becomes_voter
 }
 
-/// Goes on where an earlier try ended.
+/// Adds a node and waits until it is a voter. Resumes an interrupted attempt.
 fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
     let before = members(client)?;
     let speaks = client.ask(Method::Get, "/status")?["speaks"].as_u64();
@@ -187,7 +187,7 @@ fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
     say(&format!("done: node {id} is a voter\n"))
 }
 
-/// Goes on where an earlier try ended.
+/// Replaces node `old` with node `new`. Resumes an interrupted attempt.
 fn replace(client: &Client, old: u64, new: u64, address: String) -> Result<(), String> {
     let before = members(client)?;
     let Some(leaves) = find(&before, old) else {
@@ -206,13 +206,13 @@ fn replace(client: &Client, old: u64, new: u64, address: String) -> Result<(), S
     ))
 }
 
-/// Waits until the node has its new number. It does the rest by itself.
+/// Requests a rejoin and waits for the node's new ID. The node does the rest automatically.
 fn rejoin(client: &Client) -> Result<(), String> {
     let (old, begun) = (client.get::<Status>("/status")?.node, Instant::now());
     client.ask(Method::Post(serde_json::json!({})), "/v1/rejoin")?;
     while begun.elapsed() < RENUMBERED_MAX {
         sleep(PAUSE);
-        // It does not answer while it starts again.
+        // The node does not respond while it restarts.
         if let Ok(Status { node, .. }) = client.get("/status")
             && node != old
         {
@@ -243,8 +243,8 @@ fn add_missing(
     Ok(())
 }
 
-/// Makes the changes that the members still lack, which have to wait for a new node. Says what that lacks
-/// meanwhile.
+/// Retries the outstanding membership changes until the new node has caught up, printing its lag in
+/// the meantime.
 fn when_caught_up(
     client: &Client,
     lacking: impl Fn(&[MemberStatus]) -> Result<Vec<Change>, String>,
@@ -263,13 +263,13 @@ fn when_caught_up(
             {
                 overtaken += 1;
             }
-            // It has not caught up, or was not heard of yet.
+            // The node has not caught up, or has not been seen yet.
             Err(text)
                 if text.contains("promote it when it has caught up")
                     || (text.contains("is not heard of") && begun.elapsed() < HEARD_MAX) =>
             {
                 if text != told {
-                    // The advice is for an operator who does not wait.
+                    // Drop the advice, which is meant for an operator who is not waiting.
                     note(text.split_once("; ").map_or(&text, |(lacks, _)| lacks));
                 }
                 told = text;

@@ -1,4 +1,4 @@
-//! The command line.
+//! Defines the command line and dispatches its subcommands.
 
 pub mod archive;
 pub mod changes;
@@ -279,7 +279,7 @@ pub struct SourceArgs {
 }
 
 impl Cli {
-    /// Does what the command line says, and returns the exit code. Error: one text for the user.
+    /// Runs the command and returns the exit code, or an error message for the user.
     pub fn run(self) -> Result<u8, String> {
         let done = match self.command {
             Command::Status(status) => return status.run(),
@@ -388,7 +388,7 @@ impl SourceCommand {
 }
 
 impl SourceArgs {
-    /// The body of `PUT /source`.
+    /// Builds the body of `PUT /source`.
     pub(super) fn body(&self) -> Result<Value, String> {
         parse_start(&self.start).map_err(|text| format!("--start: {text}"))?;
         let variable = "KINGBUS_SOURCE_PASSWORD";
@@ -403,7 +403,7 @@ impl SourceArgs {
             "start": self.start,
             "semi_sync": !self.no_semi_sync,
         });
-        // A node that runs an older program knows the others alone.
+        // Sent only when set, because nodes on older versions do not know these fields.
         if let Some(algorithms) = &self.compression_algorithms {
             body["compression_algorithms"] = json!(algorithms);
         }
@@ -430,7 +430,7 @@ impl SourceArgs {
     }
 }
 
-/// A secret from a file or the environment.
+/// Reads a secret from a file or an environment variable.
 pub(crate) fn secret(
     file: Option<&PathBuf>,
     option: &str,
@@ -444,7 +444,7 @@ pub(crate) fn secret(
     Ok(text.map(|text| Secret::new(typed::secret(&text))))
 }
 
-/// What is in the file that this option names.
+/// Reads the file named by a command-line option.
 pub(crate) fn text_of(file: &Path, option: &str) -> Result<String, String> {
     let file = typed::path(file, std::env::var("HOME").ok());
     let file = file.map_err(|text| format!("{option} {text}"))?;

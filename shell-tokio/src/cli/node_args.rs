@@ -1,4 +1,4 @@
-//! Which node the command line asks, on which way, and with which token.
+//! Resolves the node address, TLS mode and token that a command uses.
 
 use std::path::PathBuf;
 
@@ -30,12 +30,12 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// The configuration of the node on this machine.
+    /// Returns the path of the local node's configuration.
     pub(super) fn config(&self) -> PathBuf {
         self.config.clone().unwrap_or_else(own_node::place)
     }
 
-    /// The way to the node. Error: what is wrong with the arguments.
+    /// Builds a client for the node. Fails if the arguments are invalid.
     pub fn client(&self) -> Result<Client, String> {
         let (scheme, named) = match self.admin.as_deref().map(|named| named.split_once("://")) {
             Some(Some((scheme, named))) => (Some(scheme), Some(named)),
@@ -43,14 +43,14 @@ impl NodeArgs {
             None => (None, None),
         };
         let named = named.map(|named| named.trim_end_matches('/'));
-        // Who names a node need not hear of configurations that are not used.
+        // With an explicit address, do not warn about ignored configuration files.
         let say = |text: &str| {
             if named.is_none() {
                 note(text);
             }
         };
         let own = own_node::find(self.config.as_deref(), say)?;
-        // A token that is found goes to the address beside it and nowhere else.
+        // A token from a configuration file is sent only to that file's admin address.
         let own = own.filter(|own| named.is_none_or(|named| own_node::is_at(own.address, named)));
         let at = match (&own, named) {
             (Some(own), _) => own.address.to_string(),

@@ -1,4 +1,4 @@
-//! A binlog file that a command writes. Whoever finds it under its name finds all of it.
+//! Writes a downloaded binlog file atomically: it appears under its name only when complete.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use crate::archive::hex;
 
-/// Nothing is left of it unless it is finished.
+/// An output file that is removed on drop unless it was finished.
 pub(super) struct NewFile {
     file: File,
     part: PathBuf,
@@ -21,9 +21,9 @@ impl NewFile {
         if name.contains('/') {
             return Err(format!("`{name}` cannot be the name of a file"));
         }
-        // `binlog.*` does not match it.
+        // The leading dot keeps `binlog.*` from matching.
         let part = folder.join(format!(".{name}.part"));
-        // As mysqld makes its binlog files.
+        // Same mode as mysqld's binlog files.
         let create = |()| {
             File::options()
                 .write(true)
@@ -47,7 +47,8 @@ impl NewFile {
             .map_err(|error| format!("{}: {error}", self.part.display()))
     }
 
-    /// Gives it its name, and returns its length. It replaces only a file that is its own beginning.
+    /// Renames the file into place and returns its length. An existing file is replaced only if it
+    /// is a prefix of the new one.
     pub(super) fn finish(self) -> Result<u64, String> {
         let finish = || {
             match fs::metadata(&self.path).map(|there| there.len()) {
@@ -70,12 +71,12 @@ impl NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        // It is not there once it is finished.
+        // After `finish` the temporary file no longer exists.
         let _ = fs::remove_file(&self.part);
     }
 }
 
-/// Of the first bytes of a file.
+/// Returns the SHA-256 of the first `len` bytes of a file.
 pub(super) fn sha256(file: &Path, len: u64) -> io::Result<String> {
     let mut digest = Sha256::new();
     io::copy(&mut File::open(file)?.take(len), &mut digest)?;

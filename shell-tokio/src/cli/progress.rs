@@ -1,11 +1,12 @@
-//! How far a command is that reads much, as one line on the terminal; and a limit for its rate.
+//! Shows a one-line progress indicator for commands that read a lot of data, and limits their read
+//! rate.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
 use super::say;
 
-/// Between two lines.
+/// Minimum interval between progress updates.
 const PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) struct Progress {
@@ -14,12 +15,12 @@ pub(crate) struct Progress {
     bytes_s_max: Option<u64>,
     began: Instant,
     shown: Instant,
-    /// When the bytes so far are paid for.
+    /// When the bytes read so far are within the rate limit.
     due: Instant,
 }
 
 impl Progress {
-    /// Through about so many bytes.
+    /// Creates an indicator for about `total` bytes.
     pub(crate) fn new(total: u64, bytes_s_max: Option<u64>) -> Progress {
         let now = Instant::now();
         Progress {
@@ -32,11 +33,11 @@ impl Progress {
         }
     }
 
-    /// More bytes of this file were read. Waits if that was too fast.
+    /// Records bytes read from file `name`, sleeping if the rate limit is exceeded.
     pub(crate) fn add(&mut self, name: &str, bytes: usize) {
         self.done += bytes as u64;
         if let Some(rate) = self.bytes_s_max {
-            // A pause gives no right to a burst.
+            // Idle time does not earn a burst.
             let now = Instant::now();
             self.due += now.saturating_duration_since(self.due + PAUSE);
             self.due += Duration::from_secs_f64(bytes as f64 / rate as f64);
@@ -53,12 +54,12 @@ impl Progress {
         }
     }
 
-    /// So many bytes need not be read.
+    /// Excludes `bytes` from the total.
     pub(crate) fn skip(&mut self, bytes: u64) {
         self.total = self.total.saturating_sub(bytes);
     }
 
-    /// A line that stays.
+    /// Prints a permanent line.
     pub(crate) fn say(&self, line: &str) -> Result<(), String> {
         show("");
         say(&format!("{line}\n"))
@@ -73,7 +74,7 @@ impl Drop for Progress {
 
 fn show(line: &str) {
     if stderr().is_terminal() {
-        // Whoever closed the terminal does not want to know.
+        // Ignore a closed terminal.
         let _ = write!(stderr(), "\r\x1b[K{line}");
     }
 }

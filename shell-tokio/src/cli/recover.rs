@@ -1,4 +1,5 @@
-//! `kingbus recover`: one node goes on alone after most voters are lost for good.
+//! Implements `kingbus recover`, which forces a new single-node cluster after quorum is permanently
+//! lost.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::node::identity::Identity;
 use crate::os::{self, timestamp as moment};
 use crate::serve::{self, logging as log_lines};
 
-/// The disk takes the records in this time.
+/// Timeout for writing the records.
 const WRITTEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Which node, and what else is left of the cluster.
@@ -41,20 +42,20 @@ pub struct RecoverArgs {
     begin: bool,
 }
 
-/// What is in a data folder.
+/// A summary of the log in a data directory.
 struct Found {
     folder: PathBuf,
-    /// Of the last entry.
+    /// Term and index of the last entry.
     last: (Term, Index),
     executed: GtidSet,
-    /// Where the binlog ends.
+    /// The binlog end position.
     binlog: String,
-    /// The last transaction, as far as that is known.
+    /// The last transaction, if known.
     commit: Option<String>,
 }
 
 impl RecoverArgs {
-    /// Does it. Error: one text for the user.
+    /// Runs the command. The error is a message for the user.
     pub fn run(&self) -> Result<(), String> {
         let config = Config::load(&self.config).map_err(|error| error.to_string())?;
         log_lines::start(&config.log);
@@ -114,7 +115,7 @@ impl RecoverArgs {
 
 fn found(folder: &Path, opened: &Opened) -> Found {
     let recovered = &opened.recovered;
-    // A node that goes on alone commits all that it has.
+    // Forcing a new cluster commits every entry that the node has.
     let mut applied = recovered.applied.clone();
     for meta in &recovered.metas {
         applied.apply(&mut meta.clone());
@@ -159,7 +160,7 @@ fn shown(all: &[Found]) -> String {
     table(heads, &rows.collect::<Vec<_>>())
 }
 
-/// What nobody can know from these folders.
+/// Describes what may be lost, which these directories cannot tell.
 fn missing(own: &Found) -> String {
     let last = match &own.commit {
         Some(last) => format!(
@@ -174,7 +175,7 @@ fn missing(own: &Found) -> String {
     )
 }
 
-/// Carries out the effects, each behind a durable one.
+/// Executes the effects in order, waiting for each write to be durable.
 async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
     let (answers, mut answered) = mpsc::unbounded_channel();
     let reader = Reader::new(

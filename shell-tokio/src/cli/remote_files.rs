@@ -1,4 +1,4 @@
-//! The binlog files that the command line can get through a node: those of the archive, then its own.
+//! Lists and downloads binlog files through a node: first the archive's, then the node's own.
 
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
@@ -8,23 +8,23 @@ use super::client::{Client, encoded};
 use crate::http::files::ArchivedFile;
 use crate::http::v1::Binlog;
 
-/// One copy of a file.
+/// One copy of a binlog file, on the node or in the archive.
 pub(super) struct RemoteFile {
     pub(super) name: String,
     pub(super) bytes: u64,
     pub(super) before: GtidSet,
     pub(super) gtids: GtidSet,
-    /// What is missing behind it.
+    /// GTIDs missing after this file.
     pub(super) gap: GtidSet,
-    /// What the manifest says. None: this is the node's own copy.
+    /// The checksum from the manifest, or `None` for the node's own copy.
     pub(super) sha256: Option<String>,
 }
 
 impl RemoteFile {
-    /// Those of the node, the last of which still grows.
+    /// Lists the node's files. The last one is still growing.
     pub(super) fn own(client: &Client) -> Result<Vec<RemoteFile>, String> {
         let files: Vec<Binlog> = client.get("/v1/binlogs")?;
-        // A purge in between adds files of the list.
+        // A purge between the two requests may cover files in the list.
         let mut had = client.get::<Status>("/status")?.purged;
         files.iter().for_each(|file| had.subtract(&file.gtids));
         let all = files.into_iter().map(
@@ -46,7 +46,7 @@ impl RemoteFile {
         Ok(all.collect())
     }
 
-    /// Those of the archive.
+    /// Lists the archived files.
     pub(super) fn archived(client: &Client) -> Result<Vec<RemoteFile>, String> {
         let files: Vec<ArchivedFile> = client.get("/v1/archive/files")?;
         let all = files.into_iter().map(
@@ -72,7 +72,7 @@ impl RemoteFile {
         Ok(all.collect())
     }
 
-    /// Those of the archive that come before the node's own.
+    /// Lists the archived files that precede the node's own.
     pub(super) fn older(client: &Client, own: &[RemoteFile]) -> Result<Vec<RemoteFile>, String> {
         let Some(first) = own.first().filter(|first| !first.before.is_empty()) else {
             return Ok(Vec::new());
@@ -84,7 +84,7 @@ impl RemoteFile {
         Ok(all)
     }
 
-    /// Hands on its bytes. Error: its name, and what is wrong.
+    /// Downloads the file, passing each block to `each`. Errors include the file name.
     pub(super) fn read(
         &self,
         client: &Client,

@@ -1,4 +1,5 @@
-//! `kingbus restore-point`: how a database gets back to where it was before a transaction.
+//! Implements `kingbus restore-point`, which prints the steps for a point-in-time recovery to just
+//! before a transaction.
 
 use clap::Args;
 

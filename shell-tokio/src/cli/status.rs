@@ -1,4 +1,4 @@
-//! `kingbus status`: once, again and again, or as an exit code.
+//! Implements `kingbus status`, including `--watch` and `--check`.
 
 use std::io::IsTerminal as _;
 use std::thread::sleep;
@@ -13,10 +13,10 @@ use super::{pretty, say, status_text as show};
 use crate::http::NodeStatus;
 use crate::http::v1::source_after;
 
-/// Time between two looks.
+/// Refresh interval of `--watch`.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// A new source is waited for so long, and looked at so often.
+/// Timeout and polling interval while waiting for a new source to stream.
 const FOLLOWED_MAX: Duration = Duration::from_secs(10);
 const FOLLOWED_PAUSE: Duration = Duration::from_millis(300);
 
@@ -24,7 +24,7 @@ const FOLLOWED_PAUSE: Duration = Duration::from_millis(300);
 const FOUND: u8 = 1;
 const NO_ANSWER: u8 = 2;
 
-/// Moves to the upper left corner, and wipes what is below it.
+/// Moves the cursor to the top left and clears the screen.
 const WIPE: &str = "\x1b[H\x1b[J";
 
 /// What `kingbus status` is told.
@@ -45,7 +45,7 @@ pub(super) struct StatusArgs {
 }
 
 impl StatusArgs {
-    /// Does it. Returns the exit code.
+    /// Runs the command and returns the exit code.
     pub(super) fn run(self) -> Result<u8, String> {
         if self.check {
             return Ok(self.checked());
@@ -59,7 +59,7 @@ impl StatusArgs {
             return say(&show::status(&asked(&client)?, colours)).map(|()| 0);
         }
         loop {
-            // A node that does not answer may do so again.
+            // Keep watching: an unresponsive node may come back.
             let text = asked(&client).map(|status| show::status(&status, colours));
             let text = text.unwrap_or_else(|error| error + "\n");
             let wipe = if colours { WIPE } else { "\n" };
@@ -82,16 +82,16 @@ impl StatusArgs {
         if text.is_empty() {
             return 0;
         }
-        // Whoever closed the output wants the code alone.
+        // If the output is closed, only the exit code matters.
         let _ = say(&text);
         FOUND
     }
 }
 
-/// Waits a little until a new source streams, and says whether it does.
+/// Waits briefly for a new source to stream, and describes the outcome.
 pub(super) fn followed(client: &Client) -> String {
     let until = Instant::now() + FOLLOWED_MAX;
-    // The leader says how it is once a second: what it said before the change does not count.
+    // The leader reports once a second. Ignore reports from before the change.
     let mut named_at = None;
     loop {
         let Ok(NodeStatus { status, .. }) = asked(client) else {
@@ -111,7 +111,7 @@ pub(super) fn followed(client: &Client) -> String {
     }
 }
 
-/// Whether a node serves replicas. Error: why not.
+/// Checks that the node serves replicas. The error gives the reason if it does not.
 pub(super) fn serves(client: &Client) -> Result<(), String> {
     let status = asked(client)?.status;
     if status.serving {

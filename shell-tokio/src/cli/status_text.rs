@@ -1,4 +1,4 @@
-//! The status for people.
+//! Formats the status as human-readable text.
 
 use std::fmt::Write as _;
 
@@ -10,12 +10,12 @@ use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceS
 use crate::http::NodeStatus;
 use crate::http::v1::leaders_source;
 
-/// Members report once a second.
+/// A member is shown as unreachable after this long. Members report once a second.
 const SILENT_MS_SHOWN: u64 = 2_500;
-/// What is behind for less is on its way.
+/// Lag below this is normal and is not shown.
 const BEHIND_MS_SHOWN: u64 = 2_000;
 
-/// A few lines that say what is going on, first what is wrong.
+/// Formats the status summary, alerts first.
 pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     let NodeStatus { status, admin_open } = answer;
     let mut out = String::new();
@@ -85,7 +85,7 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     if status.disk.scrub.within_s > 0 {
         line("scrub", scrub(&status.disk));
     }
-    // A program of the first version does not say.
+    // Version 1 binaries do not report these.
     if status.speaks > 0 {
         line("keeps", retention(status));
         line("speaks", version(status));
@@ -105,7 +105,7 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     out + "\n" + &nodes(status)
 }
 
-/// All nodes in one table, as they said last that they are.
+/// Formats the table of nodes from their latest health reports.
 fn nodes(status: &Status) -> String {
     let rows = status.members.iter().map(|member| {
         let said = status.nodes.iter().find(|said| said.node == member.node);
@@ -115,7 +115,7 @@ fn nodes(status: &Status) -> String {
         let is_silent = !is_own && silent_ms > SILENT_MS_SHOWN;
         let role = match report {
             _ if is_silent => format!("not heard of for {}", span(silent_ms / 1_000)),
-            // It said so before another one was elected.
+            // The report predates the last election.
             Some(report) if report.role == "leader" && status.leader != Some(member.node) => {
                 "?".to_owned()
             }
@@ -152,7 +152,7 @@ fn nodes(status: &Status) -> String {
     table(heads, &rows.collect::<Vec<_>>())
 }
 
-/// Rows under their heads, each column as wide as it needs to be.
+/// Formats rows under their headings, sizing each column to fit.
 pub(crate) fn table<const N: usize>(heads: [&str; N], rows: &[[String; N]]) -> String {
     let heads = heads.map(str::to_owned);
     let all: Vec<_> = std::iter::once(&heads).chain(rows).collect();
@@ -170,7 +170,7 @@ pub(crate) fn table<const N: usize>(heads: [&str; N], rows: &[[String; N]]) -> S
     all.iter().map(line).collect()
 }
 
-/// A number of bytes, as people say it.
+/// Formats a byte count with a decimal unit.
 fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
     let (mut count, mut unit) = (count as f64, 0);
@@ -181,7 +181,7 @@ fn bytes(count: u64) -> String {
     format!("{count:.digits$} {}", UNITS[unit])
 }
 
-/// How urgent something is, in a colour of its own where there are colours.
+/// Formats a severity, in color if enabled.
 fn urgency(urgency: Urgency, colours: bool) -> String {
     let (name, colour) = match urgency {
         Urgency::Critical => ("CRITICAL", "1;31"),
@@ -194,14 +194,14 @@ fn urgency(urgency: Urgency, colours: bool) -> String {
     }
 }
 
-/// What is wrong in one line.
+/// Formats an alert as one line.
 pub(crate) fn finding_line(finding: &FindingStatus) -> String {
     let FindingStatus { text, for_s, .. } = finding;
     let urgency = urgency(finding.urgency, false);
     format!("{urgency} {text} (for {})", span(*for_s))
 }
 
-/// Seconds, as people say them.
+/// Formats a duration in a suitable unit.
 fn span(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -211,7 +211,7 @@ fn span(seconds: u64) -> String {
     }
 }
 
-/// What the cluster writes, and what keeps it from writing the next version.
+/// Formats the cluster version and the nodes that hold back the next one.
 fn version(status: &Status) -> String {
     let Status { speaks, knows, .. } = status;
     if speaks >= knows {
@@ -239,7 +239,7 @@ fn scrub(disk: &DiskStatus) -> String {
     )
 }
 
-/// How much binlog is kept, and who says so.
+/// Formats the retention limits and where they are set.
 pub(crate) fn retention(status: &Status) -> String {
     let by = match status.retention_agreed {
         true => "on all nodes",
@@ -248,7 +248,7 @@ pub(crate) fn retention(status: &Status) -> String {
     format!("{}, {by}", limits(&status.retention))
 }
 
-/// How much binlog is kept.
+/// Formats the retention limits.
 pub(crate) fn limits(limits: &Limits) -> String {
     let kept = [
         limits.bytes.map(bytes),
@@ -270,7 +270,7 @@ pub(crate) fn limits(limits: &Limits) -> String {
     )
 }
 
-/// A member of the cluster in one line.
+/// Formats a member as one line.
 pub(crate) fn member(member: &MemberStatus) -> String {
     let mut text = format!("{} {} {}", member.node, member.role, member.address);
     if member.outgoing {
@@ -285,7 +285,7 @@ pub(crate) fn member(member: &MemberStatus) -> String {
     text + "\n"
 }
 
-/// The source in one line.
+/// Formats the source's state as one line.
 pub(crate) fn source(source: &SourceStatus) -> String {
     let (Some(host), Some(port)) = (&source.host, source.port) else {
         return "none; name one with `kingbus source set`".to_owned();

@@ -1,4 +1,5 @@
-//! `kingbus upgrade check`: asked of the new program, before it takes the place of the old one.
+//! Implements `kingbus upgrade check`, which is run with the new binary before it replaces the old
+//! one.
 
 use std::path::PathBuf;
 
@@ -28,7 +29,7 @@ pub struct CheckArgs {
 }
 
 impl UpgradeCommand {
-    /// Does it. Error: why the program must not be installed yet.
+    /// Runs the check. The error explains why the binary must not be installed yet.
     pub fn run(self) -> Result<(), String> {
         let UpgradeCommand::Check(CheckArgs { node, file }) = self;
         if let Some(file) = &file {
@@ -44,10 +45,11 @@ impl UpgradeCommand {
     }
 }
 
-/// What a program that knows so many versions does to a cluster. Error: it cannot join.
+/// Describes the effect of installing a binary whose highest supported version is `knows`. Fails if
+/// it cannot join.
 fn verdict(status: &Status, knows: Version) -> Result<String, String> {
     let program = env!("CARGO_PKG_VERSION");
-    // A program of the first version does not say.
+    // Version 1 binaries do not report the cluster version.
     let speaks = status.speaks.max(1);
     if knows.0 < speaks {
         return Err(format!(

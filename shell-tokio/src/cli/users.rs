@@ -1,4 +1,4 @@
-//! `kingbus user`: accounts of the log.
+//! Implements `kingbus user`, which manages the accounts stored in the Raft log.
 
 use std::path::PathBuf;
 
@@ -69,7 +69,7 @@ pub enum UserCommand {
 }
 
 impl UserCommand {
-    /// Does it. Error: one text for the user.
+    /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
             UserCommand::List { node, json } => {
@@ -132,7 +132,7 @@ impl UserCommand {
     }
 }
 
-/// The password that was given, or a new one; and what is said of it.
+/// Returns the given password or a generated one, and the text to print for it.
 fn password(file: Option<&PathBuf>) -> Result<(String, String), String> {
     if let Some(given) = secret(file, "--password-file", PASSWORD_VARIABLE)? {
         return Ok((given.reveal().to_owned(), String::new()));

@@ -1,4 +1,5 @@
-//! `kingbus verify`: reads all that a node and its archive have, and says what is wrong.
+//! Implements `kingbus verify`, which reads all binlog on a node and in its archive and reports
+//! problems.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +18,10 @@ use crate::cli::inspect_log as inspection;
 use crate::config::{Config, typed};
 use crate::http::files::ArchiveStatus;
 
-/// Bytes a second from a node that runs, unless something else is said.
+/// Default read rate from a running node, in bytes per second.
 const ONLINE_BYTES_S: u64 = 50_000_000;
 
-/// With less, the node would take the command for dead.
+/// At a lower rate the node would consider the client dead.
 const BYTES_S_MIN: u64 = 100_000;
 
 /// What is read, and how fast.
@@ -69,7 +70,8 @@ impl VerifyArgs {
         Ok(wrong)
     }
 
-    /// The node finds each byte by its index, and checks the record that it lies in.
+    /// Verifies through a running node, which locates each byte by its index and checks the
+    /// enclosing record.
     fn online(&self, rate: u64) -> Result<Vec<String>, String> {
         let client = self.node.client()?;
         let (own, mut archived, mut wrong) = (RemoteFile::own(&client)?, Vec::new(), Vec::new());
@@ -97,7 +99,7 @@ impl VerifyArgs {
     }
 }
 
-/// Reads a file. Returns its SHA-256 if it is closed and has no hole.
+/// Verifies a file. Returns its SHA-256 if it is closed and has no holes.
 fn check(
     client: &Client,
     file: &RemoteFile,

@@ -1,4 +1,4 @@
-//! Where closed binlog files are archived.
+//! Parses the `[archive]` section, which sets where closed binlog files are archived.
 
 use std::path::Path;
 
@@ -8,23 +8,22 @@ use super::sections::ArchiveSection;
 use super::typed::{self, without_value};
 use crate::archive::{self, Key};
 
-/// Whoever writes `"6m"` means months, and would get minutes.
+/// Someone who writes `"6m"` means months but would get minutes.
 const KEEP_S_MIN: u64 = 86_400;
 
-/// A place in object storage, or a folder.
+/// The archive's location and settings: object storage or a directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Archive {
-    /// Where.
     pub url: String,
-    /// Who answers for it, if it is not the provider.
+    /// A custom endpoint to use instead of the provider's.
     pub endpoint: Option<String>,
-    /// Of the provider.
+    /// The provider's region.
     pub region: Option<String>,
-    /// Whether to ask the machine's provider who we are.
+    /// Whether to get credentials from the instance metadata service.
     pub instance_role: bool,
-    /// The first one encrypts; all of them decrypt.
+    /// The first key encrypts; all of them decrypt.
     pub keys: Vec<Key>,
-    /// For how many seconds a file stays. None: for ever.
+    /// How long files are kept, in seconds. `None` means forever.
     pub keep_s: Option<u64>,
 }
 
@@ -33,7 +32,7 @@ struct File {
     archive: Option<ArchiveSection>,
 }
 
-/// As the file says. Error: the key, and what is wrong with it.
+/// Validates the section. The error holds the key and the problem.
 pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, String)> {
     archive::check_url(&section.url).map_err(|text| ("archive.url", text))?;
     let keys = section
@@ -59,7 +58,7 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
 }
 
 impl Archive {
-    /// Of the text of a configuration, whatever else is in it. None: it has no archive.
+    /// Parses only the `[archive]` section of a configuration. Returns `None` if it is absent.
     pub fn parse(text: &str) -> Result<Option<Archive>, String> {
         let file: Result<File, _> = toml::from_str(text);
         let section = file
@@ -69,7 +68,8 @@ impl Archive {
         archive.map_err(|(key, text)| format!("{key}: {text}"))
     }
 
-    /// At a place that is named on the command line. The environment says all else.
+    /// Builds the settings for a URL given on the command line. Everything else comes from the
+    /// environment.
     pub fn at(url: &str) -> Result<Archive, String> {
         archive::check_url(url)?;
         Ok(Archive {
@@ -78,7 +78,7 @@ impl Archive {
         })
     }
 
-    /// The keys in a file. Error: its name, and what is wrong with it.
+    /// Reads the keys from a file. Errors include the file name.
     pub fn keys_in(file: &Path) -> Result<Vec<Key>, String> {
         let file = typed::path(file, std::env::var("HOME").ok())?;
         if typed::others_may_read(&file) {

@@ -1,19 +1,19 @@
-//! What operators run when another server takes the source's place.
+//! Parses the `[hooks]` section, which sets what runs on a failover or switchover.
 
 use super::sections::HooksSection;
 
-/// What is told of it.
+/// The failover hooks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hooks {
-    /// Run by a shell.
+    /// A shell command.
     pub command: Option<String>,
-    /// Where the same is posted to.
+    /// A URL to which the same event is posted.
     pub url: Option<String>,
-    /// Whether these make the next source writable.
+    /// Whether the hooks make the new source writable.
     pub promote: bool,
 }
 
-/// As the file says. Error: the key, and what is wrong with it.
+/// Validates the section. The error holds the key and the problem.
 pub(super) fn read(section: HooksSection) -> Result<Hooks, (&'static str, &'static str)> {
     let HooksSection {
         command,

@@ -1,4 +1,4 @@
-//! The part of the configuration that says what is logged. It counts before the rest is read.
+//! Parses the `[log]` section, which takes effect before the rest of the configuration is read.
 
 use std::path::Path;
 
@@ -9,12 +9,12 @@ use super::typed;
 
 const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 
-/// What is written to standard error.
+/// Settings of the server log, which goes to standard error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// Which lines: `error`, `warn`, `info`, `debug` or `trace`.
+    /// `error`, `warn`, `info`, `debug` or `trace`.
     pub level: String,
-    /// Whether as JSON.
+    /// Whether to log as JSON.
     pub json: bool,
 }
 
@@ -28,14 +28,14 @@ impl Default for Log {
 }
 
 impl Log {
-    /// As far as a configuration says it, whatever else is wrong with that.
+    /// Reads the log settings from a configuration file, ignoring errors elsewhere in it.
     pub fn of(file: &Path) -> Log {
         let text = typed::read(file).unwrap_or_default();
         of(&text)
     }
 }
 
-/// What a text says of the log, if that can be used.
+/// Parses the log settings, falling back to the defaults if they are invalid.
 fn of(text: &str) -> Log {
     #[derive(Deserialize)]
     struct Part {
@@ -47,7 +47,7 @@ fn of(text: &str) -> Log {
     said.unwrap_or_default()
 }
 
-/// Error: the key, and what is wrong.
+/// Validates the section. The error holds the key and the problem.
 pub(super) fn read(section: LogSection) -> Result<Log, (&'static str, String)> {
     let level = section.level.map(|level| level.to_lowercase());
     let level = level.unwrap_or_else(|| Log::default().level);

@@ -1,4 +1,5 @@
-//! The configuration of one node: what is in force after file, environment and defaults.
+//! Defines a node's effective configuration, resolved from the file, the environment and the
+//! defaults.
 
 mod archive;
 mod file;
@@ -28,115 +29,116 @@ pub use crate::archive::Key;
 use crate::secret::Secret;
 use crate::{peers, tls};
 
-/// Where the operator's port listens, and where the command line looks for it.
+/// Default address of the admin port, for both the server and the command line.
 pub const ADMIN_DEFAULT: &str = "127.0.0.1:9306";
 
-/// Client connections at once, unless configured.
+/// Default limit on concurrent client connections.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 1_000;
 
-/// Everything `kingbus serve` is told.
+/// The complete configuration of `kingbus serve`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Where this comes from.
+    /// The file that this was read from.
     pub file: PathBuf,
-    /// Folder of this node alone.
+    /// The data directory, private to this node.
     pub data: PathBuf,
-    /// Length of a new segment file, in bytes.
+    /// Size of a new segment file, in bytes.
     pub segment_bytes: u64,
-    /// How much binlog is kept, unless the cluster has agreed on something.
+    /// Binlog retention, unless cluster-wide limits are set.
     pub limits: Limits,
-    /// What operators choose for this node.
+    /// Per-node options.
     pub conduct: Conduct,
-    /// The port for replicas.
+    /// The MySQL port.
     pub replicas: Replicas,
-    /// The port for operators.
+    /// The admin port.
     pub admin: Admin,
-    /// Who the cluster is to its replicas.
+    /// The identity that the cluster presents to replicas.
     pub identity: Identity,
-    /// The source for a store that has none yet.
+    /// The initial source, used only if the store has none yet.
     pub source: Option<Source>,
-    /// The other nodes; None: this node is alone.
+    /// Cluster settings. `None` for a standalone node.
     pub cluster: Option<Cluster>,
-    /// What the node says of itself.
+    /// Server log settings.
     pub log: Log,
-    /// What is run when another server takes the source's place.
+    /// Hooks run on a failover or switchover.
     pub hooks: Hooks,
-    /// Where SRV records are asked for; empty: as the machine does.
+    /// Name servers for SRV lookups. If empty, the system's are used.
     pub name_servers: Vec<std::net::SocketAddr>,
-    /// Where closed binlog files go.
+    /// Where closed binlog files are archived.
     pub archive: Option<Archive>,
-    /// How long the certificates that it names are good.
+    /// Validity periods of the configured certificates.
     pub certificates: Vec<tls::Good>,
-    /// Whether the node is recorded; said on the command line.
+    /// Input recording, enabled on the command line.
     pub record: Option<Record>,
 }
 
-/// A recording of what the node is told.
+/// Settings for recording the node's inputs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The file.
+    /// The output file.
     pub file: PathBuf,
-    /// Its greatest length, in bytes.
+    /// Maximum file size, in bytes.
     pub bytes_max: u64,
 }
 
-/// The port for replicas.
+/// Settings of the MySQL port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replicas {
     /// Address and port.
     pub listen: String,
-    /// The account they log in with.
+    /// The replication account.
     pub user: String,
-    /// Its password.
+    /// The replication account's password.
     pub password: Secret,
-    /// Client connections at once.
+    /// Maximum number of concurrent client connections.
     pub connections_max: usize,
-    /// User and password of the account that may change something.
+    /// User name and password of the administrative account.
     pub operator: Option<(String, Secret)>,
-    /// What they may be compressed by.
+    /// Permitted compression algorithms.
     pub compression: Algorithms,
-    /// The certificate that they are shown, and its key; None: one of the cluster's own authority.
+    /// The server certificate and its key. If `None`, the cluster's own CA issues one.
     pub certificate: Option<(String, Secret)>,
-    /// Authorities of the certificates that clients may show.
+    /// CAs for verifying client certificates.
     pub client_authorities: Option<String>,
-    /// Whether nobody logs in over a connection that is not encrypted.
+    /// Whether logins require TLS.
     pub requires_tls: bool,
-    /// Whether nobody logs in without such a certificate.
+    /// Whether logins require a client certificate.
     pub requires_certificate: bool,
 }
 
-/// The port for operators.
+/// Settings of the admin port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admin {
     /// Address and port.
     pub listen: SocketAddr,
-    /// To be sent as `Authorization: Bearer TOKEN`; there is one unless `listen` is on loopback.
+    /// Required as `Authorization: Bearer TOKEN`. It is optional only if `listen` is a loopback
+    /// address.
     pub token: Option<Secret>,
-    /// The file that is to hold a token, and is missing: [`Config::with_token`] makes it.
+    /// The configured token file, if it does not exist yet. [`Config::with_token`] creates it.
     pub token_file_missing: Option<PathBuf>,
-    /// The certificate that clients are shown, and its key; None: one of the cluster's own authority.
+    /// The server certificate and its key. If `None`, the cluster's own CA issues one.
     pub certificate: Option<(String, Secret)>,
-    /// Whether requests that are not encrypted are refused.
+    /// Whether unencrypted requests are rejected.
     pub requires_tls: bool,
-    /// Where requests of kingbus 0.8 are answered, on loopback.
+    /// Loopback address of the kingbus 0.8 API.
     pub listen_08: Option<SocketAddr>,
-    /// Programs with tokens of their own.
+    /// Change stream clients with their own tokens.
     pub readers: Vec<ChangeReader>,
 }
 
-/// A program that may read the changes of some tables.
+/// A client that may read the row changes of certain tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeReader {
-    /// The consumer whose place it may set.
+    /// The consumer whose position it may set.
     pub name: String,
-    /// What it sends in the place of `admin.token`.
+    /// The token that it sends instead of `admin.token`.
     pub token: Secret,
-    /// What it may read.
+    /// The tables that it may read.
     pub tables: kingbus_core::rows::Filter,
 }
 
-/// Who the cluster is to its replicas and to the source, as far as an operator says it. The rest is in
-/// [`identity::Identity`](crate::node::identity::Identity).
+/// The configured part of the identity that the cluster presents to replicas and the source. The
+/// rest is in [`identity::Identity`](crate::node::identity::Identity).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// `@@server_id`.
@@ -145,58 +147,58 @@ pub struct Identity {
     pub server_uuid: Option<Uuid>,
 }
 
-/// A source, with its password in clear.
+/// A source, with its password in plain text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
     /// TCP port.
     pub port: u16,
     /// Account with REPLICATION SLAVE.
     pub user: String,
-    /// Its password.
+    /// The account's password.
     pub password: Secret,
-    /// Where an empty store begins.
+    /// Where an empty store starts replicating.
     pub start: Start,
-    /// Whether to be a semi-synchronous replica, where the source has it.
+    /// Whether to act as a semi-synchronous replica if the source supports it.
     pub semi_sync: bool,
-    /// What the connection is to be compressed by.
+    /// Requested connection compression.
     pub compression: Wanted,
-    /// How it is to be encrypted.
+    /// TLS settings.
     pub tls: tls::Given,
 }
 
-/// The nodes that keep one store together.
+/// Settings of a multi-node cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    /// This node.
+    /// This node's ID.
     pub id: u64,
-    /// Where other nodes reach this one.
+    /// Listen address for peer connections.
     pub listen: String,
-    /// The nodes that a new cluster begins with, this one included: address and port. Who belongs to it
-    /// later is in the log.
+    /// The initial members and their addresses, including this node. Later membership is in the
+    /// Raft log.
     pub nodes: BTreeMap<u64, String>,
-    /// This node joins a cluster that is there already, which is told to add it.
+    /// Whether this node joins an existing cluster, to which it must be added.
     pub join: bool,
     /// Shared by all nodes.
     pub secret: Secret,
-    /// The same as version 0.1 took it, with what an editor or a tool put around it: data that were begun
-    /// with that go on with it.
+    /// The secret as version 0.1 read it, including any byte order mark or newline. Data
+    /// initialized with that form keeps using it.
     pub secret_literal: Secret,
-    /// The secret before it was changed, as long as nodes or stored passwords may still have that one.
+    /// The previous secret, for as long as nodes or stored passwords may still use it.
     pub secret_before: Option<Secret>,
-    /// Certificates of the nodes; None: each makes its own.
+    /// Peer certificates. If `None`, each node generates its own.
     pub certificates: Option<peers::Given>,
 }
 
-/// A configuration that cannot be used: which file, which key, what to do.
+/// A configuration error, with the file, the key and a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
     /// The configuration file.
     pub file: PathBuf,
-    /// `section.key`; empty when it is about the whole file.
+    /// `section.key`, or empty if the error concerns the whole file.
     pub key: String,
-    /// What is wrong, and the remedy.
+    /// The problem and its fix.
     pub text: String,
 }
 
@@ -213,7 +215,7 @@ impl std::fmt::Display for ConfigError {
 impl std::error::Error for ConfigError {}
 
 impl Config {
-    /// Reads a file; secrets it does not have may come from the environment.
+    /// Reads a configuration file. Secrets that it omits may come from the environment.
     pub fn load(file: &Path) -> Result<Config, ConfigError> {
         let text = typed::read(file).map_err(|error| ConfigError {
             file: file.to_owned(),
@@ -226,7 +228,7 @@ impl Config {
         Config::parse(file, &text, &|name| std::env::var(name).ok()).map(Config::renumbered)
     }
 
-    /// Reads a file's text; `env` looks up environment variables.
+    /// Parses a configuration. `env` looks up environment variables.
     pub fn parse(
         file: &Path,
         text: &str,
@@ -235,13 +237,14 @@ impl Config {
         file::parse(file, text, env)
     }
 
-    /// Number of this node.
+    /// Returns this node's ID.
     pub fn node(&self) -> u64 {
         self.cluster.as_ref().map_or(1, |cluster| cluster.id)
     }
 }
 
-/// `earliest`, `now`, or a GTID set, also as `mysql --batch` prints it: with `\\n` for its line ends.
+/// Parses `earliest`, `now` or a GTID set. Accepts the escaped newlines that `mysql --batch`
+/// prints.
 pub fn parse_start(text: &str) -> Result<Start, String> {
     match text.replace("\\n", "").trim() {
         "earliest" | "" => Ok(Start::Earliest),

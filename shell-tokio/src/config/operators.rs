@@ -1,5 +1,5 @@
-//! What the command line needs of the configuration of a node on this machine. Other files that it names may
-//! be for the node's user alone.
+//! Reads only the admin settings from a local node's configuration, for the command line. Other
+//! files that the configuration refers to may be readable only by the node's user.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
@@ -10,14 +10,13 @@ use super::typed::without_value;
 use super::{ADMIN_DEFAULT, typed};
 use crate::secret::Secret;
 
-/// A node's port for operators, seen from its own machine.
+/// How to reach a node's admin port from the same machine.
 #[derive(Debug)]
 pub struct Operators {
-    /// Where it is reached.
     pub address: SocketAddr,
-    /// Its token, if it has one. Error: why it cannot be read.
+    /// The token, if there is one, or the reason why it cannot be read.
     pub token: Result<Option<Secret>, String>,
-    /// Whether requests that are not encrypted are refused.
+    /// Whether unencrypted requests are rejected.
     pub requires_tls: bool,
 }
 
@@ -28,7 +27,7 @@ struct File {
 }
 
 impl Operators {
-    /// From the text of a configuration. Error: what is wrong with it.
+    /// Parses only the `[admin]` section of a configuration.
     pub fn parse(text: &str) -> Result<Operators, String> {
         let read = toml::from_str(text);
         let File { admin } =

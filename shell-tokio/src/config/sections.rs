@@ -1,41 +1,46 @@
-//! The keys of the TOML file.
+//! Defines the keys of the TOML file.
 //!
-//! `docs/reference/` has its texts from here. A line `Default:` says what counts when the key is left out.
-//! What stands there in backticks is a value, and tested to be that.
+//! `docs/reference/` is generated from these comments. A `Default:` line gives the behavior when
+//! the key is omitted. A default in backticks is a literal value, and a test checks it.
 
 use std::path::PathBuf;
 
 use serde::Deserialize;
 
-/// Keys before the first section:
+/// Top-level keys:
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
-    /// Folder of this node alone, made if it is missing. It holds the log, its index and the node's identity.
+    /// Data directory, private to this node and created if missing. It holds the Raft log, its
+    /// index and the node's identity.
     pub(super) data: PathBuf,
-    /// Length of a new segment file of the log, in MiB: 8 to 4096. When fewer than four fit on the disk, it
-    /// is nearly full.
+    /// Size of a new log segment file, in MiB: 8 to 4096. The disk counts as nearly full when fewer
+    /// than four segments fit.
     /// Default: `256`
     pub(super) segment_mib: Option<u64>,
-    /// How much of the log to keep. What is older is purged, by whole binlog files. The same on every node.
-    /// Default: all of it
+    /// How much log to retain. Older binlog files are purged whole. Set the same value on every
+    /// node.
+    /// Default: unlimited
     pub(super) retain_bytes: Option<toml::Value>,
-    /// How much more to keep for a replica or a node that is behind. The same on every node.
+    /// How much extra to retain for a lagging replica or node. Set the same value on every node.
     /// Default: `"16GiB"`
     pub(super) retain_slack_bytes: Option<toml::Value>,
-    /// How long to keep binlog, such as `"7d"` or `"12h"`. What was ended before is purged, by whole binlog
-    /// files, unless a replica or a node needs it. The same on every node: the leader decides. Default: for
-    /// ever
+    /// How long to retain binlog, such as `"7d"` or `"12h"`. Files closed earlier are purged whole,
+    /// unless a replica or node still needs them. Set the same value on every node, since the
+    /// leader's applies.
+    /// Default: forever
     pub(super) retain_for: Option<String>,
-    /// What a new node is sent in a second, at most, while it lacks much. The same on every node: the leader
-    /// sends it.
+    /// Maximum rate at which the log is sent to a new node while it is far behind. Set the same
+    /// value on every node, since the leader's applies.
     /// Default: `"100MiB"`
     pub(super) join_bytes_per_second: Option<toml::Value>,
-    /// The time in which this node finds any damage on its disk. It reads its log three times in it.
+    /// Time within which this node detects any corruption on its disk. It scrubs its log three
+    /// times in this period.
     /// Default: `"2 weeks"`
     pub(super) scrub_within: Option<String>,
-    /// Where the SRV records of candidates are asked for, such as `["127.0.0.1:8600"]`; three at most.
-    /// Default: those of `/etc/resolv.conf`
+    /// Up to three name servers for the SRV records of failover candidates, such as
+    /// `["127.0.0.1:8600"]`.
+    /// Default: those in `/etc/resolv.conf`
     #[serde(default)]
     pub(super) name_servers: Vec<String>,
     pub(super) replicas: ReplicasSection,
@@ -52,144 +57,150 @@ pub(super) struct File {
     pub(super) archive: Option<ArchiveSection>,
 }
 
-/// Where each closed binlog file is kept for longer. The leader archives, so it is the same on every node.
-/// Credentials are in the environment: `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`,
-/// `GOOGLE_SERVICE_ACCOUNT`, or `AZURE_STORAGE_ACCOUNT_NAME` and `AZURE_STORAGE_ACCOUNT_KEY`.
+/// Long-term storage for closed binlog files. The leader does the archiving, so use the same
+/// settings on every node. Credentials come from the environment: `AWS_ACCESS_KEY_ID` and
+/// `AWS_SECRET_ACCESS_KEY`, `GOOGLE_SERVICE_ACCOUNT`, or `AZURE_STORAGE_ACCOUNT_NAME` and
+/// `AZURE_STORAGE_ACCOUNT_KEY`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ArchiveSection {
-    /// A folder that is there, or `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER`, `az://CONTAINER/FOLDER`.
+    /// An existing directory, or `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or
+    /// `az://CONTAINER/PREFIX`.
     pub(super) url: String,
-    /// `http://HOST:PORT` or `https://HOST:PORT` of a server that speaks as the provider does.
-    /// Default: the provider's own
+    /// `http://HOST:PORT` or `https://HOST:PORT` of a server compatible with the provider's API.
+    /// Default: the provider's endpoint
     pub(super) endpoint: Option<String>,
     /// Region of an S3 bucket.
-    /// Default: as `AWS_REGION` says, or us-east-1
+    /// Default: the value of `AWS_REGION`, or us-east-1
     pub(super) region: Option<String>,
-    /// Ask the provider's machine for credentials.
+    /// Get credentials from the provider's instance metadata service.
     /// Default: `false`
     #[serde(default)]
     pub(super) instance_role: bool,
-    /// File with keys of 64 hexadecimal digits, one a line. The first one encrypts; all of them decrypt.
-    /// Default: nothing is encrypted
+    /// File of encryption keys, one per line, each 64 hexadecimal digits. The first key encrypts;
+    /// all of them decrypt.
+    /// Default: no encryption
     pub(super) key_file: Option<PathBuf>,
-    /// Files are deleted so long after they were archived, such as `"365d"`.
-    /// Default: for ever
+    /// How long files are kept after being archived, such as `"365d"`.
+    /// Default: forever
     pub(super) keep_for: Option<String>,
-    /// The nodes purge only what is archived, even if their disks fill.
+    /// Never purge binlog that is not archived, even if the disks fill up.
     /// Default: `false`
     #[serde(default)]
     pub(super) required: bool,
 }
 
-/// What is run when another server takes the source's place.
+/// Hooks run on a failover or switchover.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HooksSection {
-    /// Run by `/bin/sh` before and after, with `KINGBUS_EVENT` (`before` or `after`), `KINGBUS_FROM` and
-    /// `KINGBUS_TO` (`HOST:PORT`). If it fails before, the source stays.
+    /// Run by `/bin/sh` before and after the change, with `KINGBUS_EVENT` (`before` or `after`),
+    /// `KINGBUS_FROM` and `KINGBUS_TO` (`HOST:PORT`). If the `before` run fails, the source is not
+    /// changed.
     pub(super) command: Option<String>,
-    /// Gets the same as JSON by `POST`: `{"event": "before", "from": "db1:3306", "to": "db2:3306"}`. Begins
-    /// with `http://`. If it answers with an error before, the source stays.
+    /// An `http://` URL that receives the same events as a JSON `POST`: `{"event": "before",
+    /// "from": "db1:3306", "to": "db2:3306"}`. If it answers `before` with an error, the source is
+    /// not changed.
     pub(super) url: Option<String>,
-    /// Whether they make the next source writable, at the event `promote`. Otherwise kingbus does that
-    /// by SQL.
+    /// Whether the hooks make the new source writable, on the `promote` event. Otherwise kingbus
+    /// does so with SQL.
     /// Default: `false`
     pub(super) promote: Option<bool>,
 }
 
-/// What the node writes to standard error.
+/// The server log, which is written to standard error.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LogSection {
-    /// Which lines: `error`, `warn`, `info`, `debug` or `trace`, each with those before it. The variable
-    /// `KINGBUS_LOG` wins.
+    /// Log level: `error`, `warn`, `info`, `debug` or `trace`, each including the previous ones.
+    /// The `KINGBUS_LOG` variable takes precedence.
     /// Default: `"info"`
     pub(super) level: Option<String>,
-    /// `text`, or `json` with an object on each line.
+    /// `text`, or `json` for one object per line.
     /// Default: `"text"`
     pub(super) format: Option<String>,
 }
 
-/// What replicas and other clients connect to.
+/// The MySQL port, to which replicas and other clients connect.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReplicasSection {
-    /// `HOST:PORT` of this machine, such as `0.0.0.0:3307`.
+    /// `HOST:PORT` to listen on, such as `0.0.0.0:3307`.
     pub(super) listen: String,
-    /// The account of replicas. It may only read.
+    /// The replication account, which is read-only.
     pub(super) user: String,
-    /// Its password.
+    /// The account's password.
     pub(super) password: Option<String>,
-    /// File with its password.
+    /// File containing the password.
     pub(super) password_file: Option<PathBuf>,
-    /// Client connections at once.
+    /// Maximum number of concurrent client connections.
     /// Default: `1000`
     pub(super) connections_max: Option<usize>,
-    /// What a client may choose, as `protocol_compression_algorithms` of MySQL. Without `uncompressed` each
-    /// client has to compress.
+    /// Permitted compression algorithms, like MySQL's `protocol_compression_algorithms`. Without
+    /// `uncompressed`, every client must use compression.
     /// Default: `"zlib,zstd,uncompressed"`
     pub(super) compression_algorithms: Option<String>,
-    /// File with the certificate that clients are shown.
-    /// Default: one of the cluster's own authority, `ca.pem` in the data folder
+    /// File containing the server certificate.
+    /// Default: issued by the cluster's own CA, `ca.pem` in the data directory
     pub(super) ssl_cert: Option<PathBuf>,
-    /// File with its private key.
+    /// File containing the certificate's private key.
     pub(super) ssl_key: Option<PathBuf>,
-    /// File with the authorities of the certificates that clients may show.
+    /// File containing the CAs for verifying client certificates.
     pub(super) ssl_ca: Option<PathBuf>,
-    /// Serve what this node has while no leader is known. Replicas get nothing new then, and do not go to
-    /// another node.
+    /// Keep serving stored binlog while there is no leader. Replicas then receive nothing new and
+    /// do not move to another node.
     /// Default: `false`
     #[serde(default)]
     pub(super) serve_without_leader: bool,
-    /// Refuse clients that do not encrypt.
+    /// Reject clients that do not use TLS.
     /// Default: `false`
     #[serde(default)]
     pub(super) require_tls: bool,
-    /// Refuse clients that show no certificate. Needs `ssl_ca`.
+    /// Reject clients that present no certificate. Requires `ssl_ca`.
     /// Default: `false`
     #[serde(default)]
     pub(super) require_x509: bool,
     pub(super) operator: Option<OperatorSection>,
 }
 
-/// Another account on that port, which may also purge, pause and name the source, and manage accounts.
+/// An administrative account on the MySQL port, which can also purge, pause and configure the
+/// source, and manage accounts.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OperatorSection {
-    /// Its name.
+    /// User name.
     pub(super) user: String,
-    /// Its password.
+    /// The account's password.
     pub(super) password: Option<String>,
-    /// File with its password.
+    /// File containing the password.
     pub(super) password_file: Option<PathBuf>,
 }
 
-/// What operators connect to: the command line, and any HTTP client.
+/// The admin port, used by the command line and any other HTTP client.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AdminSection {
-    /// `HOST:PORT` of this machine. Without a token it must be on loopback.
+    /// `HOST:PORT` to listen on. Without a token it must be a loopback address.
     /// Default: `"127.0.0.1:9306"`
     pub(super) listen: Option<String>,
-    /// What requests must carry, as `Authorization: Bearer TOKEN`.
+    /// The token that requests must send as `Authorization: Bearer TOKEN`.
     pub(super) token: Option<String>,
-    /// File with the token. The node makes it if it is missing.
+    /// File containing the token. The node creates it if it is missing.
     pub(super) token_file: Option<PathBuf>,
-    /// File with the certificate that clients of `https://` are shown.
-    /// Default: one of the cluster's own authority, `ca.pem` in the data folder
+    /// File containing the server certificate for `https://`.
+    /// Default: issued by the cluster's own CA, `ca.pem` in the data directory
     pub(super) ssl_cert: Option<PathBuf>,
-    /// File with its private key.
+    /// File containing the certificate's private key.
     pub(super) ssl_key: Option<PathBuf>,
-    /// Refuse `http://`.
+    /// Reject `http://` requests.
     /// Default: `false`
     #[serde(default)]
     pub(super) require_tls: bool,
-    /// `HOST:PORT` of this machine for scripts that speak to kingbus 0.8. They send no token, so it must be
-    /// on loopback.
+    /// `HOST:PORT` on which to serve the kingbus 0.8 API. Its clients send no token, so it must be
+    /// a loopback address.
     pub(super) listen_08: Option<String>,
-    /// Tokens that only read changes of some tables, and keep their place under the name:
-    /// `[{ name = "cache", token_file = "PATH", tables = "shop.*" }, ...]`.
+    /// Tokens that can only read the changes of certain tables and store a consumer position under
+    /// their name: `[{ name = "cache", token_file = "PATH", tables = "shop.*" }, ...]`.
     #[serde(default)]
     pub(super) readers: Vec<ReaderEntry>,
 }
@@ -203,24 +214,25 @@ pub(super) struct ReaderEntry {
     pub(super) tables: String,
 }
 
-/// Who the store is to its replicas and to the source. If these are set, then to the same on every node, and
-/// to values that no other server or cluster has.
+/// The identity that the cluster presents to replicas and the source. If set, the values must be
+/// the same on every node and differ from those of every other server or cluster.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct IdentitySection {
     /// `@@server_id`.
-    /// Default: made from the cluster's secret; a node alone makes it at its first start
+    /// Default: derived from the cluster secret; a standalone node generates it on first start
     pub(super) server_id: Option<u32>,
-    /// `@@server_uuid`. Data keep the one that they were begun with.
-    /// Default: as `server_id`
+    /// `@@server_uuid`. A data directory keeps the value that it was initialized with.
+    /// Default: derived like `server_id`
     pub(super) server_uuid: Option<String>,
 }
 
-/// The source, for a store that has none yet and nothing stored. Later, `kingbus source set` names it.
+/// The initial source, used only while the store is empty and has no source. Change it later with
+/// `kingbus source set`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SourceSection {
-    /// Name or address.
+    /// Host name or IP address.
     pub(super) host: String,
     /// TCP port.
     /// Default: `3306`
@@ -228,74 +240,77 @@ pub(super) struct SourceSection {
     pub(super) port: u16,
     /// Account with `REPLICATION SLAVE`.
     pub(super) user: String,
-    /// Its password.
+    /// The account's password.
     pub(super) password: Option<String>,
-    /// File with its password.
+    /// File containing the password.
     pub(super) password_file: Option<PathBuf>,
-    /// Where an empty store begins: `"earliest"`, `"now"`, or after the transactions of a GTID set.
+    /// Where an empty store starts replicating: `"earliest"`, `"now"`, or after a GTID set.
     /// Default: `"earliest"`
     #[serde(default)]
     pub(super) start: String,
-    /// Acknowledge what a majority has on disk, if the source asks for it.
+    /// Acknowledge transactions once a quorum has them on disk, if the source requests it.
     /// Default: `true`
     #[serde(default = "yes")]
     pub(super) semi_sync: bool,
-    /// What the connection is compressed by: `zlib`, `zstd`, `uncompressed`, or several with commas, of which
-    /// the first that the source has is taken.
+    /// Connection compression: `zlib`, `zstd`, `uncompressed`, or a comma-separated list, of which
+    /// the first that the source supports is used.
     /// Default: `"uncompressed"`
     pub(super) compression_algorithms: Option<String>,
-    /// Level of zstd, 1 to 22.
+    /// zstd compression level, 1 to 22.
     /// Default: `3`
     pub(super) zstd_compression_level: Option<u8>,
     /// `disabled`, `preferred`, `required`, `verify_ca` or `verify_identity`, as with `mysql`.
     /// Default: `preferred`; with `ssl_ca`, `verify_ca`
     pub(super) ssl_mode: Option<String>,
-    /// File with the source's RSA key (its `public_key.pem`), which encrypts the password where TLS does not.
+    /// File containing the source's RSA public key (its `public_key.pem`), used to encrypt the
+    /// password when TLS is not in use.
     pub(super) public_key: Option<PathBuf>,
-    /// Take any such key that the other side sends: on a network that you trust.
+    /// Accept any RSA public key that the server sends. Use only on a trusted network.
     /// Default: `false`
     #[serde(default)]
     pub(super) get_public_key: bool,
-    /// File with the authorities that the source's certificate may come from.
+    /// File containing the CAs for verifying the source's certificate.
     pub(super) ssl_ca: Option<PathBuf>,
-    /// File with a certificate for the source, whose account asks for one.
+    /// File containing a client certificate, if the account on the source requires one.
     pub(super) ssl_cert: Option<PathBuf>,
-    /// File with its private key.
+    /// File containing the certificate's private key.
     pub(super) ssl_key: Option<PathBuf>,
 }
 
-/// The nodes that keep one store together. Without this section the node is alone.
+/// Cluster settings. Without this section the node runs standalone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClusterSection {
-    /// Number of this node, 1 or more.
+    /// This node's ID, 1 or greater.
     pub(super) id: Option<u64>,
-    /// `HOST:PORT` of this machine for the other nodes.
-    /// Default: the address of this node in `nodes`
+    /// `HOST:PORT` to listen on for peer connections.
+    /// Default: this node's address in `nodes`
     pub(super) listen: Option<String>,
-    /// What nodes know each other by, the same on all of them: 16 bytes or more.
+    /// Shared secret with which nodes authenticate each other. At least 16 bytes, and the same on
+    /// every node.
     pub(super) secret: Option<String>,
-    /// File with the secret.
+    /// File containing the secret.
     pub(super) secret_file: Option<PathBuf>,
-    /// The secret of before, while it is being changed.
+    /// The previous secret, during a rotation.
     pub(super) secret_before: Option<String>,
-    /// File with the secret of before.
+    /// File containing the previous secret.
     pub(super) secret_before_file: Option<PathBuf>,
-    /// File with the authority of the nodes' certificates. Given with the next two, or not at all.
-    /// Default: each node makes its own, by the secret
+    /// File containing the CA of the nodes' certificates. Set it together with the next two keys,
+    /// or not at all.
+    /// Default: each node generates its own certificate from the secret
     pub(super) ssl_ca: Option<PathBuf>,
-    /// File with this node's certificate, for the host that `nodes` has for it.
+    /// File containing this node's certificate, valid for its host in `nodes`.
     pub(super) ssl_cert: Option<PathBuf>,
-    /// File with its private key.
+    /// File containing the certificate's private key.
     pub(super) ssl_key: Option<PathBuf>,
-    /// The nodes that a new cluster begins with, this one included:
-    /// `[{ id = 1, address = "10.0.0.1:7307" }, ...]`.
+    /// The initial members of a new cluster, including this node: `[{ id = 1, address =
+    /// "10.0.0.1:7307" }, ...]`.
     pub(super) nodes: Vec<NodeEntry>,
-    /// This node joins a cluster that is there already. Its own line in `nodes` is enough then.
+    /// Join an existing cluster. `nodes` then needs only this node's own entry.
     /// Default: `false`
     #[serde(default)]
     pub(super) join: bool,
-    /// When its disk was replaced, this node comes back by itself, as by `kingbus members rejoin`.
+    /// Rejoin automatically after this node's disk is replaced, as with `kingbus members rejoin`.
     /// Default: `false`
     #[serde(default)]
     pub(super) rejoin: bool,

@@ -1,4 +1,4 @@
-//! What configurations are read as, and what is said of wrong ones.
+//! Tests configuration parsing and its error messages.
 
 use kingbus_core::log::state::catalog::Start;
 
@@ -62,7 +62,7 @@ fn example_can_be_used_and_shows_every_key() {
         Some(text) if is_key(text) => text,
         Some(_) | None => line,
     });
-    // This machine has none of the files with certificates or keys.
+    // The example's certificate and key files do not exist on this machine.
     let is_file = |line: &&str| {
         let files = ["ssl_ca", "ssl_cert", "ssl_key", "public_key", "key_file"];
         files.iter().any(|key| line.starts_with(key))

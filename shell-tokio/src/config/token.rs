@@ -1,4 +1,5 @@
-//! The token of operators that a node makes for itself, so that whoever begins with the example has one.
+//! Generates the admin token file, so that a node started from the example configuration has a
+//! token.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -10,8 +11,8 @@ use crate::os;
 use crate::secret::Secret;
 
 impl Config {
-    /// With the token of `admin.token_file`, which is made if it is missing. Error: one text for the
-    /// operator.
+    /// Loads the token from `admin.token_file`, creating the file if it is missing. The error is a
+    /// message for the operator.
     pub fn with_token(mut self) -> Result<Config, String> {
         let Some(file) = self.admin.token_file_missing.take() else {
             return Ok(self);
@@ -30,14 +31,15 @@ impl Config {
     }
 }
 
-/// Makes the file, whole and durably. One that another node has just made stays.
+/// Creates the token file atomically and durably. A file that another node has just created is
+/// kept.
 fn make(file: &Path) -> io::Result<()> {
     let file = std::path::absolute(file)?;
     let folder = file.parent().ok_or(ErrorKind::IsADirectory)?;
     let bytes: [u8; 32] = os::random();
     let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let new = file.with_added_extension(format!("{}.new", std::process::id()));
-    // What an earlier process of this number left is in the way.
+    // Remove a leftover from an earlier process with the same PID.
     let _ = fs::remove_file(&new);
     let written = || {
         let mut out = OpenOptions::new()
@@ -85,7 +87,7 @@ mod tests {
         assert_eq!(made, Some(Secret::new(text.trim_end())));
         let mode = fs::metadata(&file).expect("there").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        // Nor does a node that saw none before replace it.
+        // A node that found no file earlier does not replace it either.
         assert_eq!(before.with_token().expect("read").admin.token, made);
         assert_eq!(config(&file).admin.token, made);
         assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1);

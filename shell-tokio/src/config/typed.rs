@@ -1,11 +1,11 @@
-//! What people type, and what their editors and tools save, taken as it is meant.
+//! Parses user-supplied values and files leniently, tolerating what editors and tools add.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-/// Units of a size, by powers of 1000 and of 1024.
+/// Decimal and binary size units.
 const UNITS: [(&str, u64); 9] = [
     ("", 1),
     ("KB", 1_000),
@@ -20,21 +20,21 @@ const UNITS: [(&str, u64); 9] = [
 
 const MYSQL_PORT: u16 = 3306;
 
-/// What pages and word processors make of quotes and spaces.
+/// The characters that web pages and word processors substitute for quotes and spaces.
 pub const TYPOGRAPHIC: [char; 5] = ['\u{a0}', '\u{201c}', '\u{201d}', '\u{2018}', '\u{2019}'];
 
-/// Whether every user of this machine can read a file.
+/// Whether a file is world-readable.
 pub fn others_may_read(file: &Path) -> bool {
     let found = std::fs::metadata(file);
     found.is_ok_and(|found| found.permissions().mode() & 0o004 != 0)
 }
 
-/// Reads a file that a person saved: UTF-8 with or without a byte order mark, or UTF-16 with one.
+/// Reads a text file in UTF-8, with or without a byte order mark, or in UTF-16 with one.
 pub fn read(file: &Path) -> io::Result<String> {
     text(&std::fs::read(file)?)
 }
 
-/// The text in what [`read`] reads.
+/// Decodes file content as [`read`] does.
 pub fn text(bytes: &[u8]) -> io::Result<String> {
     decode(bytes).ok_or_else(|| {
         io::Error::new(
@@ -61,7 +61,7 @@ fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     String::from_utf16(&units).ok()
 }
 
-/// What is wrong with a value, without the value: a password may be of the wrong type.
+/// Removes the offending value from an error message, since it may be a password of the wrong type.
 pub fn without_value(message: &str) -> String {
     match (message.split_once(": "), message.rsplit_once(", expected ")) {
         (Some((what @ ("invalid type" | "invalid value"), _)), Some((_, expected))) => {
@@ -71,14 +71,15 @@ pub fn without_value(message: &str) -> String {
     }
 }
 
-/// A secret out of a file or a variable: a byte order mark before it and line ends behind it are not meant.
+/// Strips a leading byte order mark and trailing newlines from a secret read from a file or
+/// variable.
 pub fn secret(text: &str) -> &str {
     let text = text.trim_start_matches('\u{feff}');
     text.trim_end_matches(['\r', '\n'])
 }
 
-/// A path in which `~` is the home folder, as in a shell. Where something is there under the very name, as
-/// earlier versions made it, that is meant.
+/// Expands a leading `~` to the home directory, as a shell does. If the literal path exists, as
+/// earlier versions created it, it is used unchanged.
 pub fn path(path: &Path, home: Option<String>) -> Result<PathBuf, String> {
     let Some(Component::Normal(first)) = path.components().next() else {
         return Ok(path.to_owned());
@@ -103,8 +104,8 @@ pub fn path(path: &Path, home: Option<String>) -> Result<PathBuf, String> {
     }
 }
 
-/// Host and port of a MySQL server: `db1`, `db1:3307`, `mysql://db1`, `::1`, `[::1]:3307`. A port beside the
-/// host wins over the usual one.
+/// Parses the host and port of a MySQL server: `db1`, `db1:3307`, `mysql://db1`, `::1`,
+/// `[::1]:3307`. A port in `text` overrides the default port.
 pub fn server(text: &str, port: u16) -> Result<(String, u16), String> {
     match host(text)? {
         (host, None) => Ok((host, port)),
@@ -116,7 +117,7 @@ pub fn server(text: &str, port: u16) -> Result<(String, u16), String> {
     }
 }
 
-/// A host, IPv6 addresses in brackets, and the port beside it, if there is one.
+/// Splits `text` into the host, with IPv6 addresses in brackets, and an optional port.
 pub fn host(text: &str) -> Result<(String, Option<u16>), String> {
     let text = text.trim();
     let text = text.strip_prefix("mysql://").unwrap_or(text);
@@ -140,7 +141,7 @@ pub fn host(text: &str) -> Result<(String, Option<u16>), String> {
     Ok((host.to_owned(), port.transpose()?))
 }
 
-/// Addresses of name servers.
+/// Parses name server addresses.
 pub fn name_servers(texts: &[String]) -> Result<Vec<std::net::SocketAddr>, String> {
     let read = |text: &String| {
         let wrong = || format!("`{text}` is no address such as 10.0.0.2 or 127.0.0.1:8600");
@@ -149,7 +150,7 @@ pub fn name_servers(texts: &[String]) -> Result<Vec<std::net::SocketAddr>, Strin
     texts.iter().map(read).collect()
 }
 
-/// A number of bytes with or without a unit: `500000`, `100GB`, `100 GiB`.
+/// Parses a size with an optional unit: `500000`, `100GB`, `100 GiB`.
 pub fn size(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
@@ -159,7 +160,7 @@ pub fn size(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(*bytes)
 }
 
-/// A time with its unit: `90s`, `30 min`, `12h`, `7d`, `2 weeks`.
+/// Parses a duration with a unit: `90s`, `30 min`, `12h`, `7d`, `2 weeks`.
 pub fn span(text: &str) -> Option<Duration> {
     let text = text.trim();
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();

@@ -1,37 +1,38 @@
-//! Zeros ahead of the log's end, while short writes come in.
+//! Zero-fills blocks ahead of the end of the log while writes are short.
 //!
-//! A segment's blocks are allocated when its file is made, but a file system remembers of each whether it was
-//! ever written. The first write to a block changes that, and `fdatasync` makes it durable too: a transfer or
-//! two more, and where the file system has a journal, a commit of that. So blocks are written before the log
-//! gets there, after a write was answered, when nobody waits for it. They read as before, as zeros.
+//! A segment's blocks are allocated when its file is created, but the file system tracks which of
+//! them have been written. The first write to a block changes that metadata, and `fdatasync` must
+//! persist it too: one or two extra transfers, plus a journal commit on a journaling file system.
+//! Blocks are therefore written before the log reaches them, after a write has been acknowledged
+//! and nothing is waiting. They still read as zeros.
 
 use std::ops::Range;
 
 use kingbus_core::base::buffers::BLOCK_BYTES;
 use kingbus_core::base::types::SegmentId;
 
-/// What is made durable together is short if it is less.
+/// A batch of writes synced together is short if it is smaller than this.
 const SHORT_BYTES_MAX: u64 = 8 << 10;
 
-/// Most that is written ahead at once.
+/// Maximum number of bytes zero-filled at once.
 const AHEAD_BYTES_MAX: u64 = 256 << 10;
 
-/// How far blocks are written. Zeros are never more at once than what came in short writes since the last
-/// long one, so that they cost little beside a load that needs none.
+/// Tracks how far the segment's blocks have been written. One zero-fill never exceeds the volume of
+/// short writes since the last long one, so it costs little under a load that does not need it.
 #[derive(Debug, Default)]
 pub(super) struct Ahead {
-    /// Where the log ends.
+    /// The end of the log.
     log_end: Option<(SegmentId, u64)>,
-    /// Where the blocks of that segment end that were written, with bytes of the log or with zeros.
+    /// End of the blocks in that segment that have been written, with log data or zeros.
     written_end: u64,
-    /// Bytes since the last answer.
+    /// Bytes written since the last acknowledgement.
     new_bytes: u64,
     /// Bytes of short writes since the last long one.
     short_bytes: u64,
 }
 
 impl Ahead {
-    /// So many bytes were written to the segment, up to `end`.
+    /// Records a write of `len` bytes that ends at `end`.
     pub(super) fn written(&mut self, segment: SegmentId, end: u64, len: u64) {
         let same = self.log_end.is_some_and(|(before, _)| before == segment);
         let from = if same { self.written_end } else { 0 };
@@ -40,7 +41,7 @@ impl Ahead {
         self.new_bytes += len;
     }
 
-    /// To be asked when what was written is answered: where zeros are to be written now.
+    /// Returns the range to zero-fill now, if any. Call after the writes have been acknowledged.
     pub(super) fn due(&mut self) -> Option<(SegmentId, Range<u64>)> {
         let new_bytes = std::mem::take(&mut self.new_bytes);
         if new_bytes >= SHORT_BYTES_MAX {
@@ -51,7 +52,7 @@ impl Ahead {
         let (segment, log_end) = self.log_end?;
         let next = log_end.next_multiple_of(BLOCK_BYTES);
         let ahead = self.short_bytes.min(AHEAD_BYTES_MAX) / BLOCK_BYTES * BLOCK_BYTES;
-        // There is room for the next short write.
+        // The next short write already fits.
         if self.written_end >= next + SHORT_BYTES_MAX.min(ahead) {
             return None;
         }
@@ -69,8 +70,8 @@ mod tests {
 
     const SEGMENT: SegmentId = SegmentId(3);
 
-    /// Writes of these lengths, each answered by itself: the blocks that each began and that were not written
-    /// before, and the bytes of zeros.
+    /// Simulates separately acknowledged writes of these lengths. Returns the number of unwritten
+    /// blocks that each one touched, and the total bytes zero-filled.
     fn play(lens: &[u64]) -> (Vec<u64>, u64) {
         let mut ahead = Ahead::default();
         let (mut end, mut written, mut zeros) = (0, 0, 0);
@@ -109,7 +110,7 @@ mod tests {
     }
 
     proptest! {
-        /// A load of long writes pays nothing for the short ones between them.
+        /// Short writes between long ones add almost no overhead.
         #[test]
         fn zeros_are_no_more_than_short_writes_brought(
             lens in proptest::collection::vec(prop_oneof![1..9_000_u64, 9_000..2_000_000_u64], 1..300),

@@ -1,4 +1,4 @@
-//! The hot cache: bodies of records that were just written, as the very buffers of the append.
+//! Caches the bodies of recently written records, sharing the buffers of the append.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -11,15 +11,16 @@ use kingbus_core::log::{Kind, RecordHeader};
 use super::Stored;
 use crate::metrics::counters::CACHE_BYTES;
 
-/// Bytes kept of what is in the files already.
+/// Cache capacity for bodies that are already in the files.
 pub const CACHE_BYTES_MAX: usize = 32 << 20;
 
-/// What an entry costs besides its bytes.
+/// Per-entry overhead, in addition to the body.
 const ENTRY_BYTES: usize = 200;
 
 type Place = (SegmentId, u64);
 
-/// Bodies by place. What is not in the file yet is always here; of the rest, the newest.
+/// Record bodies by position. Holds every body not yet written to its file, plus the most recently
+/// written ones.
 #[derive(Debug)]
 pub struct Cache {
     bytes_max: usize,
@@ -29,15 +30,15 @@ pub struct Cache {
 #[derive(Debug, Default)]
 struct Held {
     bodies: BTreeMap<Place, Stored>,
-    /// Places in the order of their writes; those before `written` are in the file.
+    /// Positions in write order. The first `written` of them are in the file.
     order: VecDeque<Place>,
     written: usize,
-    /// Cost of the written ones.
+    /// Memory cost of the written entries.
     written_bytes: usize,
 }
 
 impl Cache {
-    /// Keeps `bytes_max` bytes of what is written.
+    /// Creates a cache that keeps up to `bytes_max` bytes of written bodies.
     pub fn new(bytes_max: usize) -> Cache {
         Cache {
             bytes_max,
@@ -45,7 +46,7 @@ impl Cache {
         }
     }
 
-    /// Takes the bodies of the records in `parts`, which are about to be written at `offset`.
+    /// Inserts the bodies of the records in `parts`, which are about to be written at `offset`.
     pub fn write(&self, segment: SegmentId, offset: u64, parts: &[Bytes]) {
         let mut held = self.held();
         each_body(offset, parts, |at, header, body| {
@@ -60,7 +61,8 @@ impl Cache {
         });
     }
 
-    /// The bodies of the records in `parts`, the oldest that were not, are now in the file.
+    /// Marks the bodies in `parts`, which must be the oldest unwritten ones, as written, and evicts
+    /// any excess.
     pub fn written(&self, parts: &[Bytes]) {
         let mut held = self.held();
         each_body(0, parts, |_, _, body| {
@@ -79,7 +81,7 @@ impl Cache {
         CACHE_BYTES.store(held.written_bytes as u64, Ordering::Relaxed);
     }
 
-    /// The body at `span`, if it is here.
+    /// Returns the body at `span` if it is cached.
     pub fn get(&self, span: Span) -> Option<Stored> {
         let held = self.held();
         let body = held.bodies.get(&(span.segment, span.offset))?;
@@ -91,7 +93,8 @@ impl Cache {
     }
 }
 
-/// Finds the bodies: each is the part after a header that has one. Padding is none that anybody asks for.
+/// Calls `each` for every body, which is the part after a header with a nonzero length. Padding is
+/// skipped, since it is never read.
 fn each_body(mut offset: u64, parts: &[Bytes], mut each: impl FnMut(u64, &RecordHeader, &Bytes)) {
     let mut before: Option<RecordHeader> = None;
     for part in parts {
@@ -113,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    /// Parts of a write of records with these bodies, and the bodies' spans.
+    /// Returns the write parts for records with these bodies, and the bodies' spans.
     fn records(bodies: &[Bytes], mut at: u64) -> (Vec<Bytes>, Vec<Span>) {
         let segment = SegmentId(1);
         let (mut parts, mut spans) = (Vec::new(), Vec::new());

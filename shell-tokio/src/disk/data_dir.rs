@@ -1,4 +1,4 @@
-//! The data folder, ours alone, and the small files in it.
+//! Creates and locks the data directory, and reads and writes the small files in it.
 
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 
 use crate::os::{self, DirBuilder, File, OpenOptions};
 
-/// Time for another process to let go of the folder, and pause between looks.
+/// How long to wait for another process to release the lock, and the polling interval.
 const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// The data folder, ours alone while this value lives.
+/// The data directory, locked exclusively while this value lives.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
     _lock: File,
 }
 
-/// Makes a folder and those it lies in, as far as they are missing, durably.
+/// Durably creates a directory and any missing parents.
 fn make(path: &Path) -> io::Result<()> {
     let is_missing = |folder: &&Path| os::read_dir(folder).is_err();
     let named = path.ancestors().filter(|folder| *folder != Path::new(""));
@@ -35,7 +35,7 @@ fn make(path: &Path) -> io::Result<()> {
 }
 
 impl Folder {
-    /// Makes the folder if it is missing, and locks it.
+    /// Creates the directory if it is missing, and locks it.
     pub fn open(path: &Path) -> Result<Folder, String> {
         let failed = |what: &str, error: &io::Error| {
             format!(
@@ -50,7 +50,7 @@ impl Folder {
         loop {
             match os::lock(&lock) {
                 Ok(()) => break,
-                // The kernel may still be at work on a process that was killed.
+                // The kernel may still be cleaning up a killed process.
                 Err(error) if is_taken(&error) && began.elapsed() < LOCK_PATIENCE => {
                     std::thread::sleep(LOCK_PAUSE);
                 }
@@ -70,28 +70,26 @@ impl Folder {
         })
     }
 
-    /// Its path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A small file in it, which may be missing.
+    /// Returns a handle to a small file in the directory, which need not exist.
     pub fn note(&self, name: &str) -> Note {
         Note(self.path.join(name))
     }
 }
 
-/// A small file in a data folder.
+/// A small file in the data directory.
 #[derive(Clone, Debug)]
 pub struct Note(pub(crate) PathBuf);
 
 impl Note {
-    /// Its path.
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Its text; None where there is none.
+    /// Reads the file. Returns `None` if it is missing or empty.
     pub fn read(&self) -> Result<Option<String>, String> {
         match os::read_to_string(&self.0) {
             Ok(text) if text.is_empty() => Ok(None),
@@ -101,7 +99,7 @@ impl Note {
         }
     }
 
-    /// Writes it durably, whole or not at all.
+    /// Replaces the file atomically and durably.
     pub fn keep(&self, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), String> {
         let new = self.0.with_extension("new");
         let keep = || {
@@ -116,12 +114,12 @@ impl Note {
     }
 }
 
-/// Whether another process has the lock.
+/// Whether the error means that another process holds the lock.
 fn is_taken(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-/// A file only this user may read.
+/// Opens a file for writing, creating it readable only by this user.
 fn private(path: &Path, truncate: bool) -> io::Result<File> {
     OpenOptions::new()
         .write(true)

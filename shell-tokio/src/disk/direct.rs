@@ -1,20 +1,20 @@
-//! Long writes past the page cache (`O_DIRECT`), where the file system can do that.
+//! Bypasses the page cache for long writes (`O_DIRECT`), if the file system supports it.
 //!
 //! ```text
 //!  |  head  |           whole blocks            |  tail  |
 //!  cached        to the disk, in one write         cached
 //! ```
 //!
-//! The page cache takes a page for every 4 KiB that is written, long before anybody reads it, and gives up
-//! others for it: most of what a node does in the kernel while much comes in. Whoever reads what was written
-//! finds it in the hot cache, or reads it once. Short writes stay with the page cache: several of them fill a
-//! block.
+//! The page cache allocates a page for every 4 KiB written, long before it is read, and evicts
+//! other pages for it. Under heavy ingest that is most of a node's kernel time. Readers find the
+//! data in the hot cache or read it only once. Short writes still use the page cache, because
+//! several of them share a block.
 //!
-//! A long body begins at a block of the file (see `kingbus_core::log`), and where a block of memory begins,
-//! wherever it came from: so it is written from there. What lies between two of them is copied.
+//! A long body is block-aligned both in the file (see `kingbus_core::log`) and in memory, wherever
+//! it came from, so it is written in place. The bytes between two such bodies are copied.
 //!
-//! The two ways meet in no block. A direct write gives up what the cache had of its blocks (open(2), NOTES),
-//! so that readers behind it see it.
+//! Direct and buffered writes never share a block. A direct write invalidates the cached pages of
+//! its blocks (open(2), NOTES), so later reads see it.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -30,25 +30,26 @@ use crate::os::{self, File};
 /// Shorter writes go through the page cache.
 pub const DIRECT_BYTES_MIN: usize = 128 << 10;
 
-/// Of what place, length and memory of a direct write are multiples.
+/// Alignment of a direct write's offset, length and memory.
 const BLOCK_BYTES: usize = kingbus_core::base::buffers::BLOCK_BYTES as usize;
 
-/// Bytes copied for one write.
+/// Maximum bytes copied for one write.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// Writes to the segment at the log's end.
+/// Writes to the log's last segment, using direct I/O for long writes.
 #[derive(Debug, Default)]
 pub(super) struct Direct {
-    /// That segment, once there was something to be written directly.
+    /// The segment opened for direct I/O, after the first direct write.
     open: Option<(SegmentId, File)>,
-    /// Room for [`BUFFER_BYTES`] from a block's boundary on.
+    /// Space for [`BUFFER_BYTES`] starting at a block boundary.
     buffer: Vec<u8>,
-    /// The file system cannot do it.
+    /// Whether the file system has rejected direct I/O.
     refused: bool,
 }
 
 impl Direct {
-    /// Writes the parts one after the other at `offset` of a segment, which `file` is as well.
+    /// Writes `parts` consecutively at `offset` in `segment`. `file` is the same segment opened for
+    /// buffered I/O.
     pub(super) fn write_at(
         &mut self,
         files: &Files,
@@ -71,7 +72,7 @@ impl Direct {
         }
     }
 
-    /// The segments before this one are deleted: none is held open.
+    /// Closes the open segment if it precedes `before`, since those segments are deleted.
     pub(super) fn forget(&mut self, before: SegmentId) {
         self.open = self.open.take().filter(|(segment, _)| *segment >= before);
     }
@@ -119,8 +120,8 @@ impl Direct {
     }
 }
 
-/// Whole blocks from the beginning of `parts`, for one write: those that are blocks of memory as they are,
-/// the others copied into `buffer`, as far as that goes.
+/// Takes whole blocks from the front of `parts` for one write. Aligned blocks are used in place,
+/// and the rest is copied into `buffer` until it is full.
 fn gather<'a, 'p: 'a>(
     parts: &mut VecDeque<&'p [u8]>,
     mut buffer: &'a mut [u8],
@@ -155,7 +156,7 @@ fn gather<'a, 'p: 'a>(
     slices
 }
 
-/// The first `len` bytes, and the others.
+/// Splits `parts` after the first `len` bytes.
 fn split(parts: Vec<Bytes>, mut len: usize) -> (Vec<Bytes>, Vec<Bytes>) {
     let (mut before, mut behind) = (Vec::new(), Vec::new());
     for mut part in parts {
@@ -167,7 +168,7 @@ fn split(parts: Vec<Bytes>, mut len: usize) -> (Vec<Bytes>, Vec<Bytes>) {
     (before, behind)
 }
 
-/// Whether the file system does not write directly, or not in blocks of this length.
+/// Whether the error means that the file system does not support direct I/O with this block size.
 fn is_refusal(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -186,7 +187,7 @@ mod tests {
     const SEGMENT: SegmentId = SegmentId(7);
     const SEGMENT_BYTES: u64 = 8 << 20;
 
-    /// A folder with a segment in it.
+    /// Creates a directory with one segment.
     fn segment() -> (tempfile::TempDir, Files, Arc<File>) {
         let folder = tempfile::tempdir().expect("a folder");
         let files = Files::open(folder.path()).expect("opened");
@@ -195,7 +196,7 @@ mod tests {
         (folder, files, file)
     }
 
-    /// These bytes where a block of memory begins, or one byte behind that.
+    /// Copies `bytes` to block-aligned memory, or one byte past the boundary unless `placed`.
     fn memory(bytes: Vec<u8>, placed: bool) -> Bytes {
         let mut memory = vec![0; bytes.len() + BLOCK_BYTES + 1];
         let from = memory.as_ptr().align_offset(BLOCK_BYTES) + usize::from(!placed);
@@ -203,9 +204,9 @@ mod tests {
         Bytes::from(memory).slice(from..from + bytes.len())
     }
 
-    /// Writes parts of these lengths, those at a block of the file in blocks of memory, each of another byte,
-    /// one write after the other, and compares the whole file, as readers see it, with what it should be.
-    /// `refused`: by the file system.
+    /// Performs the writes in order and compares the file, as readers see it, with a model. Parts
+    /// have the given lengths and distinct fill bytes, and are memory-aligned if they start at a
+    /// file block. `refused` simulates a file system without direct I/O.
     fn compare(writes: &[Vec<usize>], refused: bool) {
         let (_folder, files, file) = segment();
         let mut direct = Direct {
@@ -228,7 +229,7 @@ mod tests {
                 .write_at(&files, SEGMENT, &file, offset, &parts)
                 .expect("written");
             model.extend(parts.concat());
-            // Somebody reads, and has the pages behind it cached.
+            // The read also brings the pages after the write into the page cache.
             let read = files::read_at(&file, 0, SEGMENT_BYTES as usize).expect("read");
             assert!(read[..model.len()] == model[..], "the last write is read");
             assert!(read[model.len()..].iter().all(|byte| *byte == 0));
@@ -324,7 +325,7 @@ mod tests {
     fn a_missing_file_is_no_refusal() {
         let (_folder, files, file) = segment();
         let mut direct = Direct::default();
-        // The path of another segment: no file, which is no refusal.
+        // This segment has no file, which must not be mistaken for missing direct I/O support.
         let part = [Bytes::from(vec![3; DIRECT_BYTES_MIN])];
         let missing = direct.write_at(&files, SegmentId(8), &file, 0, &part);
         assert_eq!(

@@ -1,5 +1,5 @@
-//! The segment files: `log/%016x.seg`, made at their full length, some of them held open.
-//! `log/next` is the file that the next one gets.
+//! Manages the segment files `log/%016x.seg`, which are preallocated at full size, and keeps some
+//! of them open. `log/next` is the file prepared for the next segment.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -13,31 +13,31 @@ use kingbus_core::base::types::SegmentId;
 use super::shortage::patiently;
 use crate::os::{self, File, OpenOptions};
 
-/// The name of the file that is made before its segment begins.
+/// Name of the file that is preallocated for the next segment.
 const NEXT: &str = "next";
 
-/// Files held open at once.
+/// Maximum number of files kept open.
 const OPEN_MAX: usize = 32;
 
-/// Read at once. Whoever waits for the processor comes before the next piece, since it may be for a commit.
+/// Size of one read. The thread yields between reads, because a commit may be waiting for the CPU.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// Slices given to one `pwritev`; the system's bound is 1024.
+/// Maximum slices per `pwritev`. The system limit is 1024.
 const SLICES_MAX: usize = 512;
 
-/// The folder of the segments.
+/// The segment directory.
 #[derive(Debug)]
 pub struct Files {
     folder: PathBuf,
     open: Mutex<BTreeMap<SegmentId, Arc<File>>>,
     /// Segments before this one are purged.
     first: AtomicU64,
-    /// The length of the file `next`, while that is ready.
+    /// The size of the `next` file, while it is ready.
     next: Mutex<Option<u64>>,
 }
 
 impl Files {
-    /// The segments in `folder`, which is made if missing, durably.
+    /// Opens the segment directory, creating it durably if it is missing.
     pub fn open(folder: &Path) -> io::Result<Files> {
         os::create_dir_all(folder)?;
         if let Some(parent) = folder.parent() {
@@ -51,17 +51,17 @@ impl Files {
         })
     }
 
-    /// Where they are.
+    /// Returns the segment directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The path of a segment.
+    /// Returns the path of a segment.
     pub fn path(&self, segment: SegmentId) -> PathBuf {
         self.folder.join(format!("{:016x}.seg", segment.0))
     }
 
-    /// All segments there are, ascending, with the lengths of their files.
+    /// Lists all segments with their file sizes.
     pub fn list(&self) -> io::Result<BTreeMap<SegmentId, u64>> {
         let mut found = BTreeMap::new();
         for entry in patiently(|| os::read_dir(&self.folder))? {
@@ -70,7 +70,7 @@ impl Files {
             let id = name.to_str().and_then(|name| name.strip_suffix(".seg"));
             if let Some(id) = id.and_then(|id| u64::from_str_radix(id, 16).ok()) {
                 match entry.metadata() {
-                    // It was purged just now.
+                    // The segment was just purged.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     file => drop(found.insert(SegmentId(id), file?.len())),
                 }
@@ -79,22 +79,22 @@ impl Files {
         Ok(found)
     }
 
-    /// Makes durable what a process that died left of a segment, which is to be read from the disk then:
-    /// until that it may be in the kernel's memory alone, even where an earlier `fdatasync` failed.
+    /// Syncs what a crashed process left in a segment, so that later reads come from the disk.
+    /// Until then the data may exist only in the page cache, even if an earlier `fdatasync` failed.
     pub fn settle(&self, segment: SegmentId) -> io::Result<()> {
         let file = self.get(segment)?;
         os::settle(&file)?;
         self.sync_names()
     }
 
-    /// Makes a segment file whose blocks are all allocated, durably: of the file `next`, if that is ready.
+    /// Durably creates a fully allocated segment file, using the `next` file if it is ready.
     pub fn create(&self, segment: SegmentId, len: u64) -> io::Result<()> {
         let (path, early) = (self.path(segment), self.folder.join(NEXT));
         let mut next = self.next();
         let is_made = match next.take() {
             Some(ready) if ready == len => os::rename(&early, &path).is_ok(),
             Some(_) => {
-                // Its room may be needed.
+                // Its disk space may be needed.
                 let _ = os::remove_file(&early);
                 false
             }
@@ -107,7 +107,7 @@ impl Files {
         self.sync_names()
     }
 
-    /// Makes the file `next`, unless it is ready. One thread alone may call this.
+    /// Preallocates the `next` file unless it is ready. Only one thread may call this.
     pub(super) fn prepare_next(&self, len: u64) -> io::Result<()> {
         if *self.next() != Some(len) {
             self.discard_next();
@@ -118,28 +118,29 @@ impl Files {
         Ok(())
     }
 
-    /// Deletes the file `next`. No record is ever written to it.
+    /// Deletes the `next` file, which never contains records.
     pub(crate) fn discard_next(&self) {
         *self.next() = None;
-        // One that stays is made anew before it is used.
+        // If the removal fails, the file is recreated before use.
         let _ = os::remove_file(self.folder.join(NEXT));
     }
 
-    /// The length of the file `next`, if that is ready.
+    /// Returns the size of the `next` file, if it is ready.
     pub(super) fn next(&self) -> std::sync::MutexGuard<'_, Option<u64>> {
         self.next.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes durable which files there are.
+    /// Syncs the directory.
     fn sync_names(&self) -> io::Result<()> {
         patiently(|| os::sync_folder(&self.folder))
     }
 
-    /// Deletes segment files, durably: one that came back after a crash could be taken for damage.
+    /// Deletes segment files durably. A file that reappeared after a crash could be mistaken for
+    /// corruption.
     pub fn delete(&self, segments: &[SegmentId]) -> io::Result<()> {
         for segment in segments {
             os::remove_file(self.path(*segment))?;
-            // Last, so that nobody holds it again.
+            // Close last, so that nobody can reopen it.
             self.let_go(*segment);
         }
         if segments.is_empty() {
@@ -148,17 +149,17 @@ impl Files {
         self.sync_names()
     }
 
-    /// What is before this segment is about to be deleted.
+    /// Marks the segments before `first` as purged, ahead of their deletion.
     pub fn purge(&self, first: SegmentId) {
         self.first.fetch_max(first.0, Ordering::Relaxed);
     }
 
-    /// Whether a segment is purged: then it is no damage that it is not there.
+    /// Whether a segment is purged, in which case its absence is not corruption.
     pub fn is_purged(&self, segment: SegmentId) -> bool {
         segment.0 < self.first.load(Ordering::Relaxed)
     }
 
-    /// A segment file, for reading and writing.
+    /// Returns a segment file, open for reading and writing.
     pub fn get(&self, segment: SegmentId) -> io::Result<Arc<File>> {
         if let Some(file) = self.held().get(&segment) {
             return Ok(file.clone());
@@ -168,7 +169,7 @@ impl Files {
         Ok(file)
     }
 
-    /// The file that has the segment's name now: one that is held open may have been deleted or replaced.
+    /// Opens the segment by name. A cached handle may refer to a deleted or replaced file.
     pub(super) fn open_anew(&self, segment: SegmentId, creates: bool) -> io::Result<File> {
         patiently(|| {
             OpenOptions::new()
@@ -180,7 +181,7 @@ impl Files {
         })
     }
 
-    /// Holds a segment open no longer.
+    /// Drops the cached handle of a segment.
     pub(super) fn let_go(&self, segment: SegmentId) {
         self.held().remove(&segment);
     }
@@ -189,7 +190,7 @@ impl Files {
         let mut open = self.held();
         open.insert(segment, file);
         if open.len() > OPEN_MAX {
-            // Writes go to the newest, and most reads near it.
+            // Writes go to the newest segment, and most reads are near it.
             open.pop_first();
         }
     }
@@ -199,7 +200,7 @@ impl Files {
     }
 }
 
-/// A file of zeros whose blocks are all allocated, durably, in the place of any that was there.
+/// Durably creates a fully allocated file of zeros, replacing any existing one.
 fn allocated(path: &Path, len: u64) -> io::Result<File> {
     let file = patiently(|| {
         OpenOptions::new()
@@ -210,7 +211,7 @@ fn allocated(path: &Path, len: u64) -> io::Result<File> {
             .open(path)
     })?;
     if let Err(error) = os::allocate(&file, len) {
-        // What was allocated goes back to those who can use it.
+        // Release the partial allocation.
         file.set_len(0)?;
         return Err(error);
     }
@@ -218,18 +219,18 @@ fn allocated(path: &Path, len: u64) -> io::Result<File> {
     Ok(file)
 }
 
-/// Up to `len` bytes at `offset`, fewer only at the end of the file.
+/// Reads `len` bytes at `offset`, or fewer at the end of the file.
 pub fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Bytes> {
     let mut bytes = Vec::new();
     read_into(&mut bytes, file, offset, len)?;
     Ok(Bytes::from(bytes))
 }
 
-/// Like [`read_at`], into memory that is there already; what it held is gone.
+/// Like [`read_at`], but overwrites an existing buffer.
 pub fn read_into(bytes: &mut Vec<u8>, file: &File, offset: u64, len: usize) -> io::Result<()> {
     let end = file.metadata()?.len();
     let len = (len as u64).min(end.saturating_sub(offset)) as usize;
-    // Not twice what there was, as `resize` alone would take.
+    // `resize` alone would double the capacity.
     bytes.reserve_exact(len.saturating_sub(bytes.len()));
     bytes.resize(len, 0);
     let mut filled = 0;
@@ -247,7 +248,7 @@ pub fn read_into(bytes: &mut Vec<u8>, file: &File, offset: u64, len: usize) -> i
     Ok(())
 }
 
-/// Writes the parts one after the other at `offset`.
+/// Writes `parts` consecutively at `offset`.
 pub fn write_at(file: &File, offset: u64, parts: &[Bytes]) -> io::Result<()> {
     let mut slices: Vec<IoSlice<'_>> = parts
         .iter()
@@ -257,7 +258,7 @@ pub fn write_at(file: &File, offset: u64, parts: &[Bytes]) -> io::Result<()> {
     write_slices(file, offset, &mut slices)
 }
 
-/// Like [`write_at`], of slices none of which is empty.
+/// Like [`write_at`], for non-empty slices.
 pub fn write_slices(file: &File, mut offset: u64, mut rest: &mut [IoSlice<'_>]) -> io::Result<()> {
     while !rest.is_empty() {
         let now = rest.len().min(SLICES_MAX);
@@ -274,7 +275,7 @@ pub fn write_slices(file: &File, mut offset: u64, mut rest: &mut [IoSlice<'_>]) 
     Ok(())
 }
 
-/// Whether the disk, or this user's share of it, is full.
+/// Whether the error means that the disk is full or the quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),

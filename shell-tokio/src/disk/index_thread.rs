@@ -1,4 +1,5 @@
-//! The thread that keeps the index, answers from it, and does the node's chores.
+//! Runs the thread that maintains the index, answers read requests from it and executes the node's
+//! maintenance jobs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,10 +18,10 @@ use super::shelf::{BOOKMARK, Shelf};
 use super::space::Space;
 use super::{Answers, bytes_of};
 
-/// Pause before a full disk is tried again.
+/// Retry delay when the disk is full.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 
-/// The state of the thread.
+/// The state of the index thread.
 pub(super) struct IndexThread {
     pub(super) shelf: Shelf,
     pub(super) bookmarks: Bookmarks,
@@ -28,12 +29,12 @@ pub(super) struct IndexThread {
     pub(super) answers: Answers,
     pub(super) space: Arc<Space>,
     pub(super) stop: Arc<AtomicBool>,
-    /// Bytes in its queue.
+    /// Bytes queued for the index.
     pub(super) unindexed: Arc<AtomicUsize>,
 }
 
 impl IndexThread {
-    /// Works until there is nobody left to give jobs.
+    /// Runs until the job channel is closed.
     pub(super) async fn run(mut self, mut jobs: UnboundedReceiver<DiskEffect>) {
         while let Some(job) = jobs.recv().await {
             let answer = match job {
@@ -59,12 +60,12 @@ impl IndexThread {
                 );
                 self.shelf.is_gone = true;
             }
-            // Without a node there is nobody left to tell.
+            // The send fails only if the node has stopped.
             let _ = self.answers.send(answer);
         }
     }
 
-    /// Puts them, as soon as there is space, unless kingbus is stopped before.
+    /// Applies `ops`, waiting for free space if necessary, unless kingbus is stopped first.
     async fn put(&mut self, ops: &[IndexOp]) -> Result<(), IndexError> {
         let mut full = None;
         while !self.shelf.is_gone {
@@ -87,7 +88,7 @@ impl IndexThread {
             }
             DiskEffect::ReadBody { token, span } => match self.reader.read_blocking(span) {
                 Ok(body) => DiskInput::Body { token, body },
-                // The reader has reported it.
+                // The reader has already reported the error.
                 Err(_) => return Ok(None),
             },
             _ if self.shelf.is_gone => return Ok(None),

@@ -1,5 +1,5 @@
-//! The thread that writes segments: takes all that is queued, writes it, makes it durable with one
-//! `fdatasync`, answers once.
+//! Runs the thread that writes segments with group commit: it writes everything queued, calls
+//! `fdatasync` once and acknowledges once.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,23 +23,24 @@ use super::space::{Full, Space};
 use crate::metrics::histogram as times;
 use crate::os::{self, File};
 
-/// Pause before a full disk is tried again.
+/// Retry delay when the disk is full.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 
-/// Jobs that take so long are worth a line in the log: it may be all that explains a new leader.
+/// Writes that take this long are logged, since that may be the only explanation for a leader
+/// change.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// Jobs taken together at most; bounds the time to the first answer.
+/// Maximum number of jobs in one group. Bounds the latency of the first acknowledgement.
 const GROUP_JOBS_MAX: usize = 256;
 
-/// What the thread does.
+/// A job for the log thread.
 #[derive(Debug)]
 pub(super) enum LogJob {
-    /// Make a segment file.
+    /// Creates a segment file.
     Create { segment: SegmentId, len: u64 },
-    /// Have the segment files before this one deleted.
+    /// Schedules the deletion of the segments before `before`.
     Forget { before: SegmentId },
-    /// Write to one.
+    /// Writes to a segment.
     Write {
         seq: u64,
         segment: SegmentId,
@@ -49,28 +50,28 @@ pub(super) enum LogJob {
     },
 }
 
-/// Why a job was not done.
+/// Why a job failed.
 enum Trouble {
-    /// kingbus is being stopped while the disk is full.
+    /// kingbus is shutting down while the disk is full.
     Stopped,
     /// The disk cannot be trusted.
     Broken(String),
 }
 
-/// The state of the thread.
+/// The state of the log thread.
 pub(super) struct LogThread {
     files: Arc<Files>,
     cache: Arc<Cache>,
     answers: Answers,
-    /// To the thread that deletes the segments before the one it is told.
+    /// Tells the purge thread to delete the segments before the given one.
     purge: UnboundedSender<SegmentId>,
-    /// To the thread that makes the next segment's file, of the length that it is told.
+    /// Tells the preallocation thread to create the next segment file with the given size.
     next: Sender<u64>,
-    /// The segment that is written to, and its length until that thread is told.
+    /// The current segment, and its size until the next one has been requested.
     open: (SegmentId, Option<u64>),
     space: Arc<Space>,
     stop: Arc<AtomicBool>,
-    /// Written to since they were last made durable.
+    /// Segments written since their last sync.
     dirty: BTreeMap<SegmentId, Arc<File>>,
     direct: Direct,
     ahead: Ahead,
@@ -101,8 +102,8 @@ impl LogThread {
         }
     }
 
-    /// Works until there is nobody left to give jobs, or until the disk fails: what failed once is
-    /// not tried again, since the kernel may have dropped what it could not write.
+    /// Runs until the job channel is closed or the disk fails. A failed write is never retried,
+    /// because the kernel may have dropped the dirty pages.
     pub(super) async fn run(mut self, mut jobs: UnboundedReceiver<LogJob>) {
         let mut group = Vec::new();
         while jobs.recv_many(&mut group, GROUP_JOBS_MAX).await > 0 {
@@ -117,7 +118,7 @@ impl LogThread {
                 }
             }
         }
-        // The node may go on asking; nothing is written any more.
+        // The node may keep sending jobs, but nothing more is written.
         while jobs.recv().await.is_some() {}
     }
 
@@ -165,7 +166,8 @@ impl LogThread {
             os::sync_data(&file).await
         };
         match write.await {
-            // Where a file system takes new blocks for each write. The log's next one meets it too.
+            // Possible on a copy-on-write file system. The next log write hits the same error and
+            // handles it.
             Err(error) if files::is_full(&error) => Ok(()),
             written => written.map_err(|error| self.broken("written", segment, &error)),
         }
@@ -179,11 +181,11 @@ impl LogThread {
         Ok(())
     }
 
-    /// Lets go of what is purged, which another thread deletes.
+    /// Releases the purged segments, which the purge thread deletes.
     fn forget(&mut self, before: SegmentId) {
         self.dirty = self.dirty.split_off(&before);
         self.direct.forget(before);
-        // When that thread is gone, so is the disk.
+        // That thread exits only when the disk shuts down.
         let _ = self.purge.send(before);
     }
 
@@ -195,7 +197,8 @@ impl LogThread {
     ) -> Result<(), Trouble> {
         let file = self.files.get(segment);
         let file = file.map_err(|error| self.broken("opened", segment, &error))?;
-        // What the index cannot put waits in memory: the log waits too.
+        // Pending index updates accumulate in memory, so the log also waits while the index has no
+        // space.
         while self.space.is_full() {
             self.pause().await?;
         }
@@ -214,13 +217,14 @@ impl LogThread {
         Ok(())
     }
 
-    /// Has the next segment's file made when this one is half full: a small log takes no room for two.
+    /// Requests the next segment file once this one is half full, so that a small log does not take
+    /// the space of two.
     fn ask_for_next(&mut self, segment: SegmentId, file: &File, end: u64) {
         if self.open.0 != segment {
             self.open = (segment, file.metadata().ok().map(|file| file.len()));
         }
         if let Some(len) = self.open.1.take_if(|len| end > *len / 2) {
-            // A thread that is behind has been told already.
+            // If the channel is full, the thread already has a request.
             let _ = self.next.try_send(len);
         }
     }
@@ -240,7 +244,7 @@ impl LogThread {
         self.pause().await
     }
 
-    /// Until a full disk is tried again.
+    /// Waits before retrying a full disk.
     async fn pause(&self) -> Result<(), Trouble> {
         if self.stop.load(Ordering::Relaxed) {
             return Err(Trouble::Stopped);
@@ -258,7 +262,7 @@ impl LogThread {
     }
 
     fn answer(&self, answer: DiskInput) {
-        // Without a node there is nobody left to tell.
+        // The send fails only if the node has stopped.
         let _ = self.answers.send(answer);
     }
 }
@@ -269,12 +273,12 @@ mod tests {
 
     use super::*;
 
-    /// To threads that do not run.
+    /// Returns channels with no threads behind them.
     fn nobody() -> (UnboundedSender<SegmentId>, Sender<u64>) {
         (unbounded_channel().0, channel(1).0)
     }
 
-    /// Does these jobs, all queued at once, and returns the answers.
+    /// Queues all `jobs` at once, runs them and returns the responses.
     async fn run(folder: &std::path::Path, jobs: Vec<LogJob>) -> UnboundedReceiver<DiskInput> {
         let files = Arc::new(Files::open(folder).expect("opened"));
         let (answers, answered) = unbounded_channel();
@@ -366,7 +370,7 @@ mod tests {
         }
         drop(to);
         running.await.expect("ended");
-        // A block that was only allocated is a hole. The file did not grow either.
+        // An allocated but unwritten block would show up as a hole. The file has not grown either.
         let hole = rustix::fs::seek(&*file, rustix::fs::SeekFrom::Hole(0));
         assert_eq!(hole, Ok(120_000));
         expected.resize(120_000, 0);

@@ -1,9 +1,9 @@
-//! The disk of a node: segment files that are made, written and deleted by a thread each, the index kept by a
-//! fourth, and a reader for everybody who needs stored bytes.
+//! Implements a node's disk I/O: one thread each creates, writes and deletes segment files, a
+//! fourth maintains the index, and a shared reader returns stored bytes.
 //!
 //! Payload is written once, to the segments. A write is readable by its
-//! [`Span`](kingbus_core::base::types::Span) from the moment it is given to [`Disk::carry_out`]: until it is in
-//! the file it is in the hot cache.
+//! [`Span`](kingbus_core::types::Span) as soon as it is passed to [`Disk::carry_out`], because it
+//! stays in the hot cache until it is in the file.
 
 mod ahead;
 mod cache;
@@ -43,77 +43,76 @@ pub use self::shelf::Shelf;
 use self::space::Space;
 use crate::os;
 
-/// Folder of the segment files, inside the data folder.
+/// Returns the segment directory inside the data directory.
 pub fn log_folder(data: &Path) -> PathBuf {
     data.join("log")
 }
 
-/// Folder of the index, inside the data folder. It may be deleted while kingbus does not run.
+/// Returns the index directory inside the data directory. It may be deleted while kingbus is
+/// stopped.
 pub fn index_folder(data: &Path) -> PathBuf {
     data.join("index")
 }
 
-/// A body, and the CRC32C that its record has of it.
+/// A record body and its CRC32C from the record header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// The bytes.
     pub bytes: Bytes,
-    /// Their checksum.
     pub crc: u32,
 }
 
 impl Stored {
-    /// With its checksum, which is made here.
+    /// Computes the checksum of `bytes`.
     pub fn new(bytes: Bytes) -> Stored {
         let crc = crc32c(&bytes);
         Stored { bytes, crc }
     }
 
-    /// The part that is wanted of it.
+    /// Returns the part of the body that `slice` selects.
     pub fn part(&self, slice: Slice) -> &[u8] {
         let part = self.bytes.get(slice.from as usize..slice.to as usize);
         part.expect("a slice lies in its span")
     }
 }
 
-/// Changes of the index put together at most.
+/// Maximum number of index updates in one batch.
 const PUTS_MAX: usize = 4096;
 
-/// The node hears of the bytes that wait for the index in steps of so many.
+/// Granularity with which the index backlog is reported to the node.
 const UNINDEXED_STEP: usize = 1 << 20;
 
-/// Ticks from one time that the index is told of its changes to the next.
+/// Ticks between flushes of index updates.
 const PUTS_TICKS: u32 = 10;
 
-/// Where answers of the disk go: to the node.
+/// The channel for the disk's responses to the node.
 pub type Answers = UnboundedSender<DiskInput>;
 
-/// The threads of the disk, and what they share.
+/// The disk threads and their shared state.
 pub struct Disk {
     files: Arc<Files>,
     cache: Arc<Cache>,
     log: UnboundedSender<LogJob>,
     index: UnboundedSender<DiskEffect>,
-    /// Bytes in that queue, and how many the node knows of.
+    /// Bytes in the index queue, and the value last reported to the node.
     unindexed: Arc<AtomicUsize>,
     unindexed_told: usize,
     answers: Answers,
-    /// For the index, which is told of it now and then, and before a question: nobody waits for a put, and a
-    /// thread that is woken by each takes the processor from those who wait for a commit.
+    /// Pending index updates, flushed periodically and before each read request. Nothing waits for
+    /// a put, and waking the thread for each one would take CPU from commits.
     puts: Vec<IndexOp>,
-    /// Since the index was told last.
+    /// Ticks since the last flush.
     ticks: u32,
     stop: Arc<AtomicBool>,
     threads: [os::Thread; 4],
 }
 
 impl Disk {
-    /// Starts the threads on an opened log and index. `reader` serves what this disk writes.
+    /// Starts the threads on an open log and index. `reader` serves what this disk writes.
     pub fn start(shelf: Shelf, reader: &Reader, answers: Answers) -> Disk {
         let files = shelf.files.clone();
         let stop = Arc::new(AtomicBool::new(false));
         let cache = reader.cache().clone();
-        // What is queued is bounded by what the node has in flight.
+        // These queues are bounded by what the node has in flight.
         let (log, log_jobs) = mpsc::unbounded_channel();
         let (index_to, index_jobs) = mpsc::unbounded_channel();
         let (purge, purged) = mpsc::unbounded_channel();
@@ -139,7 +138,8 @@ impl Disk {
         };
         let threads = [
             os::spawn("log", async {
-                // A leader's thread has the other nodes to tell, too, when it has woken this one.
+                // Do not preempt the node's thread: after waking this one, a leader still has to
+                // send to its followers.
                 os::take_next_turns();
                 thread.run(log_jobs).await;
             }),
@@ -165,7 +165,8 @@ impl Disk {
         }
     }
 
-    /// Takes an effect of the node; never waits. False: a thread is gone, and with it the disk.
+    /// Executes an effect without blocking. Returns false if a thread has exited, which makes the
+    /// disk unusable.
     pub fn carry_out(&mut self, effect: DiskEffect) -> bool {
         let to_log = |job| self.log.send(job).is_ok();
         match effect {
@@ -194,7 +195,7 @@ impl Disk {
                 self.puts.extend(ops);
                 self.puts.len() < PUTS_MAX || self.put()
             }
-            // The index has everything that was to be put before.
+            // Flush first, so that the read sees all earlier updates.
             DiskEffect::ReadRows { .. }
             | DiskEffect::ReadCheckpoint { .. }
             | DiskEffect::FindCheckpoint { .. }
@@ -205,13 +206,13 @@ impl Disk {
         }
     }
 
-    /// Time passes. False: the thread of the index is gone.
+    /// Advances one tick. Returns false if the index thread has exited.
     pub fn tick(&mut self) -> bool {
         self.ticks += 1;
         self.ticks < PUTS_TICKS || self.put()
     }
 
-    /// Tells the index what is to be put into it. False: its thread is gone.
+    /// Flushes the pending updates to the index thread. Returns false if it has exited.
     fn put(&mut self) -> bool {
         self.ticks = 0;
         let waiting = self
@@ -219,7 +220,7 @@ impl Disk {
             .fetch_add(bytes_of(&self.puts), Ordering::Relaxed);
         let waiting = waiting / UNINDEXED_STEP * UNINDEXED_STEP;
         if std::mem::replace(&mut self.unindexed_told, waiting) != waiting {
-            // Without a node there is nobody left to tell.
+            // The send fails only if the node has stopped.
             let _ = self.answers.send(DiskInput::Unindexed(waiting));
         }
         if self.puts.is_empty() {
@@ -229,7 +230,7 @@ impl Disk {
         self.index.send(DiskEffect::Index(puts)).is_ok()
     }
 
-    /// Carries out what was given, unless the disk is full, and ends the threads.
+    /// Finishes the queued work, unless the disk is full, and stops the threads.
     pub async fn stop(mut self) {
         self.put();
         self.stop.store(true, Ordering::Relaxed);
@@ -240,7 +241,7 @@ impl Disk {
     }
 }
 
-/// What these changes count in the index's queue.
+/// Returns the size that `ops` count for in the index queue.
 fn bytes_of(ops: &[IndexOp]) -> usize {
     ops.iter().map(IndexOp::bytes).sum()
 }

@@ -1,4 +1,5 @@
-//! The thread that makes the file of the next segment while the log still writes to this one.
+//! Runs the thread that preallocates the next segment file while the current one is still being
+//! written.
 
 use std::sync::Arc;
 
@@ -8,10 +9,11 @@ use tracing::debug;
 use super::files::Files;
 use crate::os;
 
-/// It makes none unless the disk has room for so many: what is nearly full is left to the log's own rules.
+/// Preallocate only if this many segments fit. A nearly full disk is left to the log's own rules.
 const SEGMENTS_FREE_MIN: u64 = 8;
 
-/// Makes a file of each length that comes. Where that fails the log makes its own, and meets the error there.
+/// Preallocates a file for each requested size. If that fails, the log thread creates its own and
+/// handles the error.
 pub(super) async fn run(files: Arc<Files>, mut lengths: Receiver<u64>) {
     while let Some(len) = lengths.recv().await {
         let has_room =

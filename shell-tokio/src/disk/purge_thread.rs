@@ -1,4 +1,4 @@
-//! The thread that deletes purged segments: neither the log nor a commit waits for it.
+//! Runs the thread that deletes purged segments, so that neither the log nor a commit waits for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use tracing::warn;
 
 use super::files::Files;
 
-/// Pause after a file, at most. It is as long as the deletion took, so that half of the disk's time is left.
+/// Maximum delay after deleting a file. The delay equals the deletion time, which leaves half of
+/// the disk's time to others.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Deletes the segments before each one that comes, the oldest first. What is left at the end is deleted when
-/// kingbus starts again, and so is what cannot be deleted now.
+/// Deletes the segments before each received ID, oldest first. Segments left at shutdown, or that
+/// cannot be deleted now, are deleted at the next startup.
 pub(super) async fn run(files: Arc<Files>, mut purged: UnboundedReceiver<SegmentId>) {
     while let Some(before) = purged.recv().await {
         let gone = match files.list() {

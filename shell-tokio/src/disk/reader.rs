@@ -1,5 +1,5 @@
-//! Stored bytes by span: from the hot cache, from a window of a segment read lately, or from the file.
-//! Whatever comes from a file is checked against the record's checksums when it is read.
+//! Reads stored bytes by span, from the hot cache, a recently read window of a segment, or the
+//! file. Everything read from a file is verified against the record's checksums.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,18 +16,18 @@ use super::{Answers, Stored};
 use crate::metrics::counters::READ_BYTES;
 use crate::os;
 
-/// A span that could not be read: purged, or damaged. The node knows of it already.
+/// The error for a span that is purged or corrupt. The node has already been notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreadable;
 
-/// Reads spans; cheap to clone.
+/// Reads spans. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Reader {
     shared: Arc<Shared>,
     client: Option<Arc<Client>>,
 }
 
-/// A client that reads on and on, for which others ahead of it wait a little.
+/// Registers a sequential reader, for which readers ahead of it wait briefly.
 #[derive(Debug)]
 struct Client {
     number: u64,
@@ -49,7 +49,7 @@ struct Shared {
 }
 
 impl Reader {
-    /// Reads `files`; damage is reported to `answers`.
+    /// Creates a reader of `files` that reports corruption to `answers`.
     pub fn new(files: Arc<Files>, cache: Arc<Cache>, answers: Answers) -> Reader {
         Reader::with_windows(files, cache, answers, WINDOWS_MAX)
     }
@@ -71,7 +71,7 @@ impl Reader {
         }
     }
 
-    /// A reader for the client with this number.
+    /// Returns a reader for the client with this ID.
     pub fn of_client(&self, number: u64) -> Reader {
         let shared = self.shared.clone();
         Reader {
@@ -80,13 +80,13 @@ impl Reader {
         }
     }
 
-    /// What was written lately.
+    /// Returns the cache of recent writes.
     pub fn cache(&self) -> &Arc<Cache> {
         &self.shared.cache
     }
 
-    /// The body at `span`; waits in another thread if it must be read from the file. There are few places
-    /// for what was read: who holds a body longer than it takes to send it keeps it from others.
+    /// Returns the body at `span`, reading the file on another thread if necessary. Windows are
+    /// scarce, so holding a body longer than it takes to send it stalls other readers.
     pub async fn read(&self, span: Span) -> Result<Stored, Unreadable> {
         if span.len == 0 {
             return Ok(Stored::default());
@@ -98,7 +98,7 @@ impl Reader {
         loop {
             match self.shared.windows.find(span, client) {
                 Found::Body(body) => return Ok(body),
-                // It ends when the other one is done, or has given up.
+                // Completes when the other read finishes or is abandoned.
                 Found::BeingRead(mut over) => drop(over.changed().await),
                 Found::Unread(reading) => {
                     let buffer = self.shared.windows.buffer().await;
@@ -109,20 +109,20 @@ impl Reader {
         }
     }
 
-    /// Has a window read in which the body at `span` is, unless there is one, or no place for it.
+    /// Prefetches the window containing `span`, unless it is already loaded or no slot is free.
     pub fn read_ahead(&self, span: Span) {
         let shared = &self.shared;
         if shared.cache.get(span).is_none()
             && let Found::Unread(reading) = shared.windows.find(span, None)
             && let Some(buffer) = shared.windows.buffer_at_once()
         {
-            // Who wants it then is told if it cannot be read.
+            // A read error is reported to whoever requests the span later.
             drop(shared.clone().read_for_all(span, buffer, reading));
         }
     }
 
-    /// The body at `span`; may wait for the disk. If there is a place, it stays for who reads it next: a dump
-    /// that begins inside of it.
+    /// Returns the body at `span`, blocking on the disk if necessary. If a slot is free, the body
+    /// stays cached for a dump that starts inside it.
     pub fn read_blocking(&self, span: Span) -> Result<Bytes, Unreadable> {
         let shared = &self.shared;
         if let Some(body) = shared.cache.get(span).or_else(|| shared.windows.get(span)) {
@@ -139,8 +139,8 @@ impl Reader {
 }
 
 impl Shared {
-    /// Has a window read, whether or not somebody waits for the answer. Those who wait for `reading` to end
-    /// go on as soon as it is there.
+    /// Reads a window, even if the returned future is never polled. Waiters on `reading` resume as
+    /// soon as it is loaded.
     fn read_for_all(
         self: Arc<Self>,
         span: Span,
@@ -161,12 +161,12 @@ impl Shared {
         len: usize,
     ) -> Result<Stored, Unreadable> {
         let read = self.read_file(span, &mut buffer.bytes, len);
-        // A bad sector may lie behind this record.
+        // A bad sector may lie after this record, so retry with the record alone.
         let read = read.or_else(|_| self.read_file(span, &mut buffer.bytes, record_bytes(span)));
         self.told(span, read.and_then(|()| self.windows.put(span, buffer)))
     }
 
-    /// Reads this body and nothing else.
+    /// Reads only this body, without a window.
     fn read_alone(&self, span: Span) -> Result<Bytes, String> {
         let mut bytes = Vec::new();
         let len = record_bytes(span);
@@ -180,7 +180,7 @@ impl Shared {
         Ok(body)
     }
 
-    /// Reads so many bytes from where the record of this body begins.
+    /// Reads `len` bytes from the start of this body's record.
     fn read_file(&self, span: Span, bytes: &mut Vec<u8>, len: usize) -> Result<(), String> {
         READ_BYTES.fetch_add(len as u64, Ordering::Relaxed);
         let file = self.files.get(span.segment);
@@ -188,7 +188,7 @@ impl Shared {
         read.map_err(|error| error.to_string())
     }
 
-    /// Reports what could not be read, unless it is purged.
+    /// Reports a read error to the node, unless the segment is purged.
     fn told<T>(&self, span: Span, read: Result<T, String>) -> Result<T, Unreadable> {
         read.map_err(|what| {
             if !self.files.is_purged(span.segment) {
@@ -198,12 +198,12 @@ impl Shared {
                     start_of(span),
                     self.files.path(span.segment).display()
                 );
-                // The disk may be right and the page cache wrong, or the file may have been replaced.
+                // The corruption may be only in the page cache, or the file may have been replaced.
                 if let Ok(file) = self.files.get(span.segment) {
                     os::uncache(&file, start_of(span), record_bytes(span));
                 }
                 self.files.let_go(span.segment);
-                // Without a node there is nobody left to tell.
+                // The send fails only if the node has stopped.
                 let _ = self.answers.send(DiskInput::Unreadable { span, text });
             }
             Unreadable
@@ -303,7 +303,7 @@ mod tests {
         }
     }
 
-    /// Three records of a third of a window each, then some that fill one.
+    /// Writes three records of a quarter window each, then several that each fill a window.
     fn long_records(files: &Files) -> Vec<Span> {
         let lens = [WINDOW_BYTES / 4; 3].into_iter().chain([WINDOW_BYTES; 12]);
         files.create(SEGMENT, 16 << 20).expect("made");
@@ -318,7 +318,7 @@ mod tests {
         spans
     }
 
-    /// A reader of [`long_records`] with so many windows.
+    /// Returns a reader of [`long_records`] with the given number of windows.
     fn of_long_records(windows: usize) -> (tempfile::TempDir, Reader, Arc<Vec<Span>>) {
         let folder = tempfile::tempdir().expect("a folder");
         let files = Arc::new(Files::open(folder.path()).expect("opened"));
@@ -360,7 +360,7 @@ mod tests {
         }
     }
 
-    /// What a future says when it is asked once.
+    /// Polls a future once.
     async fn now<T>(mut future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
         poll_fn(|context| match future.as_mut().poll(context) {
             Poll::Ready(value) => Poll::Ready(Some(value)),
@@ -445,7 +445,7 @@ mod tests {
         let began = Instant::now();
         while reader.shared.windows.get(spans[4]).is_none() {
             assert!(began.elapsed() < Duration::from_secs(20), "it never came");
-            // A client that sends keeps its thread, too.
+            // A client that is sending also blocks its thread.
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -453,7 +453,7 @@ mod tests {
     #[tokio::test]
     async fn nobody_waits_for_the_client_that_reads_for_all() {
         let (_folder, reader, spans) = of_long_records(WINDOWS_MAX);
-        // Like one whose thread is sending to others.
+        // Simulates a client whose thread is busy sending to others.
         let mut busy = pin!(reader.read(spans[4]));
         assert!(now(busy.as_mut()).await.is_none());
         let read = tokio::time::timeout(Duration::from_secs(20), reader.read(spans[4]));
@@ -470,7 +470,7 @@ mod tests {
                     let at = (n * 5 + turn) % spans.len();
                     let read = reader.read(spans[at]).await.expect("read");
                     assert_eq!(read.bytes[..], vec![at as u8; spans[at].len as usize]);
-                    // Sends it, with others in between.
+                    // Simulates sending, which lets other tasks run.
                     tokio::task::yield_now().await;
                 }
             })

@@ -1,4 +1,4 @@
-//! Segments and index, as the core's chores use them.
+//! Gives the core's maintenance jobs access to the segments and the index.
 
 use std::io;
 use std::sync::Arc;
@@ -15,24 +15,23 @@ use super::shortage::patiently;
 use crate::disk::data_dir::Note;
 use crate::os::{self, File};
 
-/// Files beside the log whose loss does no harm: what a node noted of damage and of its scrub, and a recent
-/// checkpoint.
+/// Files next to the log that are safe to lose: the node's corruption and scrub records, and a
+/// recent checkpoint.
 pub(crate) const NOTES: &str = "scrub";
 pub(crate) const BOOKMARK: &str = "bookmark";
 
-/// A longer one is cut, and fails its checksum.
+/// A longer file is truncated when read, and fails its checksum.
 const NOTE_BYTES_MAX: usize = 16 << 20;
 
-/// What the thread of the index works on.
+/// The segments and the index, as owned by the index thread.
 pub struct Shelf {
-    /// The segments.
     pub files: Arc<Files>,
     pub(crate) index: Index,
-    /// The index has failed, or is being made anew.
+    /// Whether the index has failed or is being rebuilt.
     pub(crate) is_gone: bool,
 }
 
-/// One of those files; nothing if it cannot be read.
+/// Reads one of those side files. Returns no bytes if it is unreadable.
 pub(crate) fn note(files: &Files, name: &str) -> Bytes {
     let file = File::open(files.folder().with_file_name(name));
     let read = file.and_then(|file| files::read_at(&file, 0, NOTE_BYTES_MAX));
@@ -57,7 +56,7 @@ impl Store for Shelf {
     }
 
     fn read(&mut self, (segment, offset): Place, len: usize) -> Result<Bytes, String> {
-        // The page cache would hide what the disk has, and readers need what is in it.
+        // Bypass the page cache, which would mask what is on disk and whose contents readers need.
         match patiently(|| os::read_direct(&self.files.path(segment), offset, len)) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
             read => return read.map_err(text),

@@ -1,14 +1,15 @@
-//! Errors that say nothing about the disk: the process or the machine is short of files or memory.
+//! Retries I/O that fails because the process or machine is out of file descriptors or memory. Such
+//! errors say nothing about the disk.
 
 use std::io;
 use std::time::Duration;
 
 use tracing::warn;
 
-/// Between two tries. As with a full disk, they go on for as long as the shortage does.
+/// Delay between retries. As with a full disk, they continue for as long as the shortage lasts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Opens or reads something, and waits out a shortage. To the node, the disk is slow meanwhile.
+/// Runs `work`, retrying while resources are exhausted. To the node this looks like a slow disk.
 pub(super) fn patiently<T>(mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut is_told = false;
     loop {

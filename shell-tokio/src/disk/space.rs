@@ -1,4 +1,4 @@
-//! Whether the disk has space left: as its threads find it, and how much there is.
+//! Reports free disk space and disk-full conditions to the node.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +11,10 @@ use tracing::debug;
 use super::Answers;
 use crate::os;
 
-/// Between two looks at how much space is left: at most a segment or two is written meanwhile.
+/// Interval between free space checks. At most a segment or two is written in that time.
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
 
-/// Tells the node again and again how much space is left where `folder` is.
+/// Periodically reports the free space of `folder`'s file system to the node.
 pub(super) async fn watch(folder: PathBuf, answers: Answers) {
     loop {
         match os::free_bytes(&folder) {
@@ -26,16 +26,16 @@ pub(super) async fn watch(folder: PathBuf, answers: Answers) {
     }
 }
 
-/// What the threads of a disk know together. The node hears when the first of them finds no space, and when
-/// all have found some again.
+/// The disk-full state shared by the disk threads. The node is notified when the first thread runs
+/// out of space and when all have recovered.
 #[derive(Debug)]
 pub(super) struct Space {
-    /// How many of them wait for some.
+    /// Number of threads waiting for space.
     waiting: Mutex<usize>,
     answers: Answers,
 }
 
-/// That a thread waits for space, while this lives.
+/// A guard that marks a thread as waiting for space.
 #[derive(Debug)]
 pub(super) struct Full(Arc<Space>);
 
@@ -45,13 +45,13 @@ impl Space {
         Arc::new(Space { waiting, answers })
     }
 
-    /// A thread finds no space.
+    /// Marks the calling thread as out of space.
     pub(super) fn none(self: &Arc<Space>) -> Full {
         self.change(|waiting| *waiting += 1);
         Full(self.clone())
     }
 
-    /// Whether a thread waits for space.
+    /// Whether any thread is waiting for space.
     pub(super) fn is_full(&self) -> bool {
         *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) > 0
     }
@@ -61,7 +61,8 @@ impl Space {
         let before = *waiting > 0;
         change(&mut waiting);
         if before != (*waiting > 0) {
-            // Under the lock, so that the node hears it in order. Without a node there is nobody to tell.
+            // Send under the lock to keep the notifications in order. The send fails only if the
+            // node has stopped.
             let _ = self.answers.send(DiskInput::Full(!before));
         }
     }

@@ -1,4 +1,4 @@
-//! The threads of a disk together.
+//! Tests the disk threads together.
 
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn index_is_told_of_changes_now_and_then_and_before_a_question() {
     assert!(is_put(jobs.try_recv()));
     assert!(matches!(jobs.try_recv(), Ok(DiskEffect::ReadFile { .. })));
 
-    // Nobody takes them from the queue: the node hears how much waits, and when that is over.
+    // Nothing drains the queue, so the node is notified of the backlog, and again when it clears.
     let one = IndexOp::Forget(LogIndex(1));
     let many = vec![one.clone(); UNINDEXED_STEP.div_ceil(one.bytes())];
     assert!(disk.carry_out(DiskEffect::Index(many)) && disk.put());
@@ -58,7 +58,7 @@ fn index_is_told_of_changes_now_and_then_and_before_a_question() {
 
 const SEGMENT_BYTES: u64 = 4096;
 
-/// A running disk, and the number of its last write.
+/// A running disk and the sequence number of its last write.
 struct Running {
     disk: Disk,
     answered: UnboundedReceiver<DiskInput>,
@@ -83,7 +83,7 @@ impl Running {
         }
     }
 
-    /// Begins a segment, and waits until so many bytes of it are durable.
+    /// Creates a segment and waits until `filled` bytes of it are durable.
     async fn begin(&mut self, segment: u64, len: u64, filled: usize) -> std::fs::Metadata {
         let (segment, parts) = (SegmentId(segment), vec![Bytes::from(vec![7; filled])]);
         self.seq += 1;
@@ -132,7 +132,7 @@ async fn the_next_segment_is_made_while_this_one_fills() {
     running.begin(1, SEGMENT_BYTES, 100).await;
     assert!(!next.exists(), "a small log takes the room of one segment");
 
-    // What a crash may leave under that name does not get into a segment.
+    // Data that a crash left under this name must not end up in a segment.
     std::fs::write(&next, [9; SEGMENT_BYTES as usize]).expect("written");
     running.begin(2, SEGMENT_BYTES, 3_000).await;
     until(is_ready).await;
@@ -142,7 +142,7 @@ async fn the_next_segment_is_made_while_this_one_fills() {
         early.ino()
     );
 
-    // One that has to be longer is made when it is needed.
+    // A segment that must be larger is created on demand.
     until(is_ready).await;
     running.begin(4, 2 * SEGMENT_BYTES, 100).await;
     assert!(!next.exists());
@@ -170,7 +170,7 @@ async fn a_purge_of_ten_thousand_files_holds_back_no_write_and_no_stop() {
         running.begin(PURGED + id, SEGMENT_BYTES, 3_000).await;
     }
     assert!(is_there(PURGED), "the writes have waited for the purge");
-    // Nor does a stop. The next start deletes the rest.
+    // Shutdown does not wait either. The next startup deletes the rest.
     running.disk.stop().await;
     let left: Vec<u64> = files
         .list()

@@ -1,6 +1,6 @@
-//! Windows: stretches of segments read lately, shared by all who read near each other. One of them reads, the
-//! others wait for it; what it holds is checked once. Windows are few, whatever the number of readers, and
-//! their memory is used again and again.
+//! Caches windows, recently read ranges of segments that nearby readers share. One reader loads a
+//! window while the others wait, and its records are verified once. The number of windows is fixed
+//! regardless of the number of readers, and their buffers are reused.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
@@ -19,53 +19,54 @@ use tokio::time::{Instant, timeout};
 use super::Stored;
 use crate::metrics::gauge::Counted;
 
-/// Bytes read at once, for those who read on from there; a longer record is read whole. Who has read nothing
-/// before waits for its record alone.
+/// Read size for sequential readers. A longer record is read whole. A client's first read fetches
+/// only its record.
 pub(super) const WINDOW_BYTES: usize = 1 << 20;
 
-/// Windows in memory at once, with those that somebody still sends from.
+/// Maximum number of windows in memory, including evicted ones still being sent from.
 pub(super) const WINDOWS_MAX: usize = 32;
 
-/// Who waits for a place has a window given up after so long, though a client behind is to come to it.
+/// After waiting this long for a slot, a reader evicts a window even if a lagging client still
+/// needs it.
 const GIVE_UP_PAUSE: Duration = Duration::from_millis(20);
 
-/// A client further behind a window than this is not waited for.
+/// A client that lags a window by more than this is not waited for.
 const BEHIND_MAX: u64 = (WINDOWS_MAX * WINDOW_BYTES) as u64;
 
-/// Nor is one that did not read on for so long.
+/// Nor is a client that has not read for this long.
 pub(super) const STANDING: Duration = Duration::from_millis(250);
 
-/// A stretch of a segment, as it was in the file when it was read.
+/// A range of a segment, as it was when read from the file.
 #[derive(Debug)]
 struct Window {
     segment: SegmentId,
     start: u64,
     bytes: Bytes,
-    /// The bodies in it that are what was written, by their offsets, ascending, with their checksums.
+    /// The verified bodies in the window and their checksums, sorted by offset.
     bodies: Vec<(Span, u32)>,
 }
 
-/// All windows.
+/// The pool of windows.
 #[derive(Debug)]
 pub(super) struct Windows {
     held: Mutex<Held>,
     places: Arc<Semaphore>,
-    /// How many wait for a place.
+    /// Number of readers waiting for a slot.
     waiting: AtomicUsize,
     spare: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
 #[derive(Debug, Default)]
 struct Held {
-    /// The one that somebody sent from last comes first.
+    /// Most recently used first.
     windows: VecDeque<Window>,
-    /// Where somebody reads at the moment; the receiver learns when that is over.
+    /// Reads in progress. The receiver is notified when the read ends.
     reading: Vec<(SegmentId, Range<u64>, watch::Receiver<()>)>,
-    /// Where clients are that read on, by their numbers.
+    /// Positions of sequential readers, by client ID.
     clients: BTreeMap<u64, Position>,
 }
 
-/// Where a client reads.
+/// A client's read position.
 #[derive(Debug)]
 struct Position {
     segment: SegmentId,
@@ -73,17 +74,17 @@ struct Position {
     since: Instant,
 }
 
-/// What is to be done for a body.
+/// The result of looking up a body.
 pub(super) enum Found {
-    /// Nothing: here it is.
+    /// The body is in a window.
     Body(Stored),
-    /// Somebody reads there: wait for the sender to go, and look again.
+    /// Another reader is loading it. Wait until the sender is dropped, then retry.
     BeingRead(watch::Receiver<()>),
-    /// Read it; others wait for that while this lives.
+    /// The caller must load it. Others wait while the guard lives.
     Unread(Reading),
 }
 
-/// That somebody reads a window.
+/// A guard for a window read in progress.
 pub(super) struct Reading {
     windows: Arc<Windows>,
     segment: SegmentId,
@@ -92,7 +93,7 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// Bytes of the window.
+    /// Returns the size of the window.
     pub(super) fn len(&self) -> usize {
         (self.range.end - self.range.start) as usize
     }
@@ -106,7 +107,7 @@ impl Drop for Reading {
     }
 }
 
-/// Memory of a window. It goes back to the others when nobody reads it any more.
+/// A window's buffer, which returns to the pool on drop.
 #[derive(Debug)]
 pub(super) struct Buffer {
     pub(super) bytes: Vec<u8>,
@@ -128,7 +129,7 @@ impl Drop for Buffer {
 }
 
 impl Windows {
-    /// So many windows.
+    /// Creates a pool of `places` windows.
     pub(super) fn new(places: usize) -> Windows {
         Windows {
             held: Mutex::default(),
@@ -138,13 +139,13 @@ impl Windows {
         }
     }
 
-    /// The body at `span`, if a window has it.
+    /// Returns the body at `span` if a window contains it.
     pub(super) fn get(&self, span: Span) -> Option<Stored> {
         self.held().get(span)
     }
 
-    /// Like [`get`](Self::get); if there is none, who has to read it. The client with this number goes on to
-    /// here.
+    /// Like [`get`](Self::get), but on a miss also decides who loads the window. Records `span` as
+    /// the position of `client`.
     pub(super) fn find(self: &Arc<Self>, span: Span, client: Option<u64>) -> Found {
         let (segment, start) = (span.segment, start_of(span));
         let mut len = WINDOW_BYTES.max(record_bytes(span));
@@ -183,8 +184,9 @@ impl Windows {
         })
     }
 
-    /// Memory for a window, once there is a place. A client that waits here holds no window; a connection to
-    /// another node holds those of at most one message and what it sends before it, of few connections.
+    /// Waits for a slot and returns its buffer. A client waiting here holds no window. A peer
+    /// connection holds only those of one message and the data before it, and there are few such
+    /// connections.
     pub(super) async fn buffer(&self) -> Buffer {
         let place = match self.places.clone().try_acquire_owned() {
             Ok(place) => place,
@@ -193,7 +195,7 @@ impl Windows {
         self.buffer_in(place)
     }
 
-    /// Memory for a window, if there is a place without waiting for anybody.
+    /// Returns a buffer if a slot is available without waiting.
     pub(super) fn buffer_at_once(&self) -> Option<Buffer> {
         let place = || self.places.clone().try_acquire_owned().ok();
         let place = place().or_else(|| {
@@ -212,24 +214,24 @@ impl Windows {
         }
     }
 
-    /// This client reads no more.
+    /// Unregisters a client.
     pub(super) fn left(&self, client: u64) {
         self.held().clients.remove(&client);
     }
 
-    /// The next place that becomes free; one does, since a window is given up for it. Who is ahead of others
-    /// waits a little for them: so they stay together, and each window is read once for all.
+    /// Waits for a slot, evicting a window to free one. A reader that is ahead waits briefly for
+    /// the others, so that they stay together and each window is read only once.
     async fn place(&self) -> OwnedSemaphorePermit {
         let _waiting = Counted::new(&self.waiting);
         let mut place = pin!(self.places.clone().acquire_owned());
         loop {
-            // It stands in the queue from here on: what is given up for it goes to nobody else.
+            // Join the semaphore's queue before evicting, so that no one else takes the freed slot.
             tokio::select! {
                 biased;
                 place = &mut place => return place.expect("places are never closed"),
                 () = ready(()) => self.held().give_up_passed(),
             }
-            // Somebody may send from that one for long.
+            // The evicted window may still be in use for a long time.
             if let Ok(place) = timeout(GIVE_UP_PAUSE, &mut place).await {
                 return place.expect("places are never closed");
             }
@@ -237,7 +239,8 @@ impl Windows {
         }
     }
 
-    /// Keeps what was read from where `span`'s record begins. Error: what is wrong with that record.
+    /// Verifies and caches a buffer read from the start of `span`'s record. Fails if that record is
+    /// corrupt.
     pub(super) fn put(&self, span: Span, buffer: Buffer) -> Result<Stored, String> {
         let bytes = Bytes::from_owner(buffer);
         let (segment, start) = (span.segment, start_of(span));
@@ -251,7 +254,7 @@ impl Windows {
         let body = window.body(span).ok_or("a record of another length")?;
         let mut held = self.held();
         held.windows.push_front(window);
-        // There may have been none to give up when they began to wait.
+        // There may have been nothing to evict when they started waiting.
         if self.waiting.load(Ordering::Relaxed) > 0 {
             held.give_up_passed();
         }
@@ -267,22 +270,22 @@ impl Held {
     fn get(&mut self, span: Span) -> Option<Stored> {
         let mut windows = self.windows.iter().enumerate();
         let (at, body) = windows.find_map(|(at, window)| Some((at, window.body(span)?)))?;
-        // Whoever is behind the others still finds what these were sent.
+        // Keep it fresh, so that lagging readers still find what the others were sent.
         let window = self.windows.remove(at)?;
         self.windows.push_front(window);
         Some(body)
     }
 
-    /// Leaves the window that nobody took from for longest to those who still send from it. Clients that
-    /// stand are not waited for again before they read on.
+    /// Evicts the least recently used window, which stays alive for readers still sending from it.
+    /// Stalled clients are not waited for again until they resume reading.
     fn give_up_oldest(&mut self) {
         self.windows.pop_back();
         self.clients
             .retain(|_, position| position.since.elapsed() < STANDING);
     }
 
-    /// Leaves one window to those who still send from it: of those that no client is to come to, the one that
-    /// nobody took from for longest.
+    /// Evicts the least recently used window that no client is approaching. It stays alive for
+    /// readers still sending from it.
     fn give_up_passed(&mut self) {
         let clients = &self.clients;
         let is_passed =
@@ -294,7 +297,7 @@ impl Held {
 }
 
 impl Window {
-    /// Whether a client that reads on from there comes to this window soon, or is in it.
+    /// Whether a sequential reader at this position is in the window or will reach it soon.
     fn is_ahead_of(&self, client: &Position) -> bool {
         let last = self.bodies.last().map_or(0, |(body, _)| start_of(*body));
         client.segment == self.segment && client.at <= last && self.start < client.at + BEHIND_MAX
@@ -315,18 +318,18 @@ impl Window {
     }
 }
 
-/// Where the record of this body begins.
+/// Returns the offset of this body's record.
 pub(super) fn start_of(span: Span) -> u64 {
     span.offset.saturating_sub(RECORD_HEADER_LEN)
 }
 
-/// Bytes of this body's record, up to the body's end.
+/// Returns the length of this body's record, up to the end of the body.
 pub(super) fn record_bytes(span: Span) -> usize {
     RECORD_HEADER_LEN as usize + span.len as usize
 }
 
-/// The bodies of the whole records from the beginning of these bytes on, as far as they are what was written;
-/// at least that of the first record. What follows the last one may not have been written yet.
+/// Returns the bodies of the leading complete, valid records in `bytes`. Fails unless the first one
+/// is valid. Data after the last one may not have been written yet.
 fn bodies(segment: SegmentId, start: u64, bytes: &[u8]) -> Result<Vec<(Span, u32)>, String> {
     let mut bodies = Vec::new();
     let mut at = 0;

@@ -1,4 +1,4 @@
-//! Whose requests the port for operators answers.
+//! Authenticates and authorizes requests on the admin port.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -19,18 +19,18 @@ use crate::config::{ChangeReader, Config};
 use crate::secret::Secret;
 use crate::tls::{self, Authority};
 
-/// The log says no more often that the token can be read on the way.
+/// Minimum interval between warnings that the token was sent unencrypted.
 const WARNING_PAUSE: Duration = Duration::from_secs(3600);
 
-/// What may be asked without a token: probes have none, and these tell nothing that needs one.
+/// Paths that need no token: probes have none, and these reveal nothing sensitive.
 pub const OPEN: [&str; 3] = ["/livez", "/readyz", "/healthz"];
 
-/// What a client may do instead of what it did (RFC 9110, 15.5.22).
+/// The `Upgrade` header of a 426 response (RFC 9110, 15.5.22).
 const INSTEAD: HeaderValue = HeaderValue::from_static("TLS/1.2, HTTP/1.1");
 
-/// What is asked of requests, and shown to those who encrypt.
+/// The admin port's authentication requirements and TLS certificate.
 pub struct Terms {
-    /// The accounts of the configuration, which are not in the log.
+    /// Accounts defined in the configuration, which are not in the Raft log.
     pub(super) configured: Vec<String>,
     token: Option<Secret>,
     readers: Vec<ChangeReader>,
@@ -39,7 +39,8 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// As the configuration says. The authority is for a node that was given no certificate.
+    /// Builds the policy from the configuration. `authority` issues a certificate if none is
+    /// configured.
     pub fn new(config: &Config, authority: &Authority) -> Terms {
         let operator = config.replicas.operator.iter().map(|(user, _)| user);
         let configured = [&config.replicas.user].into_iter().chain(operator);
@@ -61,16 +62,15 @@ impl Terms {
     }
 }
 
-/// Lets requests in by the terms of the moment.
+/// Admits requests according to the current policy.
 #[derive(Clone)]
 pub struct Admission {
     pub(super) terms: watch::Receiver<Arc<Terms>>,
-    /// When the log said last that the token can be read.
+    /// When the unencrypted-token warning was last logged.
     warned: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Admission {
-    /// By these terms.
     pub fn new(terms: watch::Receiver<Arc<Terms>>) -> Admission {
         Admission {
             terms,
@@ -78,7 +78,7 @@ impl Admission {
         }
     }
 
-    /// What it means that no token is needed; None: one is.
+    /// Returns a warning if the port needs no token, otherwise `None`.
     pub(super) fn open(&self) -> Option<String> {
         let text = "no admin.token: whoever has an account on this machine can purge, and change the source \
              and the members. admin.token_file = \"PATH\" makes a token";
@@ -101,8 +101,8 @@ impl Admission {
     }
 }
 
-/// Lets requests with the right token pass, and those for the files of the page. What the log says of a
-/// request names where it came from.
+/// Admits requests with a valid token, and requests for the web UI's static files. Log lines for a
+/// request include the client address.
 pub(super) async fn admit(
     State(admission): State<Admission>,
     Extension(arrival): Extension<Arrival>,
@@ -178,7 +178,7 @@ pub mod tests {
     use super::*;
     use crate::secret::Keys;
 
-    /// Of a node alone, whose authority comes of this secret.
+    /// Returns the policy of a single node whose CA is derived from `secret`.
     pub(crate) fn terms(secret: &str) -> watch::Receiver<Arc<Terms>> {
         let text =
             "data = \"/d\"\n[replicas]\nlisten = \"0.0.0.0:1\"\nuser = \"u\"\npassword = \"p\"";
@@ -188,7 +188,7 @@ pub mod tests {
         watch::channel(Arc::new(terms)).1
     }
 
-    /// Of a port that encrypts like this, and wants nothing.
+    /// Returns a policy that uses `acceptor` and requires neither a token nor TLS.
     pub(crate) fn terms_of(acceptor: TlsAcceptor) -> watch::Receiver<Arc<Terms>> {
         let terms = Terms {
             configured: Vec::new(),

@@ -1,10 +1,10 @@
-//! `GET /v1/changes`: the changes of rows as lines of JSON, for as long as somebody reads them.
+//! Serves `GET /v1/changes`, which streams row changes as JSON lines until the client disconnects.
 //!
 //! ```text
 //! Node ──events──> own_dump ──> rows::Changes ──lines──> two buffers ──> HTTP
 //! ```
 //!
-//! A reader that is slow has its own dump wait, and nobody else.
+//! A slow reader stalls only its own dump.
 
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -35,50 +35,52 @@ use crate::node::handle::{Requests, SILENT};
 use crate::os::timestamp as moment;
 use crate::replicas::own_dump::{OwnDump, Piece};
 
-/// Readers at once.
+/// Maximum number of concurrent readers.
 const READERS_MAX: usize = 256;
 
-/// How many there are.
+/// Current number of readers.
 static READERS: AtomicUsize = AtomicUsize::new(0);
 
-/// Lines are sent when there are so many bytes, or no more come.
+/// Lines are flushed at this size, or when no more are pending.
 const LINES_BYTES: usize = 64 << 10;
 
-/// Buffers of lines on their way to a reader.
+/// Maximum number of line buffers in flight to one reader.
 const BUFFERS_MAX: usize = 2;
 
-/// A little less than the node's own pause, so that each of its heartbeats makes one.
+/// Slightly shorter than the node's heartbeat interval, so that every node heartbeat produces a
+/// heartbeat line.
 const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
 
-/// A reader that comes from a node which was further is waited for so long.
+/// How long to wait for this node to catch up when a reader arrives from a node that was further
+/// ahead.
 const AHEAD_PATIENCE: Duration = Duration::from_secs(2);
 
 const EVENT_STREAM: &str = "text/event-stream";
 
-/// What `GET /v1/changes` is asked for.
+/// Query parameters of `GET /v1/changes`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WantedChanges {
-    /// Begin behind this: the `scn` of a line, a GTID set, a time, `earliest` or `latest`.
+    /// Start after this position: the `scn` of a line, a GTID set, a time, `earliest` or `latest`.
     /// Default: `latest`
     after: Option<String>,
-    /// Begin where the consumer of this name is, in the place of `after`.
+    /// Start at the stored position of this consumer, instead of `after`.
     consumer: Option<String>,
-    /// End behind this `scn`, or with `latest` behind what is there now.
+    /// Stop after this `scn`, or with `latest` at the current end of the binlog.
     /// Default: never
     until: Option<String>,
-    /// Tables, such as `shop.*,!shop.log`.
+    /// Table patterns, such as `shop.*,!shop.log`.
     /// Default: all
     tables: Option<String>,
-    /// `skip`: say in a line what cannot be read, and go on.
-    /// Default: end there
+    /// `skip`: report each undecodable event in an error line and continue.
+    /// Default: end the stream
     errors: Option<String>,
-    /// The shape of lines: `kingbus`, `debezium` or `maxwell`.
+    /// Line format: `kingbus`, `debezium` or `maxwell`.
     /// Default: `kingbus`
     format: Option<String>,
 }
 
-/// Why there is no stream: the status and the text.
+/// The HTTP status and message of a rejected stream request.
 type Refusal = (StatusCode, String);
 
 pub(super) async fn changes(
@@ -118,11 +120,11 @@ pub(super) async fn changes(
     Ok((head, Body::new(Streamed(lines))).into_response())
 }
 
-/// A reader's stream.
+/// One reader's change stream.
 struct Stream {
     changes: Changes,
     dump: OwnDump,
-    /// Lines that are still to be sent.
+    /// Lines not yet sent.
     out: Vec<u8>,
     _counted: Counted<'static>,
 }
@@ -166,7 +168,7 @@ async fn begin(port: &Port, asked: &WantedChanges, mut wanted: Wanted) -> Result
     })
 }
 
-/// The transactions that the reader has, if this node can serve the rest.
+/// Returns the GTID set to start after, if this node can serve everything that follows it.
 async fn start(
     archive: &Archive,
     requests: &Requests,
@@ -183,7 +185,8 @@ async fn start(
     let after = asked
         .place(&status)
         .map_err(|text| (StatusCode::BAD_REQUEST, text))?;
-    // A reader that needs nothing of the archive does not depend on it.
+    // Try the node first, so that a reader that needs no archived binlog does not depend on the
+    // archive.
     match served(archive, requests, &status, &after).await {
         Err((StatusCode::GONE, _)) => {}
         Ok(_) if after == "earliest" && !status.purged.is_empty() => {}
@@ -194,7 +197,7 @@ async fn start(
     served(archive, requests, &status, &after).await
 }
 
-/// The same, if the binlog begins where the status says.
+/// Like `start`, but only for the range of binlog that `status` reports.
 async fn served(
     archive: &Archive,
     requests: &Requests,
@@ -256,7 +259,7 @@ impl WantedChanges {
     }
 }
 
-/// The transactions that a reader has that wants to begin behind this.
+/// Resolves the `after` parameter to the GTID set that the reader already has.
 async fn executed(
     archive: &Archive,
     requests: &Requests,
@@ -287,7 +290,7 @@ async fn executed(
     }
 }
 
-/// The transactions up to this one.
+/// Returns the GTID set up to and including the transaction `scn`.
 pub(crate) async fn after_scn(
     archive: &Archive,
     requests: &Requests,
@@ -309,7 +312,7 @@ pub(crate) async fn after_scn(
 }
 
 impl Stream {
-    /// Sends lines until the end that was asked for, or until nobody reads them.
+    /// Sends lines until the requested end is reached or the client disconnects.
     async fn run(mut self, to: mpsc::Sender<Option<Bytes>>) {
         let ended = tokio::select! {
             ended = self.lines(&to) => ended,
@@ -320,8 +323,8 @@ impl Stream {
             Err(text) => self.changes.put_error(&mut self.out, text),
         }
         if send(&mut self.out, &to).await.is_ok() && ended.is_err() {
-            // A stream that is cut tells every HTTP client that something is wrong. What has not left by then
-            // is dropped.
+            // Aborting the response signals an error to every HTTP client. Anything still unsent by
+            // then is dropped.
             sleep(HEARTBEAT / 4).await;
             let _ = to.send(None).await;
         }
@@ -335,7 +338,7 @@ impl Stream {
         while let Piece::Events { head, body, is_all } =
             dump.next().await.map_err(|ended| ended.to_string())?
         {
-            // A reader that waits holds a copy, and none of the windows that all readers share.
+            // A stalled reader holds its own copy, so that it does not pin the shared read windows.
             let body = body.map_or_else(Bytes::new, |body| body.into_events());
             for mut events in [head, body] {
                 let mut is_own = false;
@@ -372,7 +375,7 @@ impl Stream {
     }
 }
 
-/// Error: nobody reads them.
+/// Flushes `out`. Fails if the client has disconnected.
 async fn send(out: &mut Vec<u8>, to: &mpsc::Sender<Option<Bytes>>) -> Result<(), String> {
     let lines = Bytes::from(std::mem::take(out));
     if lines.is_empty() {

@@ -1,6 +1,6 @@
-//! The connections of operators: only so many at once, and none for long. Each takes a file of those that the
-//! process may have open, and strangers can connect too. The first byte of a connection tells whether it is
-//! encrypted.
+//! Accepts admin port connections, limiting their number and lifetime: each uses a file descriptor,
+//! and unauthenticated clients can connect too. The first byte of a connection shows whether it
+//! uses TLS.
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -20,30 +20,31 @@ use super::auth::Terms;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::tls::HANDSHAKE;
 
-/// Connections at once; who comes then waits for a place.
+/// Maximum number of concurrent connections. Further clients wait for a slot.
 const CONNECTIONS_MAX: usize = 64;
 
-/// The head of a request is here in this time, the handshake of TLS before it included.
+/// Timeout for receiving the request headers, including the TLS handshake.
 const HEAD_MAX: Duration = Duration::from_secs(10);
 
-/// A request is here, and its answer read, in this time.
+/// Timeout for receiving a request and delivering its response.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
 
-/// How a request came.
+/// Describes the connection that a request arrived on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// Nobody could read it on the way.
+    /// Whether the connection uses TLS.
     pub encrypted: bool,
-    /// The machine that it came from; None: this one.
+    /// The client's address, or `None` for the local machine.
     pub(super) from: Option<IpAddr>,
 }
 
-/// Lets an answer take as long as somebody reads it, on a connection that is not counted any more.
+/// A connection's slot. A streaming response releases it, which exempts the connection from the
+/// limit and the deadline.
 #[derive(Clone)]
 pub(super) struct Stay(Arc<Mutex<Option<OwnedSemaphorePermit>>>);
 
 impl Stay {
-    /// The answer has no deadline.
+    /// Releases the slot, so that the response has no deadline.
     pub(super) fn as_long_as_it_takes(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -54,7 +55,7 @@ impl Stay {
     }
 }
 
-/// How connections are answered.
+/// The admin port's connection acceptor and its limits.
 #[derive(Clone)]
 pub struct Connections {
     terms: watch::Receiver<Arc<Terms>>,
@@ -64,7 +65,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Those that are encrypted are shown the certificate of the moment.
+    /// Creates an acceptor whose TLS connections use the certificate currently in `terms`.
     pub fn new(terms: watch::Receiver<Arc<Terms>>) -> Connections {
         Connections {
             terms,
@@ -74,7 +75,8 @@ impl Connections {
         }
     }
 
-    /// Has `routes` answer one request on each connection, for ever. They find its [`Arrival`] beside it.
+    /// Accepts connections forever and serves one request on each. Handlers get the [`Arrival`] as
+    /// an extension.
     pub async fn serve(self, listener: TcpListener, routes: Router) {
         let mut listener = os::http(listener);
         let places = Arc::new(Semaphore::new(self.connections_max));
@@ -86,7 +88,7 @@ impl Connections {
             let routes = routes.layer(Extension(stay.clone()));
             tokio::spawn(async move {
                 let mut answer = pin!(this.answer(stream, from, routes));
-                // A client that is too slow or gone has nobody to tell.
+                // A client that is too slow or has disconnected gets no error response.
                 let in_time = timeout(this.request_max, &mut answer).await;
                 if in_time.is_err() && !stay.has_deadline() {
                     answer.await;
@@ -130,7 +132,7 @@ async fn answer_http(
         .timer(TokioTimer::new())
         .header_read_timeout(head_by - Instant::now())
         .serve_connection(TokioIo::new(stream), service);
-    // What goes wrong here is between HTTP and a client that does not speak it.
+    // Errors here come from clients that do not speak HTTP properly.
     let _ = answered.await;
 }
 
@@ -147,7 +149,7 @@ mod tests {
     const REQUEST: Duration = Duration::from_millis(900);
     const GET: &[u8] = b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n";
 
-    /// A port with two places, and its address.
+    /// Starts a port with two connection slots and returns its address.
     async fn port() -> SocketAddr {
         let connections = Connections {
             connections_max: 2,
@@ -165,7 +167,7 @@ mod tests {
         address
     }
 
-    /// Sends a byte every 50 ms; returns what came back, and when the connection ended.
+    /// Sends one byte every 50 ms. Returns the response and how long the connection lasted.
     async fn drip(to: SocketAddr, first: &[u8]) -> (String, Duration) {
         let begun = Instant::now();
         let mut stream = TcpStream::connect(to).await.expect("connected");
@@ -194,7 +196,7 @@ mod tests {
         assert!(head.1 >= HEAD && head.1 < REQUEST, "{head:?}");
         assert!(body.1 >= REQUEST && body.1 < 2 * REQUEST, "{body:?}");
         assert!(!body.0.contains("200 OK"));
-        // Neither does who sends nothing, or a handshake that does not end.
+        // The same holds for a client that sends nothing or never completes the handshake.
         let (silent, shaking) = (TcpStream::connect(to), drip(to, &[HANDSHAKE, 3, 1, 2, 0]));
         let (silent, shaking) = tokio::join!(silent, shaking);
         assert!(shaking.1 >= HEAD && shaking.1 < REQUEST, "{shaking:?}");

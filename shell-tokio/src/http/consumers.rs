@@ -1,5 +1,5 @@
-//! Programs that read changes of rows under a name: where they are is in the log, so that every node knows
-//! it, and binlog is kept for them.
+//! Manages consumers, the named clients of the change stream. Their positions are stored in the
+//! Raft log, so every node knows them, and binlog is retained for them.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -29,7 +29,7 @@ const PATH: &str = "/v1/consumers";
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewPlace {
-    /// The `scn` of the last transaction that the program has dealt with.
+    /// The `scn` of the last transaction that the consumer has processed.
     pub scn: u64,
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn put(
     .await
 }
 
-/// The first entry that somebody needs who has this transaction and those before it.
+/// Returns the first log entry needed by a consumer that has all transactions up to `scn`.
 async fn entry_of(requests: &Requests, status: &Status, scn: Scn) -> Result<Index, String> {
     let (first, last) = (status.first_scn, status.scn);
     if scn.number() > last.number() || scn.generation() > last.generation() {
@@ -87,7 +87,7 @@ async fn entry_of(requests: &Requests, status: &Status, scn: Scn) -> Result<Inde
         return Ok(Index(status.applied));
     }
     if scn.number() < first.number() {
-        // It reads from the beginning.
+        // The consumer reads from the beginning.
         return Ok(Index(status.first));
     }
     requests
@@ -131,7 +131,7 @@ pub enum ConsumersCommand {
 }
 
 impl ConsumersCommand {
-    /// Does it. Error: one text for the user.
+    /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
             ConsumersCommand::List { node, json } => {

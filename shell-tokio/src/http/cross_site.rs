@@ -1,5 +1,5 @@
-//! Requests that a web page has a browser send, without its user's knowledge: they reach ports of the
-//! user's own machine, where a token is not needed.
+//! Protects against cross-site requests and DNS rebinding. A web page can make the browser send
+//! requests to loopback ports, where no token is required.
 
 use std::net::IpAddr;
 
@@ -7,13 +7,12 @@ use axum::http::{HeaderMap, HeaderName, header};
 
 use crate::os;
 
-/// What this machine says itself about names.
 const HOSTS: &str = "/etc/hosts";
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Why a request is refused. `is_own`: whether a name is one of this machine; `open`: whoever reaches the
-/// port is obeyed.
+/// Returns the reason to reject a request, if any. `is_own` tests whether a host name refers to
+/// this machine, and `open` means that the port needs no token.
 pub(super) fn refusal(
     headers: &HeaderMap,
     is_own: impl Fn(&str) -> bool,
@@ -31,7 +30,7 @@ pub(super) fn refusal(
     if of_page.is_some_and(|page| page.is_none() || page != host) {
         return Some("another site's page sent this request (header Origin)");
     }
-    // A name that was made to lead here: then that site and this port are one to a browser.
+    // DNS rebinding: to the browser, the attacker's site and this port are the same origin.
     match open && host.is_some_and(|host| !is_loopback(host) && !is_own(name(host))) {
         true => Some(
             "the header Host names another machine: ask for 127.0.0.1 or localhost, give the name a loopback \
@@ -41,14 +40,14 @@ pub(super) fn refusal(
     }
 }
 
-/// Whether a name is that of this machine, or one that its own table gives to loopback. Who leads a browser
-/// here has only the DNS for it.
+/// Whether `name` is this machine's host name or a loopback alias in its hosts file. An attacker
+/// controls only DNS.
 pub(super) fn is_this_machine(name: &str) -> bool {
     name.eq_ignore_ascii_case(&os::hostname())
         || std::fs::read_to_string(HOSTS).is_ok_and(|hosts| is_alias(name, &hosts))
 }
 
-/// Whether a table as in hosts(5) gives a loopback address to a name.
+/// Whether `hosts`, in hosts(5) format, maps `name` to a loopback address.
 fn is_alias(name: &str, hosts: &str) -> bool {
     hosts.lines().any(|line| {
         let said = line.split('#').next().unwrap_or_default();
@@ -59,7 +58,7 @@ fn is_alias(name: &str, hosts: &str) -> bool {
     })
 }
 
-/// A host without its port.
+/// Strips the port from a host.
 pub fn name(host: &str) -> &str {
     let has_port = host
         .rsplit_once(':')
@@ -68,7 +67,7 @@ pub fn name(host: &str) -> &str {
     name.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// Whether a host, with or without a port, is this machine on any machine.
+/// Whether a host, with or without a port, is `localhost` or a loopback address.
 pub fn is_loopback(host: &str) -> bool {
     let name = name(host);
     let address = name.parse::<IpAddr>();
@@ -107,7 +106,7 @@ mod tests {
         ];
         assert!(!refused(&own, true));
         assert!(!refused(&[("sec-fetch-site", "none")], true));
-        // A token says who asks, whatever the machine is called.
+        // With a token the client is authenticated, so the host name does not matter.
         assert!(!refused(&[("host", "kingbus.example.com")], false));
     }
 

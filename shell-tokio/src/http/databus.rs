@@ -1,4 +1,4 @@
-//! The two questions that people ask a relay of Databus, answered in its shapes.
+//! Serves the two commonly used Databus relay endpoints, in Databus's format.
 
 use axum::extract::{RawQuery, State};
 use axum::http::header;
@@ -9,12 +9,12 @@ use serde_json::json;
 use super::Port;
 use super::schema::tables;
 
-/// A table, as Databus lists it.
+/// A table in Databus's source list.
 #[derive(Serialize)]
 pub struct LogicalSource {
     /// `DATABASE.TABLE`.
     name: String,
-    /// Its place in this list, from 1.
+    /// The table's position in this list, starting at 1.
     id: u64,
 }
 
@@ -30,7 +30,7 @@ pub(super) async fn sources(
     Ok(answer(&all.collect::<Vec<_>>(), query))
 }
 
-/// A node decodes rows only for readers, so its events are transactions.
+/// Reports transactions as events, because a node decodes rows only for readers.
 pub(super) async fn inbound(
     State(port): State<Port>,
     query: RawQuery,
@@ -42,7 +42,7 @@ pub(super) async fn inbound(
     Ok(answer(&total, query))
 }
 
-/// With `?pretty` a field a line, as `"name" : value`: scripts cut it out.
+/// With `?pretty`, prints one field per line as `"name" : value`, which existing scripts parse.
 fn answer(value: &impl Serialize, RawQuery(query): RawQuery) -> Response {
     let text = match query.is_some_and(|query| query.contains("pretty")) {
         true => serde_json::to_string_pretty(value).map(|text| {

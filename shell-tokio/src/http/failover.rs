@@ -1,4 +1,4 @@
-//! Who can take the source's place, over HTTP.
+//! Serves the endpoints for failover candidates, automatic failover and switchover.
 
 use std::time::Duration;
 
@@ -18,19 +18,19 @@ use super::v1::leaders_source;
 use super::{Port, error};
 use crate::config::typed;
 
-/// Below this, a source that is being started again would be replaced.
+/// With a shorter delay, a mere restart of the source would trigger a failover.
 const AFTER_MS_MIN: u64 = 1_000;
 
-/// Another source has taken over in this time, or it was given up.
+/// A switchover completes or is abandoned within this time.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Body of `POST /v1/source/candidates`.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewCandidate {
-    /// As of `PUT /source`.
+    /// Same fields as in `PUT /source`.
     pub server: NewSource,
-    /// The lowest is taken first; 100 unless given.
+    /// Lower values are preferred; defaults to 100.
     #[serde(default = "usual")]
     pub priority: u32,
 }
@@ -39,11 +39,12 @@ pub struct NewCandidate {
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewFailover {
-    /// After so many milliseconds without a source, a candidate takes over by itself. None: when an
-    /// operator says so.
+    /// Fail over automatically after this many milliseconds without a source. None: only on an
+    /// operator's request.
     #[serde(default)]
     pub after_ms: Option<u64>,
-    /// Whether one that is read-only is made writable then. Otherwise somebody else has to do that.
+    /// Whether failover makes a read-only candidate writable. Otherwise that must be done
+    /// externally.
     #[serde(default)]
     pub promotes: bool,
 }
@@ -52,19 +53,19 @@ pub struct NewFailover {
 #[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewSwitch {
-    /// `HOST:PORT` of the candidate that takes over; the best one unless given.
+    /// `HOST:PORT` of the new source; defaults to the best candidate.
     #[serde(default)]
     pub to: Option<String>,
 }
 
-/// A node has heard in this time how the leader is.
+/// A node receives the leader's health report within this time.
 const TOLD_IN: Duration = Duration::from_secs(3);
 
 fn usual() -> u32 {
     100
 }
 
-/// `HOST:PORT`, or a host alone.
+/// Parses `HOST:PORT` or a bare host.
 pub fn server(text: &str) -> Result<Server, String> {
     let (host, port) = typed::server(text, 3306)?;
     Ok(Server { host, port })
@@ -158,7 +159,8 @@ pub(super) async fn switch(State(port): State<Port>, body: Bytes) -> Response {
 }
 
 impl Port {
-    /// Waits until the store follows another source than before. Error: it was given up, and why.
+    /// Waits until the cluster replicates from a different source. Fails with the reason if the
+    /// switchover was abandoned.
     async fn switched(&self, before: &SourceStatus) -> Result<String, String> {
         let failed = |source: &SourceStatus| source.succession.as_ref()?.failed.clone();
         let begun = Instant::now();
@@ -172,7 +174,7 @@ impl Port {
             if now.succession.as_ref().is_none_or(runs) {
                 continue;
             }
-            // What another node leads may be told here a little later.
+            // If another node is the leader, its report may arrive here a little later.
             let is_news = failed(now) != failed(before) || begun.elapsed() > TOLD_IN;
             let is_other = (&now.host, now.port) != (&before.host, before.port);
             match (failed(now), &now.host, now.port) {

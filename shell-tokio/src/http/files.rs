@@ -1,4 +1,4 @@
-//! Requests for the archive, and for the bytes of binlog files.
+//! Serves the archive endpoints and binlog file downloads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -23,53 +23,53 @@ use crate::metrics::gauge::Counted;
 use crate::os::timestamp as moment;
 use crate::replicas::own_dump::OwnFile;
 
-/// Files that are sent at once.
+/// Maximum number of concurrent downloads.
 const SENT_MAX: usize = 16;
 
 static SENT: AtomicUsize = AtomicUsize::new(0);
 
-/// Buffers on their way to a client.
+/// Maximum number of buffers in flight to one client.
 const BUFFERS_MAX: usize = 2;
 
-/// The archive, as a node saw it last.
+/// The state of the archive as last seen by this node.
 #[derive(Default, Deserialize, Serialize)]
 pub struct ArchiveStatus {
-    /// Where it is; None: this node is configured without one.
+    /// The archive's URL. None: no archive is configured on this node.
     pub url: Option<String>,
-    /// How many files it has; None: it was not listed yet.
+    /// Number of archived files. None: the archive has not been listed yet.
     pub files: Option<usize>,
-    /// Their length before compression.
+    /// Their total uncompressed size.
     pub bytes: u64,
-    /// The first of them.
+    /// The oldest archived file.
     pub first_file: Option<String>,
-    /// The last of them.
+    /// The newest archived file.
     pub last_file: Option<String>,
-    /// Closed files that are not archived yet. The finding `not-archived` says why.
+    /// Number of closed files not yet archived. The `not-archived` alert gives the reason.
     pub waiting: usize,
-    /// The first of those.
+    /// The oldest file waiting to be archived.
     pub first_waiting: Option<String>,
-    /// Its last commit, in UTC.
+    /// Time of that file's last commit, in UTC.
     pub waiting_since: Option<String>,
-    /// Gaps, and manifests that cannot be read.
+    /// Gaps and unreadable manifests.
     pub flaws: Vec<String>,
 }
 
 /// A binlog file in the archive.
 #[derive(Deserialize, Serialize)]
 pub struct ArchivedFile {
-    /// Its name.
+    /// File name.
     pub name: String,
-    /// Its length.
+    /// Size in bytes.
     pub bytes: u64,
-    /// Its SHA-256.
+    /// SHA-256 of the file.
     pub sha256: String,
-    /// When its last transaction was committed, in UTC.
+    /// Commit time of the file's last transaction, in UTC.
     pub last_commit: Option<String>,
-    /// The transactions before it.
+    /// GTIDs executed before this file.
     pub before: GtidSet,
-    /// The transactions in it.
+    /// GTIDs in this file.
     pub gtids: GtidSet,
-    /// The transactions behind it that neither the archive nor the nodes have.
+    /// GTIDs after this file that are missing from both the archive and the nodes.
     pub gap: GtidSet,
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStat
     };
     if let Some(seen) = archive.seen() {
         let files = seen.inventory.files();
-        // What was purged since the listing may have been archived since, too.
+        // Binlog purged since the listing may also have been archived since then.
         let gaps = seen
             .inventory
             .gaps(Some(&Oldest::from(&*status)).filter(|_| seen.is_current(&status)));
@@ -195,7 +195,7 @@ impl File {
         }
     }
 
-    /// An error behind the first bytes cuts the answer off.
+    /// Streams the file. An error after the first block aborts the response.
     async fn answer(mut self, name: String) -> Result<Response, Response> {
         let counted = Counted::new(&SENT);
         if SENT.load(Ordering::Relaxed) > SENT_MAX {

@@ -1,5 +1,5 @@
-//! The requests of kingbus 0.8 in its shapes, for scripts that use them. They carry no token, so they have a
-//! port of their own, which only this machine can reach, and which is not there unless it is configured.
+//! Serves the kingbus 0.8 HTTP API for existing scripts. Its requests carry no token, so it has its
+//! own loopback-only port, which is disabled unless configured.
 
 use std::time::Duration;
 
@@ -25,15 +25,15 @@ use super::v1::{leaders_source, source_after};
 use super::{Port, cross_site as web};
 use crate::os::TcpListener;
 
-/// Stands where kingbus 0.8 showed a password.
+/// Shown where kingbus 0.8 showed a password.
 const MASKED: &str = "******";
 
-/// `start` waits so long until the source streams, or says why it does not.
+/// How long `start` waits for the source to stream or fail.
 const STREAMING_MAX: Duration = Duration::from_secs(10);
 
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Answers them, for ever.
+/// Serves the 0.8 API forever.
 pub async fn listen(port: Port, listener: TcpListener) {
     let connections = Connections::new(port.admission.terms.clone());
     let routes = Router::new()
@@ -56,7 +56,7 @@ pub async fn listen(port: Port, listener: TcpListener) {
     connections.serve(listener, routes).await;
 }
 
-/// A web page could send requests here, too.
+/// Rejects cross-site requests, since a web page can reach this port too.
 async fn refuse_pages(request: Request, next: Next) -> Response {
     match web::refusal(request.headers(), web::is_this_machine, true) {
         Some(text) => Wrong(StatusCode::FORBIDDEN, text.to_owned()).into_response(),
@@ -64,7 +64,7 @@ async fn refuse_pages(request: Request, next: Next) -> Response {
     }
 }
 
-/// An error: the status, and why.
+/// An error response: HTTP status and message.
 struct Wrong(StatusCode, String);
 
 impl IntoResponse for Wrong {
@@ -125,7 +125,7 @@ async fn members(State(port): State<Port>) -> Answer {
     success(listed(&*status(&port).await?))
 }
 
-/// What a request says of a member. Its name is the number of the node.
+/// A member in a request body. Its name is the node ID.
 #[derive(Deserialize)]
 struct Member {
     name: String,
@@ -188,7 +188,8 @@ async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
     change(&port, MemberChange::Remove(NodeId(node))).await
 }
 
-/// Its `syncer_id` and `syncer_uuid` are those of the cluster, and do not count.
+/// The body of the syncer start request. `syncer_id` and `syncer_uuid` are ignored in favor of the
+/// cluster's own.
 #[derive(Deserialize)]
 struct Syncer {
     mysql_addr: String,
@@ -232,7 +233,7 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
         match state.unwrap_or_default() {
             ("streaming", None) => return success(0),
             ("failed", Some(error)) => return Err(not_done(error.clone())),
-            // It goes on trying.
+            // The node keeps retrying in the background.
             (_, _) if Instant::now() >= until => return success(0),
             (_, _) => {}
         }
@@ -247,7 +248,7 @@ async fn stop_syncer(State(port): State<Port>) -> Answer {
     success("")
 }
 
-/// What both kinds of status say of the store.
+/// Returns the fields common to the syncer status and the server status.
 fn store(status: &Status) -> Value {
     json!({
         "current_gtid": last_gtid(&status.executed),
@@ -258,7 +259,7 @@ fn store(status: &Status) -> Value {
     })
 }
 
-/// The last transaction, if all are of one server.
+/// Returns the last GTID if all transactions come from one server.
 fn last_gtid(executed: &GtidSet) -> String {
     let mut ranges = executed.ranges().collect::<Vec<_>>();
     match (executed.tsids().count(), ranges.pop()) {

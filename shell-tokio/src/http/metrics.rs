@@ -1,4 +1,4 @@
-//! `GET /metrics`: the status in the form that Prometheus reads (text format 0.0.4).
+//! Serves `GET /metrics`, which renders the status in the Prometheus text format 0.0.4.
 
 use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering;
@@ -14,13 +14,11 @@ use crate::metrics::counters::{
 use crate::metrics::histogram::{BUCKETS_US, COMMIT, SYNC, Times};
 use crate::metrics::history::source_lag;
 
-/// What the answer says it is.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// States of the source.
 const SOURCE_STATES: [&str; 5] = ["none", "connecting", "streaming", "failed", "paused"];
 
-/// All metrics of a node.
+/// Renders all metrics of a node.
 pub(super) fn text(status: &Status) -> String {
     let mut page = Page::default();
     page.gauge(
@@ -331,7 +329,7 @@ fn members(page: &mut Page, status: &Status) {
     );
 }
 
-/// The text, metric by metric.
+/// Accumulates the metrics text.
 #[derive(Default)]
 struct Page(String);
 
@@ -400,7 +398,7 @@ impl Page {
     }
 }
 
-/// A label's value, as the format has it.
+/// Escapes a label value.
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\")
         .replace('"', "\\\"")

@@ -1,4 +1,5 @@
-//! The port for operators: a few requests over HTTP, answered by the node. [`routes`] lists them.
+//! Runs the admin port's HTTP server, whose requests the node answers. [`routes`] lists the
+//! endpoints.
 
 pub mod auth;
 pub mod changes;
@@ -52,13 +53,13 @@ use crate::secret::Keys;
 use crate::serve::ports::OPENING;
 use crate::source::schema_tracker::Historian;
 
-/// Longest body; a GTID set may be long.
+/// Maximum request body size. GTID sets can be long.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// A request waits so long for the log to be open; most are open sooner.
+/// How long a request waits for the Raft log to open. Most logs open sooner.
 const OPENING_PATIENCE: Duration = Duration::from_secs(2);
 
-/// A node that lives answers in this time.
+/// Timeout of the liveness check.
 const LIVE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// One change in the body of `POST /members`, for example `{"add": {"node": 4, "address": "h:7307"}}` or
@@ -66,21 +67,21 @@ const LIVE_PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum Change {
-    /// This node joins as a learner.
+    /// Adds a node as a learner.
     Add {
-        /// Its `cluster.id`.
+        /// The node's `cluster.id`.
         node: u64,
-        /// Where other nodes reach it.
+        /// The node's peer address.
         address: String,
-        /// Whether the leader promotes it when it has caught up.
+        /// Whether the leader promotes the node once it has caught up.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         voter: bool,
     },
-    /// This learner becomes a voter.
+    /// Promotes a learner to voter.
     Promote(u64),
-    /// This voter becomes a learner.
+    /// Demotes a voter to learner.
     Demote(u64),
-    /// This node leaves.
+    /// Removes a node.
     Remove(u64),
 }
 
@@ -102,13 +103,13 @@ impl From<Change> for MemberChange {
     }
 }
 
-/// The answer of `GET /status`.
+/// Response of `GET /status`.
 #[derive(Deserialize, Serialize)]
 pub struct NodeStatus {
-    /// What the node says.
+    /// The node's status.
     #[serde(flatten)]
     pub status: Status,
-    /// What it means that this port needs no token; None: it does.
+    /// A warning that this port needs no token. None: a token is required.
     #[serde(default)]
     pub admin_open: Option<String>,
 }
@@ -117,56 +118,56 @@ pub struct NodeStatus {
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewPurge {
-    /// Everything before this binlog file goes.
+    /// Purge everything before this binlog file.
     pub to: String,
 }
 
-/// Who answers.
+/// The backend that answers admin requests.
 #[derive(Clone)]
 pub enum Answerer {
-    /// The node.
+    /// The running node.
     Node(Arc<Requests>),
-    /// Nobody but this status: the log on disk cannot be trusted.
+    /// Only a fixed status, because the log on disk cannot be trusted.
     Damaged(Arc<Status>),
 }
 
-/// The port.
+/// State shared by the admin port's handlers.
 #[derive(Clone)]
 pub struct Port {
-    /// Who answers; nobody until the log is open.
+    /// Unset until the Raft log is open.
     pub answerer: Arc<SetOnce<Answerer>>,
-    /// To seal passwords.
+    /// Keys for encrypting passwords.
     pub keys: Keys,
-    /// What is asked of requests.
+    /// Authenticates requests.
     pub admission: Admission,
-    /// The accounts of the log.
+    /// Accounts stored in the Raft log.
     pub accounts: Arc<StoredAccounts>,
     /// Whether other nodes can reach this one.
     pub clustered: bool,
-    /// What takes long.
+    /// Long-running operations.
     pub operations: Arc<Operations>,
-    /// To read binlog.
+    /// Starts in-process binlog dumps.
     pub dumps: OwnDumps,
-    /// For the history of the source's tables.
+    /// Provides the schema history.
     pub historian: Arc<Historian>,
-    /// What replicas know of it.
+    /// The node's identity as seen by replicas.
     pub own: Arc<Own>,
 }
 
-/// Who a node is to its replicas.
+/// The identity that a node presents to its replicas.
 pub struct Own {
     /// `@@server_id`.
     pub server_id: u32,
     /// `@@server_uuid`.
     pub server_uuid: Uuid,
-    /// Where they connect to.
+    /// Address of the MySQL port.
     pub replicas: String,
-    /// Their account.
+    /// The replication account.
     pub user: String,
 }
 
 impl Port {
-    /// Answers requests, for ever.
+    /// Serves requests forever.
     pub async fn listen(self, listener: TcpListener) {
         let connections = Connections::new(self.admission.terms.clone());
         let admission = self.admission.clone();
@@ -177,13 +178,13 @@ impl Port {
         connections.serve(listener, routes).await;
     }
 
-    /// Who answers; an error while the log takes long to open.
+    /// Returns the backend, or an error if the Raft log is slow to open.
     async fn answerer(&self) -> Result<&Answerer, &'static str> {
         let answerer = timeout(OPENING_PATIENCE, self.answerer.wait()).await;
         answerer.map_err(|_| OPENING)
     }
 
-    /// The node. Error: why there is none.
+    /// Returns the node's handle, or the reason why the node is unavailable.
     pub(super) async fn node(&self) -> Result<Arc<Requests>, String> {
         match self.answerer().await {
             Err(text) => Err(text.to_owned()),
@@ -205,7 +206,7 @@ impl Port {
         }
     }
 
-    /// Has the node do something, and says whether it is done.
+    /// Sends a request to the node and turns the outcome into an HTTP response.
     pub(super) async fn done<F>(&self, request: impl FnOnce(Arc<Requests>) -> F) -> Response
     where
         F: Future<Output = Result<(), String>>,
@@ -220,7 +221,7 @@ impl Port {
         }
     }
 
-    /// Changes of the members, as a body has them.
+    /// Parses and validates the membership changes in a request body.
     pub(super) fn changes(&self, body: &[u8]) -> Result<Vec<MemberChange>, String> {
         let changes: Vec<Change> =
             serde_json::from_slice(body).map_err(|wrong| wrong.to_string())?;
@@ -254,10 +255,11 @@ pub(super) fn error(code: StatusCode, text: &str) -> Response {
     (code, Json(json!({ "error": text }))).into_response()
 }
 
-/// Whether this process does its work, whatever state the cluster is in: another start would not help then.
+/// Reports whether the process is alive. Cluster state is ignored, because a restart would not fix
+/// it.
 pub(super) async fn livez(State(port): State<Port>) -> Response {
     let Some(Answerer::Node(requests)) = port.answerer.get() else {
-        // It opens its log, or can do nothing but say that it is damaged.
+        // The node is opening its log, or can only report that the log is corrupt.
         return "ok\n".into_response();
     };
     match timeout(LIVE_PATIENCE, requests.status()).await {

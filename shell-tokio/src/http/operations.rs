@@ -1,4 +1,4 @@
-//! What takes long: it is begun by one request, and looked at by others.
+//! Tracks long-running operations, which one request starts and others poll.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,30 +8,30 @@ use tracing::{info, warn};
 
 use crate::os::{self, timestamp as moment};
 
-/// Operations that a node remembers. The oldest one that is over is forgotten first.
+/// Maximum number of operations that a node remembers. The oldest finished one is evicted first.
 const REMEMBERED_MAX: usize = 128;
 
-/// Something that takes long.
+/// A long-running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Operation {
-    /// By this name the node that was asked knows it, until it is started again.
+    /// Identifies the operation on the node that started it, until that node restarts.
     pub id: String,
-    /// What is done.
+    /// Description of the operation.
     pub what: String,
     /// `running`, `done` or `failed`.
     pub state: String,
-    /// What came of it: of one that failed, why, and what to do.
+    /// The result, or for a failed operation the reason and a suggested fix.
     pub text: Option<String>,
-    /// When it began, in UTC.
+    /// Start time, in UTC.
     pub began: String,
-    /// When it was over.
+    /// End time, in UTC.
     pub ended: Option<String>,
 }
 
-/// Those of a node.
+/// A node's running and recently finished operations.
 #[derive(Debug)]
 pub struct Operations {
-    /// Names of an earlier process do not come again.
+    /// A random ID prefix, so that IDs do not repeat after a restart.
     mark: u32,
     all: Mutex<(u64, VecDeque<Operation>)>,
 }
@@ -46,7 +46,7 @@ impl Default for Operations {
 }
 
 impl Operations {
-    /// Has this done from now on. Error: too much runs.
+    /// Starts an operation in the background. Fails if too many are running.
     pub(super) fn begin<F>(self: &Arc<Self>, what: String, work: F) -> Result<Operation, String>
     where
         F: Future<Output = Result<String, String>> + Send + 'static,
@@ -98,7 +98,7 @@ impl Operations {
         }
     }
 
-    /// All that are remembered, the newest last.
+    /// Returns all remembered operations, oldest first.
     pub(super) fn all(&self) -> Vec<Operation> {
         self.lock().1.iter().cloned().collect()
     }

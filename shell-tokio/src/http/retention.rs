@@ -1,4 +1,4 @@
-//! How much binlog the cluster keeps, over HTTP and on the command line.
+//! Shows and sets the cluster's binlog retention, over HTTP and on the command line.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -23,15 +23,15 @@ const PATH: &str = "/v1/retention";
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewRetention {
-    /// Bytes of log that are kept at least; what is older goes. None: all of it stays.
+    /// Minimum bytes of log to retain; older files are purged. None: no size limit.
     pub bytes: Option<u64>,
-    /// For how many seconds a file is kept after its end. None: for ever.
+    /// Seconds to retain a file after it is closed. None: forever.
     pub seconds: Option<u64>,
-    /// Bytes that are to stay free on the disk of each node, at the cost of the oldest files.
+    /// Bytes to keep free on each node's disk, by purging the oldest files.
     pub free_bytes: Option<u64>,
-    /// Bytes kept beyond that for a replica or a node that is behind. None: 16 GiB.
+    /// Extra bytes retained for a lagging replica or node. None: 16 GiB.
     pub held_bytes: Option<u64>,
-    /// Seconds for which a file is kept beyond that for a replica or a node that is behind. None: a day.
+    /// Extra seconds that a file is retained for a lagging replica or node. None: one day.
     pub held_seconds: Option<u64>,
 }
 
@@ -126,7 +126,7 @@ fn seconds(text: &str) -> Result<u64, String> {
 }
 
 impl RetentionCommand {
-    /// Does it. Error: one text for the user.
+    /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
             RetentionCommand::Show { node, json } => {

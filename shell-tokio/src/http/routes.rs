@@ -1,5 +1,5 @@
-//! What the port for operators can be asked. `docs/reference/` and `docs/openapi.json` have their texts
-//! from here.
+//! Lists the admin port's endpoints. `docs/reference/` and `docs/openapi.json` are generated from
+//! their descriptions.
 
 use axum::Router;
 use axum::handler::Handler;
@@ -12,32 +12,32 @@ use super::{
     resume, retention, schema, source, status, ui as page, users, v1,
 };
 
-/// One request.
+/// One endpoint.
 pub struct Route {
-    /// Method and path; what is in braces is a name.
+    /// Method and path, with path parameters in braces.
     pub request: &'static str,
-    /// The type of the answer; in brackets, a list of it.
+    /// The response type. Brackets denote a list.
     #[cfg_attr(not(test), expect(dead_code, reason = "for the pages"))]
     pub answer: &'static str,
-    /// What it does, or answers.
+    /// Description for the reference.
     #[cfg_attr(not(test), expect(dead_code, reason = "for the pages"))]
     pub text: &'static str,
     handler: MethodRouter<Port>,
 }
 
-/// The answer of requests that change something, once that is done.
+/// Response type of a completed change.
 pub const DONE: &str = "Done";
 
-/// An answer for people and probes.
+/// Response type for plain text, meant for people and probes.
 pub const TEXT: &str = "text";
 
-/// Objects of JSON, one a line.
+/// Response type for newline-delimited JSON.
 pub const LINES: &str = "lines";
 
-/// The bytes of a file.
+/// Response type for file content.
 pub const BYTES: &str = "bytes";
 
-/// The router of all requests.
+/// Builds the router for all endpoints.
 pub(super) fn router() -> Router<Port> {
     let all = first().into_iter().chain(second());
     let router = all.fold(page::routes(), |router, route| {
@@ -47,7 +47,7 @@ pub(super) fn router() -> Router<Port> {
     router.fallback(v1::nothing)
 }
 
-/// Requests without a version. They stay as they are, for the scripts that use them.
+/// Returns the unversioned endpoints. They never change, because scripts depend on them.
 pub fn first() -> Vec<Route> {
     vec![
         route(
@@ -125,7 +125,7 @@ pub fn first() -> Vec<Route> {
     ]
 }
 
-/// Requests of `/v1`.
+/// Returns the `/v1` endpoints.
 pub fn second() -> Vec<Route> {
     vec![
         route(

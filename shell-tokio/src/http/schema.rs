@@ -1,4 +1,4 @@
-//! The history of the source's tables, over HTTP and on the command line.
+//! Shows and manages the schema history, over HTTP and on the command line.
 
 use std::sync::Arc;
 
@@ -20,18 +20,18 @@ use crate::cli::{listings as look_command, pretty, say};
 
 const PATH: &str = "/v1/schema";
 
-/// A table of the source.
+/// A table on the source.
 #[derive(Deserialize, Serialize)]
 pub struct KnownTable {
-    /// Its database.
+    /// Database name.
     pub database: String,
-    /// Its name.
+    /// Table name.
     pub table: String,
-    /// The names of its columns; empty if they are not known.
+    /// Column names; empty if unknown.
     pub columns: Vec<String>,
 }
 
-/// The tables but for the server's own.
+/// Lists all tables outside the system schemas.
 pub(super) fn tables(history: &History) -> Vec<KnownTable> {
     let all = history
         .tables()
@@ -45,7 +45,7 @@ pub(super) fn tables(history: &History) -> Vec<KnownTable> {
 }
 
 impl Port {
-    /// The history as it is now.
+    /// Returns the current schema history.
     pub(super) async fn schema(&self) -> Result<Arc<History>, Response> {
         let cannot = |text: String| error(StatusCode::SERVICE_UNAVAILABLE, &text);
         let requests = self.node().await.map_err(cannot)?;
@@ -109,7 +109,7 @@ pub enum SchemaCommand {
 }
 
 impl SchemaCommand {
-    /// Does it. Error: one text for the user.
+    /// Runs the command. The error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         match self {
             SchemaCommand::Read { node } => {

@@ -1,4 +1,4 @@
-//! A source in the body of a request.
+//! Parses and validates a source definition in a request body.
 
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::protocol::compression::Wanted;
@@ -12,44 +12,46 @@ use crate::tls;
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewSource {
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
-    /// TCP port; 3306 unless given.
+    /// TCP port; defaults to 3306.
     #[serde(default = "mysql_port")]
     pub port: u16,
     /// Account with REPLICATION SLAVE.
     pub user: String,
-    /// Its password.
+    /// The account's password.
     pub password: String,
-    /// `earliest` (unless given), `now` or a GTID set; used by an empty store only.
+    /// `earliest` (the default), `now` or a GTID set. Used only when the store is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
-    /// Whether to be a semi-synchronous replica; true unless given.
+    /// Whether to act as a semi-synchronous replica; defaults to true.
     #[serde(default = "yes")]
     pub semi_sync: bool,
-    /// What the connection is compressed by, the first that the source has; `uncompressed` unless given.
+    /// Compression algorithms, of which the first that the source supports is used; defaults to
+    /// `uncompressed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compression_algorithms: Option<String>,
-    /// Level of zstd, 1 to 22; 3 unless given.
+    /// zstd compression level, 1 to 22; defaults to 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zstd_compression_level: Option<u8>,
-    /// `disabled`, `preferred`, `required`, `verify_ca` or `verify_identity`, as with MySQL's clients;
-    /// `preferred` unless given, `verify_ca` with `ssl_ca`.
+    /// `disabled`, `preferred`, `required`, `verify_ca` or `verify_identity`, as in MySQL clients.
+    /// Defaults to `preferred`, or to `verify_ca` if `ssl_ca` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssl_mode: Option<String>,
-    /// Authorities that the source's certificate may come from, as a PEM text.
+    /// CA certificates for verifying the source, in PEM format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssl_ca: Option<String>,
-    /// What the store shows to the source.
+    /// Client certificate presented to the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssl_cert: Option<String>,
     /// The certificate's private key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssl_key: Option<String>,
-    /// The source's RSA key, as a PEM text: encrypts the password where the connection is not encrypted.
+    /// The source's RSA public key in PEM format, used to encrypt the password on an unencrypted
+    /// connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<String>,
-    /// Whether to take any such key that the other side sends.
+    /// Whether to accept any RSA public key that the server sends.
     #[serde(default)]
     pub get_public_key: bool,
 }
@@ -62,16 +64,16 @@ fn yes() -> bool {
     true
 }
 
-/// The body of a `PUT /source`, its password sealed. The text of an error holds nothing of a password.
+/// Parses the body of `PUT /source` and encrypts its password. Errors never contain the password.
 pub(super) fn parse(body: &[u8], keys: &Keys) -> Result<SourceDefinition, String> {
     let new = serde_json::from_slice(body).map_err(|error| without_values(&error))?;
     definition(new, keys)
 }
 
-/// What is wrong with a body that may hold a password.
+/// Describes a JSON error without quoting values, since the body may contain a password.
 pub(super) fn without_values(error: &serde_json::Error) -> String {
     match error.classify() {
-        // This text may quote the value that is of the wrong type.
+        // serde's message may quote the offending value.
         serde_json::error::Category::Data if !about_fields(error) => {
             format!("a field of the wrong type at column {}", error.column())
         }
@@ -86,7 +88,7 @@ fn about_fields(error: &serde_json::Error) -> bool {
         .any(|what| text.starts_with(what))
 }
 
-/// A definition of this source, as far as its values can be.
+/// Validates the values and builds the source definition.
 pub fn definition(new: NewSource, keys: &Keys) -> Result<SourceDefinition, String> {
     if new.host.trim().is_empty() || new.user.is_empty() || new.port == 0 {
         return Err("host and user must not be empty, port must be 1 to 65535".to_owned());

@@ -1,4 +1,4 @@
-//! An answer that is sent while it is made.
+//! Streams an HTTP response body as it is produced.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -7,10 +7,10 @@ use bytes::Bytes;
 use hyper::body::Frame;
 use tokio::sync::mpsc;
 
-/// The body of the answer. None of a buffer: it is cut there.
+/// A response body fed from a channel. A `None` item aborts the response.
 pub(super) struct Streamed(pub(super) mpsc::Receiver<Option<Bytes>>);
 
-/// The end of a stream that should have gone on.
+/// The error that aborts an incomplete response.
 #[derive(Debug)]
 pub(super) struct Cut;
 

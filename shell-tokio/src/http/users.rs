@@ -1,4 +1,4 @@
-//! Accounts of the log over HTTP.
+//! Serves the endpoints that manage the accounts stored in the Raft log.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -13,22 +13,22 @@ use tracing::info;
 use super::{Port, error};
 use crate::os;
 
-/// Longest name of an account in MySQL.
+/// MySQL's maximum user name length.
 const NAME_CHARACTERS_MAX: usize = 32;
 
 /// An account.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct User {
-    /// Its name.
+    /// User name.
     pub name: String,
-    /// Of `replicate`, `monitor` and `admin`.
+    /// Privileges: any of `replicate`, `monitor` and `admin`.
     pub rights: Vec<String>,
-    /// `ssl`, `x509`, or nothing.
+    /// TLS requirement: `ssl`, `x509`, or none.
     #[serde(default)]
     pub require: Option<String>,
-    /// How it shows that it knows the password.
+    /// Authentication plugin.
     pub plugin: String,
-    /// Whether its password of before still counts.
+    /// Whether the previous password is still accepted.
     pub has_old_password: bool,
 }
 
@@ -36,17 +36,17 @@ pub struct User {
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
-    /// Its name.
+    /// User name.
     pub name: String,
-    /// Its password.
+    /// The account's password.
     pub password: String,
-    /// `caching_sha2_password`, unless it is for replicas of MySQL 5.
+    /// Authentication plugin: `caching_sha2_password`, unless the account is for MySQL 5 replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plugin: Option<String>,
-    /// Of `replicate`, `monitor` and `admin`; the first two unless given.
+    /// Privileges: any of `replicate`, `monitor` and `admin`; defaults to the first two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rights: Option<Vec<String>>,
-    /// `ssl` or `x509`: what its connections must have.
+    /// TLS requirement for the account's connections: `ssl` or `x509`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub require: Option<String>,
 }
@@ -55,13 +55,13 @@ pub struct NewUser {
 #[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewPassword {
-    /// The new one; None: it stays.
+    /// The new password. None: unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
-    /// Whether the present one goes on to count.
+    /// Whether the current password remains valid as well.
     #[serde(default)]
     pub keep_old: bool,
-    /// Whether only one counts from now on.
+    /// Whether to discard the old password.
     #[serde(default)]
     pub discard_old: bool,
 }
@@ -97,7 +97,8 @@ pub(super) async fn password(
     changed(&port, change).await
 }
 
-/// The configuration's accounts are known, and are not changed here.
+/// Returns the 404 response for an unknown account. Accounts from the configuration are known, but
+/// cannot be changed here.
 fn unknown(name: &str) -> Response {
     let text = format!("the log has no account '{name}': GET /v1/users lists them");
     error(StatusCode::NOT_FOUND, &text)
@@ -142,7 +143,7 @@ async fn changed(port: &Port, change: Result<AccountChange, String>) -> Response
         .await
 }
 
-/// The text of an error holds nothing of a password.
+/// Parses a request body. Errors never contain the password.
 fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, String> {
     serde_json::from_slice(body).map_err(|error| super::source_body::without_values(&error))
 }

@@ -1,5 +1,5 @@
-//! Requests of `/v1` beyond those that [`http`](super) has. What takes long is begun as an
-//! [`Operation`](super::operations::Operation).
+//! Serves the `/v1` endpoints that are not in [`http`](super::operations::Operation). Long-running
+//! requests start an [`Operation`](super::operations::Operation).
 
 use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
@@ -21,22 +21,22 @@ use super::{NewPurge, Port, error, source_body};
 use crate::cli::init::check;
 use crate::os::timestamp as moment;
 
-/// What describes this port for programs. A test makes it from the code.
+/// The OpenAPI description of the admin port. A test generates it from the code.
 const OPENAPI: &str = include_str!("../../../docs/openapi.json");
 
-/// Files in one list.
+/// Maximum number of files in one listing.
 pub const FILES_MAX: usize = 100_000;
 
 /// A stored binlog file.
 #[derive(Deserialize, Serialize)]
 pub struct Binlog {
-    /// Its name.
+    /// File name.
     pub name: String,
-    /// Its length, as far as the store has it.
+    /// Bytes stored so far.
     pub bytes: u64,
-    /// When its last transaction was committed, in UTC; None: not known.
+    /// Commit time of the file's last transaction, in UTC. None: unknown.
     pub last_commit: Option<String>,
-    /// The transactions in it.
+    /// GTIDs in this file.
     pub gtids: GtidSet,
 }
 
@@ -54,42 +54,42 @@ impl From<ListedFile> for Binlog {
 /// A client that reads binlog from one of the nodes.
 #[derive(Deserialize, Serialize)]
 pub struct Replica {
-    /// The node.
+    /// ID of the node that serves the client.
     pub node: u64,
-    /// What the node says of it.
+    /// That node's report on the client.
     #[serde(flatten)]
     pub report: ReplicaReport,
 }
 
-/// What `GET /v1/transaction` looks for: one of these.
+/// Query parameters of `GET /v1/transaction`. Exactly one is required.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Wanted {
-    /// This GTID.
+    /// The transaction with this GTID.
     gtid: Option<String>,
-    /// The first transaction that was committed then or later.
+    /// The first transaction committed at or after this time.
     time: Option<String>,
     /// The transaction with this sequence change number.
     scn: Option<u64>,
 }
 
-/// Where a transaction is.
+/// The location of a transaction.
 #[derive(Deserialize, Serialize)]
 pub struct Place {
-    /// Its sequence change number, by which `GET /v1/changes` goes.
+    /// Sequence change number, as used by `GET /v1/changes`.
     #[serde(default)]
     pub scn: Scn,
-    /// Its GTID.
+    /// The transaction's GTID.
     pub gtid: Gtid,
-    /// The binlog file.
+    /// Binlog file name.
     pub file: String,
-    /// Where it begins there.
+    /// Start position in that file.
     pub position: u64,
-    /// Its length.
+    /// Size in bytes.
     pub bytes: u64,
-    /// When the source committed it, in UTC.
+    /// Commit time on the source, in UTC.
     pub committed: String,
-    /// Whether it was looked for by time, and the store has nothing from before that time.
+    /// Whether the search was by time and nothing older than that time is stored.
     pub is_first: bool,
 }
 
@@ -104,14 +104,14 @@ pub(super) async fn findings(State(port): State<Port>) -> Response {
     }
 }
 
-/// The source as the leader saw it when it had applied this entry.
+/// Returns the source status from a leader's report made after it applied `entry`.
 pub fn source_after(status: &Status, entry: u64) -> Option<&SourceStatus> {
     let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
     let mut later = reports.filter(|report| report.applied >= entry);
     later.find_map(|report| report.source.as_ref())
 }
 
-/// The source as the leader sees it, which alone follows it.
+/// Returns the source status as reported by the leader, the only node that replicates from it.
 pub fn leaders_source(status: &Status) -> &SourceStatus {
     let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
     let mut sources = reports.filter_map(|report| report.source.as_ref());
@@ -125,7 +125,7 @@ pub(super) async fn source(State(port): State<Port>) -> Response {
     }
 }
 
-/// The clients of all nodes.
+/// Lists the clients of all nodes.
 pub fn all_replicas(status: &Status) -> Vec<Replica> {
     let nodes = status.nodes.iter().filter_map(|node| {
         let report = node.report.as_ref()?;
@@ -178,7 +178,7 @@ pub(super) async fn transaction(
         Ok(requests) => requests,
         Err(text) => return error(StatusCode::SERVICE_UNAVAILABLE, &text),
     };
-    // An archived file has no index, and is read from its beginning.
+    // Archived files have no index and are scanned from the start.
     stay.as_long_as_it_takes();
     match port.dumps.archive().find(&requests, sought).await {
         Ok(found) => Json(Place {
@@ -209,7 +209,7 @@ impl Wanted {
 }
 
 impl Port {
-    /// Has this done, and says by which name it can be looked at.
+    /// Starts an operation and responds with its ID and location.
     pub(super) fn begin<F>(&self, what: String, work: F) -> Response
     where
         F: Future<Output = Result<String, String>> + Send + 'static,
@@ -299,7 +299,7 @@ pub(super) async fn test_source(State(port): State<Port>, body: Bytes) -> Respon
     })
 }
 
-/// What is asked for without a path that is known.
+/// Responds with 404 to an unknown path.
 pub(super) async fn nothing() -> Response {
     let text = "there is no such request: GET /v1/openapi.json has all of them";
     (StatusCode::NOT_FOUND, Json(json!({ "error": text }))).into_response()

@@ -1,13 +1,13 @@
-//! How many are doing something at the moment.
+//! Counts concurrent activities with an RAII guard.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// One of those who are counted, while this lives.
+/// A guard that keeps a counter incremented until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Counted<'a>(&'a AtomicUsize);
 
 impl Counted<'_> {
-    /// One more.
+    /// Increments `count`.
     pub(crate) fn new(count: &AtomicUsize) -> Counted<'_> {
         count.fetch_add(1, Ordering::Relaxed);
         Counted(count)

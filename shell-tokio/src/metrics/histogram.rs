@@ -1,21 +1,21 @@
-//! How long things take that an operator wants to know of: counted in buckets, without a lock.
+//! Records latencies in lock-free histograms for the metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper ends of the buckets, in microseconds; a last one has what took longer.
+/// Upper bounds of the buckets, in microseconds. A final bucket holds the rest.
 pub(crate) const BUCKETS_US: [u64; 15] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000, 10_000_000,
 ];
 
-/// Making the log durable.
+/// Latency of `fdatasync` on the log.
 pub(crate) static SYNC: Times = Times::new();
 
-/// From a chunk of the source until a majority has it.
+/// Latency from receiving a chunk from the source until a quorum has it.
 pub(crate) static COMMIT: Times = Times::new();
 
-/// How often something took how long.
+/// A latency histogram.
 #[derive(Debug)]
 pub(crate) struct Times {
     counts: [AtomicU64; BUCKETS_US.len() + 1],
@@ -30,7 +30,7 @@ impl Times {
         }
     }
 
-    /// It took so long once.
+    /// Records one observation.
     pub(crate) fn took(&self, time: Duration) {
         let us = time.as_micros() as u64;
         let bucket = BUCKETS_US.partition_point(|end| *end < us);
@@ -38,8 +38,7 @@ impl Times {
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// How often it took at most as long as each bucket says, then how often at all; and the sum, in
-    /// microseconds.
+    /// Returns the cumulative bucket counts, ending with the total, and the sum in microseconds.
     pub(crate) fn read(&self) -> ([u64; BUCKETS_US.len() + 1], u64) {
         let mut all = 0;
         let counts = std::array::from_fn(|bucket| {

@@ -1,4 +1,4 @@
-//! What a node did within the last hour, for the charts of the [page](crate::http::ui).
+//! Samples the node's status over the last hour, for the charts in the [web UI](crate::http::ui).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,33 +7,34 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use kingbus_core::api::status::Status;
 use serde::Serialize;
 
-/// Time between two samples.
+/// Sampling interval.
 const PAUSE_MS: u64 = 5_000;
 
-/// An hour of them, of less than 100 bytes each.
+/// One hour of samples, each under 100 bytes.
 const SAMPLES_MAX: usize = 720;
 
-/// The state at one moment.
+/// The node's state at one point in time.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sample {
-    /// Milliseconds since 1970.
+    /// Unix time in milliseconds.
     pub at_ms: u64,
-    /// Bytes of the log, purged ones too.
+    /// Total bytes written to the log, including purged ones.
     pub log_bytes: u64,
-    /// Transactions that the store has or had.
+    /// Total transactions stored, including purged ones.
     pub transactions: u64,
-    /// How long the last transaction took from its commit at the source to this node, if one came lately.
+    /// Time from the last transaction's commit on the source to its arrival on this node, if one
+    /// arrived recently.
     pub source_lag_ms: Option<u64>,
-    /// For how long the slowest client of this node was not sent all there is; None: it has no clients.
+    /// Lag of this node's slowest client. None: the node has no clients.
     pub replicas_behind_ms: Option<u64>,
 }
 
-/// Samples, the newest last, and the last status.
+/// The samples, oldest first, and the latest status.
 #[derive(Debug, Default)]
 pub struct History(Mutex<(VecDeque<Sample>, Option<Arc<Status>>)>);
 
 impl History {
-    /// Keeps the status, and takes a sample if it is time.
+    /// Stores the status and takes a sample if one is due.
     pub fn note(&self, status: &Arc<Status>) {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -64,12 +65,12 @@ impl History {
         });
     }
 
-    /// All samples.
+    /// Returns all samples, oldest first.
     pub fn all(&self) -> Vec<Sample> {
         self.lock().0.iter().cloned().collect()
     }
 
-    /// The status of a moment ago: whoever wants no more asks nothing of the node.
+    /// Returns the cached recent status, which spares the caller a request to the node.
     pub fn last(&self) -> Option<Arc<Status>> {
         self.lock().1.clone()
     }
@@ -79,7 +80,8 @@ impl History {
     }
 }
 
-/// How long the last transaction took from its commit at the source to this node, by their clocks.
+/// Returns the time from the last transaction's commit on the source to its arrival here, by the
+/// two hosts' clocks.
 pub fn source_lag(status: &Status, now: Duration) -> Option<Duration> {
     let committed = Duration::from_micros(status.last_commit_us?);
     let came = now.saturating_sub(Duration::from_millis(status.quiet_ms));

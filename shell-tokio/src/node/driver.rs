@@ -1,5 +1,5 @@
-//! Drives the node: one thread, which waits for inputs and nothing else. Effects go to queues that take
-//! them at once.
+//! Drives the node on a single thread that waits only for inputs. Effects go to queues that never
+//! block.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,51 +24,51 @@ use crate::peers::Peers;
 use crate::replicas::Registry;
 use crate::source::Connector;
 
-/// Inputs waiting at once; who brings more waits.
+/// Capacity of the input queue. Senders wait when it is full.
 const INPUTS_MAX: usize = 64;
 
-/// Inputs taken together.
+/// Maximum number of inputs per batch.
 const BATCH_MAX: usize = 64;
 
-/// Ticks made up for after a pause; more are dropped, so that a process that was frozen does not think
-/// that all its peers are gone before it has read what they said.
+/// Maximum number of ticks to catch up on after a stall. The rest are dropped, so that a frozen
+/// process does not declare its peers unreachable before it has read their messages.
 const TICKS_BEHIND_MAX: u32 = 5;
 
-/// The node is told what time it is so often.
+/// Interval at which the node receives the wall-clock time.
 const CLOCK_TICKS: u64 = 10_000 / TICK_MS;
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 
-/// Where everybody but the disk brings inputs. Error: the node is gone.
+/// Sends inputs to the node from everything but the disk. Sends fail once the node has stopped.
 #[derive(Clone, Debug)]
 pub struct Inbox(mpsc::Sender<Input>);
 
-/// The node is gone; the process is about to end.
+/// The node has stopped, and the process is about to exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeGone;
 
 impl Inbox {
-    /// From a peer.
+    /// Sends an input from a peer.
     pub async fn peer(&self, input: PeerInput) -> Result<(), NodeGone> {
         self.send(Input::Peer(input)).await
     }
 
-    /// From the source.
+    /// Sends an input from the source.
     pub async fn source(&self, input: SourceInput) -> Result<(), NodeGone> {
         self.send(Input::Source(input)).await
     }
 
-    /// From a client.
+    /// Sends an input from a client.
     pub async fn replica(&self, input: ReplicaInput) -> Result<(), NodeGone> {
         self.send(Input::Replica(input)).await
     }
 
-    /// From the operator.
+    /// Sends an admin request.
     pub async fn admin(&self, input: AdminInput) -> Result<(), NodeGone> {
         self.send(Input::Admin(input)).await
     }
 
-    /// Whether the node takes nothing any more.
+    /// Whether the node has stopped accepting inputs.
     pub fn is_gone(&self) -> bool {
         self.0.is_closed()
     }
@@ -78,7 +78,7 @@ impl Inbox {
     }
 }
 
-/// The driver's end of the queues.
+/// The receiving end of the input queues.
 pub struct Inputs {
     inputs: mpsc::Receiver<Input>,
     disk: mpsc::UnboundedReceiver<DiskInput>,
@@ -86,54 +86,51 @@ pub struct Inputs {
 
 #[cfg(test)]
 impl Inputs {
-    /// The next input that is not of the disk.
+    /// Returns the next input that is not from the disk.
     pub(crate) async fn next(&mut self) -> Option<Input> {
         self.inputs.recv().await
     }
 }
 
-/// The queues to the node: for everybody, and for the disk. The disk's has no bound, since the node
-/// asks before it answers.
+/// Creates the node's input queues: a general one and one for the disk. The disk's is unbounded,
+/// because it carries only responses to the node's own requests.
 pub fn queues() -> (Inbox, mpsc::UnboundedSender<DiskInput>, Inputs) {
     let (to, inputs) = mpsc::channel(INPUTS_MAX);
     let (disk_to, disk) = mpsc::unbounded_channel();
     (Inbox(to), disk_to, Inputs { inputs, disk })
 }
 
-/// Where effects go.
+/// The destinations of the node's effects.
 pub struct Outlets {
-    /// Other nodes.
     pub peers: Peers,
-    /// The source.
     pub source: Connector,
-    /// Clients.
+    /// Client connections.
     pub replicas: Registry,
     /// Whether clients are served.
     pub serving: ServingState,
-    /// Who may be a client.
+    /// The accounts that clients log in with.
     pub accounts: Arc<StoredAccounts>,
-    /// The disk.
     pub disk: Disk,
-    /// The operator.
+    /// Pending admin requests.
     pub requests: Arc<Requests>,
 }
 
-/// The node with its queues.
+/// The node and its queues.
 pub struct Driver {
     node: Node,
     inputs: Inputs,
     outlets: Outlets,
-    /// Inputs that come of carrying out effects.
+    /// Inputs produced by executing effects.
     own: VecDeque<Input>,
     recording: Option<Recording>,
-    /// So far.
+    /// Ticks since startup.
     ticks: u64,
 }
 
-/// Why the driver ended before it was told to.
+/// Why the driver stopped unexpectedly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DriverError {
-    /// A thread of the disk is gone.
+    /// A disk thread has exited.
     DiskGone,
 }
 
@@ -146,7 +143,7 @@ impl std::fmt::Display for DriverError {
 }
 
 impl Driver {
-    /// A driver of this node, which has said nothing yet.
+    /// Creates a driver for a node that has not been polled yet.
     pub fn new(
         node: Node,
         inputs: Inputs,
@@ -163,10 +160,10 @@ impl Driver {
         }
     }
 
-    /// Drives until `stop`, then lets the disk finish. To be run on a thread of its own.
+    /// Drives the node until `stop`, then lets the disk finish. Must run on a dedicated thread.
     pub async fn run(mut self, stop: oneshot::Receiver<()>) -> Result<(), DriverError> {
         let ended = self.drive(stop).await;
-        // A driver that failed may have left effects in the node.
+        // After a failure, the node may still hold unpolled effects.
         if let (Some(recording), Ok(())) = (&mut self.recording, &ended) {
             recording.end(&self.node);
         }
@@ -202,7 +199,7 @@ impl Driver {
         }
     }
 
-    /// Makes the ticks that are due; returns when the next one is.
+    /// Delivers the ticks that are due and returns the time of the next one.
     fn ticks(&mut self, mut due: Instant) -> Result<Instant, DriverError> {
         let now = Instant::now();
         if due + Duration::from_millis(CONFIRM_MS) < now {

@@ -1,4 +1,4 @@
-//! One line in the log for each event that a DBA cares about, from what changes in the status.
+//! Watches the status and writes a server log line for each change that matters to a DBA.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use tracing::{error, info, warn};
 
 use crate::node::handle::Requests;
 
-/// The status is looked at so often.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Looks at the status again and again, until the node is gone.
+/// Polls the status until the node stops.
 pub async fn write(requests: Arc<Requests>) {
     let mut last: Option<Arc<Status>> = None;
     while let Some(now) = requests.status().await {
@@ -109,7 +109,7 @@ fn source(last: Option<&Status>, now: &Status) {
         (Some(host), Some(port)) => format!("{host}:{port}"),
         (_, _) => String::new(),
     };
-    // Each reason once, not with each try.
+    // Log each reason once, not on every retry.
     if let Some(error) = &source.error
         && before.is_none_or(|before| before.error.as_ref() != Some(error))
     {

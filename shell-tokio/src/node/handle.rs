@@ -1,4 +1,4 @@
-//! Requests of operators that wait for the node.
+//! Sends admin requests to the node and waits for its responses.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,45 +26,43 @@ use crate::metrics::history::History;
 use crate::node::driver::Inbox;
 use crate::node::rejoin::Number;
 
-/// The node answers, or refuses, in this time; its own bound is below it.
+/// How long to wait for the node's response. The node's own timeout is shorter.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Of a node that is gone or hangs.
+/// The error for a node that has stopped or hangs.
 pub(crate) const SILENT: &str = "the node does not answer";
 
-/// An answer of the node.
+/// The node's response to an admin request.
 #[derive(Debug)]
 pub enum Answer {
-    /// To a question for the status.
     Status(Box<Status>),
-    /// To a question for files; where more begin.
+    /// A page of files, and the index at which the next page starts.
     Files(Vec<ListedFile>, Option<Index>),
-    /// To a search.
+    /// The result of a transaction search.
     Found(Box<FoundTransaction>),
-    /// Where the history of tables is.
+    /// The location of the schema history.
     Schemas(Box<Schemas>),
-    /// Done on a majority.
+    /// The change is committed on a quorum.
     Done,
-    /// Not done: why, and what to do.
+    /// The request was rejected, with the reason and a suggested fix.
     Refused(String),
 }
 
-/// Requests that wait for the node.
+/// A handle for sending requests to the node. Errors give the reason and a suggested fix.
 #[derive(Debug)]
 pub struct Requests {
     inbox: Inbox,
     last: AtomicU64,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Answer>>>,
-    /// What the node did lately.
+    /// Recent status samples.
     pub history: History,
-    /// What it wanted of the archive last.
+    /// The node's latest request for repair copies from the archive.
     pub wanted: watch::Sender<Option<(Index, BinlogFile, Vec<Row>)>>,
-    /// The number under which it is to start again.
+    /// The new node ID to restart with.
     pub renumbered: watch::Sender<Option<Number>>,
 }
 
 impl Requests {
-    /// No requests yet.
     pub fn new(inbox: Inbox) -> Requests {
         Requests {
             inbox,
@@ -76,7 +74,8 @@ impl Requests {
         }
     }
 
-    /// The node's status, however long that takes. None: the node is gone.
+    /// Returns the node's status, retrying until it responds. Returns `None` if the node has
+    /// stopped.
     pub async fn next_status(&self) -> Option<Box<Status>> {
         while !self.inbox.is_gone() {
             if let Some(status) = self.status().await {
@@ -86,7 +85,7 @@ impl Requests {
         None
     }
 
-    /// The node's status. None: the node is gone, or hangs.
+    /// Returns the node's status, or `None` if the node has stopped or hangs.
     pub async fn status(&self) -> Option<Box<Status>> {
         match self.ask(|token| AdminInput::Status { token }).await {
             Some(Answer::Status(status)) => Some(status),
@@ -94,7 +93,8 @@ impl Requests {
         }
     }
 
-    /// The binlog files of the store. Error: there are more than `files_max`, or no answer.
+    /// Lists the stored binlog files. Fails if there are more than `files_max` or the node does not
+    /// respond.
     pub async fn files(&self, files_max: usize) -> Result<Vec<ListedFile>, String> {
         let mut all = Vec::new();
         let mut from = Some(Index(0));
@@ -117,46 +117,47 @@ impl Requests {
         Ok(all)
     }
 
-    /// Has the cluster follow its source, or pause. Error: why not, and what to do.
+    /// Resumes or pauses replication from the source.
     pub async fn follow(&self, follow: bool) -> Result<(), String> {
         self.request(|token| AdminInput::Follow { token, follow })
             .await
     }
 
-    /// Has an account changed. Error: why not, and what to do.
+    /// Creates, changes or removes an account.
     pub async fn change_account(&self, change: AccountChange) -> Result<(), String> {
         self.request(|token| AdminInput::ChangeAccount { token, change })
             .await
     }
 
-    /// Has the cluster follow this source. Error: why not, and what to do.
+    /// Configures or removes the source.
     pub async fn set_source(&self, definition: Option<SourceDefinition>) -> Result<(), String> {
         self.request(|token| AdminInput::SetSource { token, definition })
             .await
     }
 
-    /// Changes the members in one step. Error: why not, and what to do.
+    /// Applies membership changes in one step.
     pub async fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), String> {
         self.request(|token| AdminInput::ChangeMembers { token, changes })
             .await
     }
 
-    /// Has everything before a binlog file purged. Error: why not, and what to do.
+    /// Purges everything before the binlog file `to`.
     pub async fn purge(&self, to: String) -> Result<(), String> {
         self.request(|token| AdminInput::Purge { token, to }).await
     }
 
-    /// Has another voter lead. Error: why not, and what to do.
+    /// Transfers leadership to another voter.
     pub async fn hand_over(&self) -> Result<(), String> {
         self.request(|token| AdminInput::HandOver { token }).await
     }
 
-    /// Has another voter lead, if this node does. Error: it does not, or nobody else can.
+    /// Transfers leadership away from this node. Fails if it is not the leader or no other voter
+    /// can take over.
     pub async fn step_down(&self) -> Result<(), String> {
         self.request(|token| AdminInput::StepDown { token }).await
     }
 
-    /// Where a transaction is. Error: why it is not found.
+    /// Locates a transaction.
     pub async fn find(&self, sought: Sought) -> Result<FoundTransaction, String> {
         match self.ask(|token| AdminInput::Find { token, sought }).await {
             Some(Answer::Found(found)) => Ok(*found),
@@ -165,32 +166,31 @@ impl Requests {
         }
     }
 
-    /// Has the binlog files purged that were ended by then, in seconds since 1970. Error: why not, and what
-    /// to do.
+    /// Purges the binlog files that were closed by the Unix time `unix_s`.
     pub async fn purge_before(&self, unix_s: u64) -> Result<(), String> {
         self.request(|token| AdminInput::PurgeBefore { token, unix_s })
             .await
     }
 
-    /// Has the cluster keep so much of the log. Error: why not, and what to do.
+    /// Sets or clears the cluster-wide retention limits.
     pub async fn set_limits(&self, limits: Option<Limits>) -> Result<(), String> {
         self.request(|token| AdminInput::SetLimits { token, limits })
             .await
     }
 
-    /// Changes who can take the source's place, and when. Error: why not, and what to do.
+    /// Changes the failover candidates or the failover policy.
     pub async fn change_succession(&self, change: SuccessionChange) -> Result<(), String> {
         self.request(|token| AdminInput::ChangeSuccession { token, change })
             .await
     }
 
-    /// Notes how far a program is that reads changes, or that it is gone. Error: why not, and what to do.
+    /// Records a consumer's position, or removes the consumer.
     pub async fn consume(&self, change: ConsumerChange) -> Result<(), String> {
         self.request(|token| AdminInput::Consume { token, change })
             .await
     }
 
-    /// Where the history of the source's tables is.
+    /// Returns the location of the schema history.
     pub async fn schemas(&self) -> Result<Schemas, String> {
         match self.ask(|token| AdminInput::Schemas { token }).await {
             Some(Answer::Schemas(schemas)) => Ok(*schemas),
@@ -198,38 +198,38 @@ impl Requests {
         }
     }
 
-    /// Has the cluster keep this one, or none.
+    /// Stores a new schema history, or removes it.
     pub async fn set_schemas(&self, new: Option<NewSchemas>) -> Result<(), String> {
         self.request(|token| AdminInput::SetSchemas { token, new })
             .await
     }
 
-    /// Begins to have another server take the source's place. Error: why not, and what to do.
+    /// Starts a switchover to another source.
     pub async fn switch_source(&self, to: Option<Server>) -> Result<(), String> {
         self.request(|token| AdminInput::SwitchSource { token, to })
             .await
     }
 
-    /// The configuration says this from now on.
+    /// Passes reloaded configuration to the node.
     pub async fn configured(&self, limits: Limits, conduct: Conduct) {
-        // A node that is gone does nothing more.
+        // Irrelevant if the node has stopped.
         let configured = AdminInput::Configured { limits, conduct };
         let _ = self.inbox.admin(configured).await;
     }
 
-    /// Binlog is not archived, for this reason, or it is again.
+    /// Reports why archiving fails, or `None` once it works again.
     pub async fn archive_trouble(&self, trouble: Option<String>) {
-        // A node that is gone tells nobody.
+        // Irrelevant if the node has stopped.
         let _ = self.inbox.admin(AdminInput::Archive { trouble }).await;
     }
 
-    /// What the archive has of the entries that the node wanted.
+    /// Delivers the archive's repair copies of the entries that the node requested.
     pub async fn spares(&self, first: Index, spares: Option<Vec<Spare>>) {
-        // A node that is gone repairs nothing.
+        // Irrelevant if the node has stopped.
         let _ = self.inbox.admin(AdminInput::Spares { first, spares }).await;
     }
 
-    /// Lets this node come back under a new number. Error: why not, and what to do.
+    /// Lets this node rejoin the cluster with a new node ID.
     pub async fn rejoin(&self) -> Result<(), String> {
         self.request(|token| AdminInput::Rejoin { token }).await
     }
@@ -258,7 +258,7 @@ impl Requests {
         answer
     }
 
-    /// Passes an answer on.
+    /// Delivers a response from the node to the waiting request.
     pub fn carry_out(&self, effect: AdminEffect) {
         let (token, answer) = match effect {
             AdminEffect::Status { token, status } => (token, Answer::Status(status)),
@@ -277,7 +277,7 @@ impl Requests {
             }
         };
         if let Some(to) = self.waiting().remove(&token) {
-            // Who asked may not want to know any more.
+            // The requester may have given up.
             let _ = to.send(answer);
         }
     }

@@ -1,6 +1,6 @@
-//! Who a node is to replicas, to the source and to other nodes: what the configuration leaves out comes from
-//! the cluster's secret or, for a node alone, from its data folder. So two clusters never appear as one
-//! server, whatever was copied.
+//! Determines the identity that a node presents to replicas, the source and its peers. Unconfigured
+//! values are derived from the cluster secret or, on a standalone node, kept in the data directory.
+//! Two clusters therefore never appear as one server, even if their configuration was copied.
 
 use kingbus_core::binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
@@ -11,35 +11,35 @@ use crate::disk::data_dir::Folder;
 use crate::os;
 use crate::secret::{Secret, mac};
 
-/// The `server_id` of a node alone whose data was begun by version 0.1.
+/// The `server_id` of a standalone node whose data was initialized by version 0.1.
 const SERVER_ID_OF_FIRST: u32 = 33_070;
 
-/// Who a node is.
+/// A node's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// `@@server_id`, the same on all nodes of a cluster.
     pub server_id: u32,
     /// `@@server_uuid`, the same on all nodes of a cluster.
     pub server_uuid: Uuid,
-    /// The cluster's secret, or that of the node alone.
+    /// The cluster secret, or a standalone node's own secret.
     pub secret: Secret,
-    /// The one that the cluster had before, while it is being changed.
+    /// The previous secret, during a rotation.
     pub secret_before: Option<Secret>,
 }
 
-/// `node.toml`: whose folder it is.
+/// The content of `node.toml`, which records the owner of the data directory.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Owner {
     node: u64,
     server_uuid: Uuid,
-    /// What `server_id` is unless configured; missing in folders of version 0.1.
+    /// The default `server_id`. Absent in directories created by version 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server_id: Option<u32>,
 }
 
 impl Identity {
-    /// Finds it out, and keeps it in the folder at the first start. A folder of another node or cluster is
-    /// refused.
+    /// Determines the identity and stores it in the directory on first start. Rejects a directory
+    /// that belongs to another node or cluster.
     pub fn find(config: &Config, folder: &Folder) -> Result<Identity, String> {
         let owner = owner(config, folder)?;
         let secret = match &config.cluster {
@@ -97,7 +97,7 @@ fn owner(config: &Config, folder: &Folder) -> Result<Owner, String> {
     Ok(owner)
 }
 
-/// The secret of this node alone, made at the first start.
+/// Returns a standalone node's secret, generating it on first start.
 fn own_secret(folder: &Folder) -> Result<Secret, String> {
     let note = folder.note("secret");
     if let Some(text) = note.read()? {
@@ -109,7 +109,7 @@ fn own_secret(folder: &Folder) -> Result<Secret, String> {
     Ok(Secret::new(text))
 }
 
-/// The secret that a cluster of version 0.1 has.
+/// Returns the secret as a cluster initialized by version 0.1 uses it.
 fn literal_secret(cluster: &Cluster) -> Secret {
     if cluster.secret_literal != cluster.secret {
         warn!(
@@ -120,21 +120,21 @@ fn literal_secret(cluster: &Cluster) -> Secret {
     cluster.secret_literal.clone()
 }
 
-/// The UUID of a cluster with this secret.
+/// Derives a cluster's UUID from its secret.
 fn of_secret(secret: &Secret) -> Uuid {
     let made = mac(secret.reveal().as_bytes(), &[b"kingbus server_uuid"]);
     custom(*made.first_chunk().expect("32 bytes"))
 }
 
-/// A UUID of these bytes, marked as one that is made in no standard way (version 8).
+/// Builds a version 8 (custom) UUID from these bytes.
 fn custom(mut bytes: [u8; 16]) -> Uuid {
     bytes[6] = bytes[6] & 0x0f | 0x80;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     Uuid(bytes)
 }
 
-/// The server id that goes with a UUID: 2^30 or more, where few people number their servers, and less than
-/// 2^31.
+/// Derives a server ID from a UUID. It lies in 2^30..2^31, a range rarely used for hand-assigned
+/// IDs.
 fn server_id(uuid: Uuid) -> u32 {
     let [a, b, c, d, ..] = uuid.0;
     1 << 30 | u32::from_be_bytes([a, b, c, d]) >> 2
@@ -160,7 +160,7 @@ mod tests {
         ))
     }
 
-    /// Of a node that starts in this folder.
+    /// Returns the identity of a node started in `folder`.
     fn find(folder: &Path, config: &Config) -> Result<Identity, String> {
         Identity::find(config, &Folder::open(folder).expect("opened"))
     }
@@ -206,7 +206,7 @@ mod tests {
             find(folder.path(), &config(&id)).expect("found").server_id,
             7
         );
-        // The secret as it was taken then: passwords are sealed with it.
+        // The secret keeps its version 0.1 form, because passwords are encrypted with it.
         let mut config = cluster(1, "0123456789abcdef");
         let literal = Secret::new("0123456789abcdef\n");
         config.cluster.as_mut().expect("one").secret_literal = literal.clone();

@@ -1,7 +1,8 @@
-//! `serve --record`: writes down what the node is told, for the developers.
+//! Implements `serve --record`, which records the node's inputs for debugging.
 //!
-//! A thread of its own writes the file. The node's thread never waits for it: when the disk does not keep
-//! up, is full, or the file is as long as it may be, the recording ends and the node goes on.
+//! A dedicated thread writes the file, and the node's thread never waits for it. If the disk falls
+//! behind or fills up, or the file reaches its size limit, the recording ends and the node
+//! continues.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -21,36 +22,36 @@ use tracing::{info, warn};
 
 use crate::config::Record;
 
-/// Bytes waiting for the disk at most; with more the recording ends.
+/// The recording ends if more than this many bytes are waiting to be written.
 const WAITING_BYTES_MAX: u64 = 64 << 20;
 
-/// Recordings of one name; a node that starts again takes the next free one.
+/// Maximum number of recordings under one name. A restarted node uses the next free suffix.
 const FILES_MAX: u32 = 100;
 
-/// A recording that goes on, next to the node.
+/// A recording in progress.
 pub struct Recording {
     recorder: Recorder,
-    /// None when the recording has ended.
+    /// `None` once the recording has ended.
     to: Option<Sender<Bytes>>,
     /// Bytes that the thread has not written yet.
     waiting: Arc<AtomicU64>,
-    /// Bytes that the file may still grow by.
+    /// Bytes left until the size limit.
     left: u64,
 }
 
-/// The thread that writes.
+/// A handle to the writer thread.
 pub struct Writing(JoinHandle<()>);
 
 impl Writing {
-    /// Waits until all that was recorded is in the file.
+    /// Waits until everything recorded is in the file.
     pub fn finish(self) {
-        // A panic of the thread was reported when it happened.
+        // A panic in the thread has already been reported.
         let _ = self.0.join();
     }
 }
 
 impl Recording {
-    /// Begins a recording of the node that is about to be made of these.
+    /// Starts recording the node that will be built from `config` and `recovered`.
     pub fn begin(
         record: &Record,
         config: &Config,
@@ -80,7 +81,7 @@ impl Recording {
         Ok((recording, Writing(thread)))
     }
 
-    /// An input, before the node has it.
+    /// Records an input, before the node receives it.
     pub fn input(&mut self, input: &Input) {
         if self.to.is_some() {
             let frame = self.recorder.input(input);
@@ -88,14 +89,14 @@ impl Recording {
         }
     }
 
-    /// An effect of the node.
+    /// Records an effect.
     pub fn effect(&mut self, effect: &Effect) {
         if self.to.is_some() {
             self.recorder.effect(effect);
         }
     }
 
-    /// All effects of an input are out.
+    /// Records the node's state, if due, after all effects of an input have been polled.
     pub fn settled(&mut self, node: &Node) {
         if self.to.is_some() && self.recorder.state_due() {
             let frame = self.recorder.note(node);
@@ -103,7 +104,7 @@ impl Recording {
         }
     }
 
-    /// The node is about to end.
+    /// Ends the recording as the node stops.
     pub fn end(&mut self, node: &Node) {
         if self.to.is_some() {
             let frames = self.recorder.end(node);
@@ -121,7 +122,7 @@ impl Recording {
             "the disk does not keep up"
         } else {
             self.left -= len;
-            // Without a thread the recording has ended, and the thread said why.
+            // If the thread has exited, it has already logged the reason.
             if self.to.as_ref().is_some_and(|to| to.send(frames).is_err()) {
                 self.to = None;
             }
@@ -132,11 +133,11 @@ impl Recording {
     }
 }
 
-/// Makes the file, or one beside it if there is one of this name: what an earlier life recorded is kept.
+/// Creates the file, with a numeric suffix if it exists, so that earlier recordings are kept.
 fn create(file: &Path) -> io::Result<(PathBuf, File)> {
     let mut path = file.to_owned();
     for number in 1..=FILES_MAX {
-        // It holds binlog: for the owner alone.
+        // The file contains binlog, so only its owner may read it.
         let made = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -155,7 +156,7 @@ fn create(file: &Path) -> io::Result<(PathBuf, File)> {
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// The thread: writes what comes, and hands it to the system whenever nothing more waits.
+/// Runs the writer thread, which flushes whenever its queue is empty.
 fn write(file: File, path: &Path, frames: &Receiver<Bytes>, waiting: &AtomicU64) {
     let mut file = BufWriter::new(file);
     let mut put = |frame: Bytes| {
@@ -204,7 +205,7 @@ mod tests {
         }
     }
 
-    /// Records so many ticks into this file.
+    /// Records `ticks` ticks to `file`.
     fn record(file: &Path, bytes_max: u64, ticks: u64) -> Result<(), String> {
         let recovered = Recovered::default();
         let record = Record {
@@ -242,7 +243,7 @@ mod tests {
         let file = folder.path().join("node1.rec");
         record(&file, 1 << 20, 2_000).expect("recorded");
         let parts = parts(&file);
-        // The beginning, the ticks, two states on the way, the last one and the end.
+        // The header, the ticks, two intermediate states, the final state and the end marker.
         assert_eq!(parts.len(), 1 + 2_000 + 2 + 1 + 1);
         assert!(matches!(parts.last(), Some(Part::End)));
     }

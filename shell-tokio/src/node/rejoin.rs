@@ -1,5 +1,5 @@
-//! A node whose disk was replaced goes on under the number that the leader gave it. The data folder keeps
-//! that number, and the configuration stays as it is.
+//! Restarts a node whose disk was replaced under the node ID that the leader assigned. The data
+//! directory stores that ID, and the configuration is unchanged.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -15,10 +15,10 @@ use crate::disk::data_dir::Note;
 use crate::disk::{index_folder, log_folder};
 use crate::os;
 
-/// `rejoined.toml`.
+/// The content of `rejoined.toml`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Number {
-    /// It counts in the place of `cluster.id`.
+    /// Overrides `cluster.id`.
     pub node: u64,
 }
 
@@ -27,13 +27,14 @@ fn note(data: &Path) -> Note {
 }
 
 impl Number {
-    /// If it cannot be read, `node.toml` keeps the node from starting under its old number.
+    /// Reads the stored ID. If it is unreadable, `node.toml` prevents the node from starting under
+    /// its old ID.
     pub fn of(data: &Path) -> Option<Number> {
         toml::from_str(&note(data).read().ok()??).ok()
     }
 
-    /// Gives the folder of a node that has ended, and has applied nothing, to this number. After a crash in
-    /// between, the node is told the number again.
+    /// Reassigns the directory of a stopped node that has applied nothing to this ID. After a crash
+    /// midway, the leader sends the ID again.
     pub fn take_over(self, data: &Path) -> Result<(), String> {
         let emptied = std::fs::remove_dir_all(index_folder(data))
             .and_then(|()| std::fs::remove_dir_all(log_folder(data)))
@@ -50,7 +51,7 @@ impl Number {
 }
 
 impl Config {
-    /// The same with the number under which this node came back, if it did.
+    /// Applies the node ID under which this node rejoined, if any.
     pub(crate) fn renumbered(mut self) -> Config {
         if let Some(cluster) = &mut self.cluster
             && let Some(Number { node }) = Number::of(&self.data)
@@ -64,7 +65,7 @@ impl Config {
     }
 }
 
-/// Runs this program again, in this process. Returns only why that failed.
+/// Re-executes this binary in place. Returns only on failure, with the error.
 pub fn start_again() -> String {
     let error = match std::env::current_exe() {
         Ok(program) => Command::new(program)

@@ -1,14 +1,15 @@
-//! Whether clients are served: said by the node, looked at by each connection, and waited for.
+//! Publishes whether clients are served. The node sets the state, and each connection reads it or
+//! waits for it to change.
 //!
-//! Who waits is woken in the order in which the waiting began. A watch of tokio wakes in a random
-//! order, and a simulation would not repeat.
+//! Waiters are woken in FIFO order. A tokio watch wakes them in random order, which would make the
+//! simulation nondeterministic.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use kingbus_core::node::port::Serving;
 use tokio::sync::Notify;
 
-/// What the node said last; cheap to clone.
+/// The node's latest serving state. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ServingState(Arc<Shared>);
 
@@ -19,7 +20,7 @@ struct Shared {
 }
 
 impl ServingState {
-    /// Clients are not served, for the reason in `text`.
+    /// Creates a state in which clients are not served, for the reason in `text`.
     pub fn not(text: impl Into<String>) -> ServingState {
         ServingState(Arc::new(Shared {
             said: Mutex::new(Serving::No { text: text.into() }),
@@ -27,23 +28,23 @@ impl ServingState {
         }))
     }
 
-    /// The node says so.
+    /// Updates the state and wakes all waiters.
     pub fn set(&self, serving: Serving) {
         *self.0.said.lock().unwrap_or_else(PoisonError::into_inner) = serving;
         self.0.changed.notify_waiters();
     }
 
-    /// What was said last.
+    /// Returns the current state.
     pub fn get(&self) -> Serving {
         let said = self.0.said.lock();
         said.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until clients are not served; returns why.
+    /// Waits until clients are no longer served and returns the reason.
     pub async fn ended(&self) -> String {
         loop {
             let mut changed = std::pin::pin!(self.0.changed.notified());
-            // From here on no change is missed.
+            // Register before checking, so that no change is missed.
             changed.as_mut().enable();
             if let Serving::No { text } = self.get() {
                 return text;

@@ -1,4 +1,4 @@
-//! The ports that a node listens on.
+//! Binds the ports that a node listens on.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -9,11 +9,11 @@ use tracing::warn;
 
 use crate::os::TcpListener;
 
-/// Time for another process to let go of a port, and pause between tries.
+/// How long to wait for another process to release a port, and the retry interval.
 const BIND_PATIENCE: Duration = Duration::from_secs(2);
 const BIND_PAUSE: Duration = Duration::from_millis(20);
 
-/// Listens; the kernel may still be at work on a process that was killed.
+/// Binds a listener, retrying briefly because the kernel may still be cleaning up a killed process.
 pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
     let began = Instant::now();
     loop {
@@ -45,7 +45,7 @@ pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
     }
 }
 
-/// Whether a name led to this machine alone, as many systems have it in /etc/hosts for their own.
+/// Whether a host name resolved to loopback, as many systems' own names do in /etc/hosts.
 fn is_hidden(address: &str, to: SocketAddr) -> bool {
     let is_name = address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:");
     is_name && to.ip().is_loopback()
@@ -60,7 +60,7 @@ mod tests {
         let hidden = |address, to: &str| is_hidden(address, to.parse().expect("an address"));
         assert!(hidden("db1:7307", "127.0.1.1:7307"));
         assert!(!hidden("db1:7307", "10.0.0.1:7307"));
-        // Whoever writes that means it.
+        // An explicit loopback address is intentional.
         assert!(!hidden("127.0.0.1:7307", "127.0.0.1:7307"));
         assert!(!hidden("localhost:7307", "127.0.0.1:7307"));
     }

@@ -1,10 +1,9 @@
-//! What the shell asks of the operating system, each under one name: sockets, files, threads, the time
-//! of day, randomness.
+//! Abstracts the operating system: sockets, files, threads, wall-clock time and randomness.
 //!
-//! With the feature `simulated` these are models: the network and the files of a turmoil host, tasks
-//! in place of threads, and random bytes from a seed. So the rest of the shell runs unchanged in a
-//! simulation, and the same seed gives the same run. What remains outside is the index: its
-//! files are real ones, and what is read from them depends on the node alone.
+//! With the `simulated` feature these are models: the network and files of a turmoil host, tasks
+//! instead of threads, and seeded random bytes. The rest of the shell therefore runs unchanged in a
+//! simulation, and the same seed gives the same run. The index is the exception: it uses real
+//! files, but what is read from them depends only on the node.
 
 pub mod listen;
 pub mod open_files;
@@ -23,19 +22,19 @@ pub use self::real::*;
 #[cfg(feature = "simulated")]
 pub use self::simulated::*;
 
-/// What [`spawn`] started.
+/// A handle to a thread started by [`spawn`].
 #[derive(Debug)]
 pub struct Thread(oneshot::Receiver<()>);
 
 impl Thread {
-    /// Waits for its end. A panic of it was reported when it happened.
+    /// Waits for the thread to end. A panic has already been reported.
     pub async fn ended(self) {
         let _ = self.0.await;
     }
 }
 
-/// Memory to read into. It is not zeroed: jemalloc zeroes a large buffer by giving its pages back to the
-/// kernel, and the read then takes a page fault for each of them.
+/// Allocates a read buffer. It is not zero-filled, because jemalloc zeroes a large buffer by
+/// returning its pages to the kernel, and the read would then fault on each page.
 pub fn read_buffer(len: usize) -> Vec<u8> {
     vec![0xff; len]
 }

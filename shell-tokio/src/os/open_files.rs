@@ -1,9 +1,11 @@
-//! How many files and sockets the process may have open.
+//! Checks the process's open file limit against the configured number of connections.
 
-/// Files and sockets that a node needs besides those of clients: segments, the index, other nodes, operators.
+/// File descriptors that a node needs besides client connections: segments, the index, peers and
+/// admin connections.
 const OPEN_FILES_OWN: u64 = 600;
 
-/// Whether so many clients leave files for the node itself: one that has none left cannot read its disk.
+/// Checks that the clients leave enough descriptors for the node, which cannot read its disk
+/// without them.
 pub fn check(connections_max: usize, open_files_max: u64) -> Result<(), String> {
     let needed = connections_max as u64 + OPEN_FILES_OWN;
     if needed <= open_files_max {

@@ -1,4 +1,4 @@
-//! The operating system.
+//! Implements the OS abstraction with real system calls.
 
 use std::cell::Cell;
 pub use std::fs::{
@@ -23,33 +23,33 @@ use tokio::sync::oneshot;
 
 use super::Thread;
 
-/// How long a thread of [`take_short_turns`] may go on when others wait. The kernel gives others 0.7 ms and
-/// more. With 0.1 ms, threads of this kind interrupt each other in the middle of what they do.
+/// The time slice requested by [`take_short_turns`]. The kernel's default is 0.7 ms or more. At 0.1
+/// ms, such threads preempt each other in the middle of their work.
 const TURN: Duration = Duration::from_micros(500);
 
-/// Takes the file for this process alone; an error of kind `WouldBlock`: another one has it.
+/// Locks the file exclusively. Fails with `WouldBlock` if another process holds the lock.
 pub fn lock(file: &File) -> io::Result<()> {
     Ok(file.try_lock()?)
 }
 
-/// Makes the names in a folder durable.
+/// Syncs a directory.
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Makes durable what another process wrote to a file, and has the next read come from the disk, where the
-/// system can do that.
+/// Syncs what another process wrote to a file, and drops its cached pages if possible so that the
+/// next read comes from disk.
 pub fn settle(file: &File) -> io::Result<()> {
     file.sync_all()?;
-    // Advice: a system that does not take it reads what it has.
+    // Advisory: if it is ignored, reads use the cached pages.
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
     Ok(())
 }
 
-/// Has the page cache forget a part of a file. It is advice.
+/// Advises the kernel to drop a range of a file from the page cache.
 pub fn uncache(file: &File, offset: u64, len: usize) {
     use rustix::fs::{Advice, fadvise};
-    // Only whole pages are forgotten.
+    // Only whole pages are dropped.
     let (from, to) = (
         offset / BLOCK_BYTES * BLOCK_BYTES,
         (offset + len as u64).next_multiple_of(BLOCK_BYTES),
@@ -62,8 +62,8 @@ pub fn uncache(file: &File, offset: u64, len: usize) {
     );
 }
 
-/// Up to `len` bytes as the disk has them; the page cache stays as it is. An error of kind `InvalidInput`:
-/// the file system has no such reads.
+/// Reads up to `len` bytes directly from disk, leaving the page cache untouched. Fails with
+/// `InvalidInput` if the file system does not support direct I/O.
 pub fn read_direct(path: &Path, offset: u64, len: usize) -> io::Result<Bytes> {
     let file = OpenOptions::new()
         .read(true)
@@ -92,8 +92,8 @@ pub fn read_direct(path: &Path, offset: u64, len: usize) -> io::Result<Bytes> {
     Ok(Bytes::from(memory).slice(start + before..start + filled.clamp(before, before + len)))
 }
 
-/// Opens a file for writes past the page cache. An error of kind `InvalidInput`: the file system has no
-/// such writes.
+/// Opens a file for direct writes. Fails with `InvalidInput` if the file system does not support
+/// direct I/O.
 pub fn open_direct(path: &Path) -> io::Result<File> {
     let flags = OFlags::DIRECT.bits() as i32;
     OpenOptions::new()
@@ -102,7 +102,7 @@ pub fn open_direct(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-/// The first byte that comes, which stays to be read.
+/// Peeks at the first byte of a stream.
 pub async fn first_byte(stream: &mut TcpStream) -> io::Result<u8> {
     let mut byte = [0];
     match stream.peek(&mut byte).await? {
@@ -111,48 +111,48 @@ pub async fn first_byte(stream: &mut TcpStream) -> io::Result<u8> {
     }
 }
 
-/// Gives a file its length, with all its blocks where the file system can do that.
+/// Sets a file's length, allocating all its blocks if the file system supports that.
 pub fn allocate(file: &File, len: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len) {
         Ok(()) => Ok(()),
-        // Such a file system finds out later that it is full.
+        // On such a file system, a full disk is detected only later.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(len),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Bytes that this user can still write to the file system of a folder.
+/// Returns the bytes available to this user on a directory's file system.
 pub fn free_bytes(folder: &Path) -> io::Result<u64> {
     let system = rustix::fs::statvfs(folder)?;
     Ok(system.f_bavail.saturating_mul(system.f_frsize))
 }
 
-/// Lets nobody but this user and its group read the files that this process makes.
+/// Sets the umask so that only this user and its group can read new files.
 pub fn keep_files_private() {
     rustix::process::umask(Mode::from_raw_mode(0o027));
 }
 
-/// Reads up to so many bytes from `offset` on; returns how many, 0 at the file's end.
+/// Reads from `offset` and returns the number of bytes read, which is 0 at the end of the file.
 pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
     file.read_at(bytes, offset)
 }
 
-/// Writes some of the slices, one after the other, at `offset`; returns how many bytes.
+/// Writes a prefix of `slices` at `offset` and returns the number of bytes written.
 pub fn write_at(file: &File, slices: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
     Ok(rustix::io::pwritev(file, slices, offset)?)
 }
 
-/// Makes what was written durable. To be called on a thread that may wait.
+/// Calls `fdatasync`. Must be called on a thread that may block.
 pub async fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Has the kernel give up a connection when nothing is acknowledged for so long.
+/// Makes the kernel drop a connection whose data stays unacknowledged for `silence`.
 pub fn give_up_after(stream: &TcpStream, silence: Duration) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_user_timeout(Some(silence))
 }
 
-/// Has the kernel look whether a client that only listens is still there.
+/// Enables TCP keepalive, to detect the loss of a client that only reads.
 pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(Duration::from_secs(30))
@@ -161,50 +161,49 @@ pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// Has the kernel take little more for a connection than so many bytes that it cannot send yet.
+/// Limits the unsent data that the kernel queues for a connection to about `bytes`.
 pub fn queue_at_most(stream: &OwnedWriteHalf, bytes: u32) -> io::Result<()> {
     socket2::SockRef::from(stream.as_ref()).set_tcp_notsent_lowat(bytes)
 }
 
-/// Has this thread look after a connection that another one accepted.
+/// Moves a connection accepted on another thread to this thread's runtime.
 pub fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     TcpStream::from_std(stream.into_std()?)
 }
 
-/// How many threads can run at once.
+/// Returns the available parallelism.
 pub fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The listener as the HTTP server takes it.
+/// Adapts a listener for the HTTP server.
 pub fn http(listener: TcpListener) -> impl Listener<Io = TcpStream, Addr = SocketAddr> {
     listener
 }
 
-/// How a thread gets a processor: a policy of the kernel, and how long it may go on when others wait. Zero is
-/// what the kernel gives to everybody.
+/// A thread's scheduling policy and time slice. A zero slice means the kernel's default.
 type Turns = (libc::c_int, Duration);
 
 const USUAL: Turns = (libc::SCHED_OTHER, Duration::ZERO);
 
 thread_local! {
-    /// What this thread asked for last.
+    /// The scheduling that this thread last requested.
     static TURNS: Cell<Turns> = const { Cell::new(USUAL) };
 }
 
-/// Has this thread run soon after it is woken: it asks for short turns, and the kernel lets such threads go
-/// before others (`sched_setattr`, sched(7); Linux 6.12 and later).
+/// Requests a short time slice, which makes the kernel run this thread ahead of others when it
+/// wakes (`sched_setattr`, sched(7); Linux 6.12 and later).
 pub fn take_short_turns() {
     take_turns((libc::SCHED_OTHER, TURN));
 }
 
-/// Has this thread go before others too, but never interrupt one (`SCHED_BATCH`): whoever wakes it has more
-/// to do.
+/// Requests a short time slice without wakeup preemption (`SCHED_BATCH`), for a thread whose waker
+/// has more to do.
 pub fn take_next_turns() {
     take_turns((libc::SCHED_BATCH, TURN));
 }
 
-/// Has this thread run as all others do, whatever it asked for before.
+/// Restores default scheduling for this thread.
 pub fn take_usual_turns() {
     take_turns(USUAL);
 }
@@ -217,11 +216,12 @@ fn take_turns(turns: Turns) {
     }
     let (policy, turn) = turns;
     let size = size_of::<libc::sched_attr>() as libc::c_uint;
-    // SAFETY: a struct of numbers, of which the kernel fills in or reads as many bytes as it is told.
+    // SAFETY: `sched_attr` holds only integers, and the kernel reads or writes no more than the
+    // given size.
     unsafe {
         let mut attributes: libc::sched_attr = std::mem::zeroed();
         let known = libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0);
-        // Whoever gave this process another policy had a reason. Where it is refused, all else is the same.
+        // Respect a policy that was set externally. A failure affects only latency.
         if known == 0 && attributes.sched_policy == before.0 as u32 {
             attributes.sched_policy = policy as u32;
             attributes.sched_runtime = turn.as_nanos() as u64;
@@ -230,55 +230,55 @@ fn take_turns(turns: Turns) {
     }
 }
 
-/// Has this thread, and those that it starts, run only when others leave a processor, and a thirtieth of the
-/// time otherwise. Linux keeps a nice value for each thread (setpriority(2)).
+/// Runs this thread, and the threads it starts, at low priority: on idle CPUs, or for about a
+/// thirtieth of the time under contention. Linux keeps a nice value per thread (setpriority(2)).
 pub fn work_in_background() {
     take_turns((libc::SCHED_BATCH, Duration::ZERO));
-    // Where it is refused, all else is the same.
+    // A failure is harmless.
     let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 15);
 }
 
-/// Has threads that wait for this one's processor run first.
+/// Yields the CPU to waiting threads.
 pub fn let_others_run() {
     std::thread::yield_now();
 }
 
-/// Lets this process have as many files and sockets open as it is allowed to; returns how many that are.
+/// Raises the open file limit to the hard limit and returns the resulting value.
 pub fn raise_open_files() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    // Where that is refused, the present limit counts.
+    // On failure, the current limit stays in effect.
     let _ = setrlimit(Resource::Nofile, raised);
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Leaves no copy of this process's memory, with its secrets, when it dies.
+/// Disables core dumps, which would contain secrets.
 pub fn dump_no_core() {
     let none = Rlimit {
         current: Some(0),
         maximum: Some(0),
     };
-    // Less is always allowed.
+    // Lowering a limit is always permitted.
     let _ = setrlimit(Resource::Core, none);
 }
 
-/// The name of this machine.
+/// Returns this machine's host name.
 pub fn hostname() -> String {
     let system = rustix::system::uname();
     system.nodename().to_string_lossy().into_owned()
 }
 
-/// Seconds since 1970.
+/// Returns the Unix time in seconds.
 pub fn unix_time() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_secs())
 }
 
-/// Random bytes or numbers, fit for secrets.
+/// Returns a cryptographically secure random value.
 pub fn random<T>() -> T
 where
     StandardUniform: Distribution<T>,
@@ -286,8 +286,8 @@ where
     rand::random()
 }
 
-/// Does what waits for the disk, on a thread that may wait, also when nobody waits for the answer. None: it
-/// panicked.
+/// Runs blocking I/O on the blocking thread pool, even if the result is never awaited. Yields
+/// `None` if it panicked.
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Option<T>> {
@@ -295,21 +295,22 @@ pub fn blocking<T: Send + 'static>(
     async { answer.await.ok() }
 }
 
-/// The same for what takes the processor for long.
+/// The same for CPU-intensive work.
 pub use self::blocking as computing;
 
-/// Starts a named thread, which may wait for the disk. What it spawns runs on it, and ends with it.
+/// Starts a named thread that may block on the disk. Tasks that it spawns run on it and end with
+/// it.
 pub fn spawn(name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thread {
     let (alive, ended) = oneshot::channel();
     let thread = std::thread::Builder::new().name(name.to_owned());
     let body = move || {
-        // Goes last, after all that the future held.
+        // Dropped last, after everything that the future held.
         let _alive: oneshot::Sender<()> = alive;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
         let runtime = runtime.expect("the system has room for timers and sockets");
-        // As a task: one that others wake often is cheaper to wake than what the runtime itself waits for.
+        // Spawned as a task, which is cheaper to wake than the future passed to `block_on`.
         let run = runtime.spawn(run);
         let _ = runtime.block_on(run);
     };

@@ -1,4 +1,4 @@
-//! The operating system of a turmoil host. All hosts of a simulation share one thread.
+//! Implements the OS abstraction for a turmoil host. All hosts in a simulation share one thread.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -33,28 +33,28 @@ thread_local! {
 }
 
 thread_local! {
-    /// What stands in the place of every bucket.
+    /// The object store that replaces every bucket.
     pub static OBJECT_STORE: RefCell<Option<Arc<dyn ObjectStore>>> = const { RefCell::new(None) };
 }
 
 struct State {
     random: StdRng,
     disk: Disk,
-    /// What was written to each file since it was made durable.
+    /// Each file's writes since its last sync.
     unsynced: BTreeMap<PathBuf, Vec<Vec<u8>>>,
     durable: Vec<(PathBuf, Vec<u8>)>,
 }
 
-/// What disks are like.
+/// The behavior of simulated disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// Longest time to make a file durable or to read from one, in milliseconds.
+    /// Maximum latency of a sync or a read, in milliseconds.
     pub ms_max: u64,
-    /// Says that it made a write durable, and did nothing.
+    /// Whether a sync reports success without making anything durable.
     pub lies: bool,
 }
 
-/// Begins a simulation on this thread: all randomness comes from `seed`.
+/// Starts a simulation on this thread, with all randomness derived from `seed`.
 pub fn begin(seed: u64, disk: Disk) {
     let random = StdRng::seed_from_u64(seed);
     STATE.set(State {
@@ -65,12 +65,12 @@ pub fn begin(seed: u64, disk: Disk) {
     });
 }
 
-/// What became durable since this was asked last: file and slice of a write.
+/// Returns the file and data of each write that became durable since the last call.
 pub fn durable() -> Vec<(PathBuf, Vec<u8>)> {
     draw(|state| std::mem::take(&mut state.durable))
 }
 
-/// What was not durable in the files of this folder is gone.
+/// Discards the unsynced writes to the files in `folder`.
 pub fn crashed(folder: &Path) {
     draw(|state| state.unsynced.retain(|file, _| !file.starts_with(folder)));
 }
@@ -79,43 +79,43 @@ fn draw<T>(draw: impl FnOnce(&mut State) -> T) -> T {
     STATE.with_borrow_mut(draw)
 }
 
-/// The disk takes its time.
+/// Simulates disk latency.
 async fn disk() {
     let ms = draw(|state| state.random.random_range(0..=state.disk.ms_max));
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
 
-/// Takes the file for this process alone: each host runs one at a time.
+/// Does nothing, because each host runs one process at a time.
 pub fn lock(_file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the names in a folder durable.
+/// Syncs a directory.
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     turmoil::fs::shim::std::fs::sync_dir(folder)
 }
 
-/// Makes durable what another process wrote to a file. The model's files have no page cache to forget.
+/// Syncs what another process wrote to a file. Simulated files have no page cache to drop.
 pub fn settle(file: &File) -> io::Result<()> {
     file.sync_all()?;
     became_durable(file);
     Ok(())
 }
 
-/// The model's file system has no such reads.
+/// Fails, because the simulated file system has no direct I/O.
 pub fn read_direct(_path: &Path, _offset: u64, _len: usize) -> io::Result<bytes::Bytes> {
     Err(io::ErrorKind::InvalidInput.into())
 }
 
-/// The model's files have no page cache.
+/// Does nothing, because simulated files have no page cache.
 pub fn uncache(_file: &File, _offset: u64, _len: usize) {}
 
-/// The model's files have no page cache to pass by.
+/// Fails, because simulated files have no page cache to bypass.
 pub fn open_direct(_path: &Path) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// The first byte that comes, which stays to be read.
+/// Peeks at the first byte of a stream.
 pub async fn first_byte(stream: &mut TcpStream) -> io::Result<u8> {
     let mut byte = [0];
     match stream.peek(&mut byte).await? {
@@ -124,25 +124,25 @@ pub async fn first_byte(stream: &mut TcpStream) -> io::Result<u8> {
     }
 }
 
-/// Gives a file its length.
+/// Sets a file's length.
 pub fn allocate(file: &File, len: u64) -> io::Result<()> {
     file.set_len(len)
 }
 
-/// The model's disks never fill.
+/// Simulated disks never fill up.
 pub fn free_bytes(_folder: &Path) -> io::Result<u64> {
     Ok(u64::MAX)
 }
 
-/// The model's hosts have one user.
+/// Does nothing, because simulated hosts have a single user.
 pub fn keep_files_private() {}
 
-/// Reads up to so many bytes from `offset` on; returns how many, 0 at the file's end.
+/// Reads from `offset` and returns the number of bytes read, which is 0 at the end of the file.
 pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
     file.read_at(bytes, offset)
 }
 
-/// Writes the slices, one after the other, at `offset`; returns how many bytes.
+/// Writes `slices` at `offset` and returns the number of bytes written.
 pub fn write_at(file: &File, slices: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
     let bytes: Vec<u8> = slices
         .iter()
@@ -156,7 +156,7 @@ pub fn write_at(file: &File, slices: &[IoSlice<'_>], offset: u64) -> io::Result<
     Ok(bytes.len())
 }
 
-/// Makes what was written durable, after some time in which a crash may come.
+/// Syncs a file after a delay during which a crash may occur.
 pub async fn sync_data(file: &File) -> io::Result<()> {
     disk().await;
     if draw(|state| state.disk.lies) {
@@ -176,32 +176,32 @@ fn became_durable(file: &File) {
     });
 }
 
-/// The model's connections end only by the time-outs of those who use them.
+/// Does nothing. Simulated connections end only through their users' timeouts.
 pub fn give_up_after(_stream: &TcpStream, _silence: Duration) -> io::Result<()> {
     Ok(())
 }
 
-/// The model's connections are never looked after.
+/// Does nothing. Simulated connections have no keepalive.
 pub fn keep_alive(_stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// The model's connections have bounds of their own.
+/// Does nothing. Simulated connections have their own limits.
 pub fn queue_at_most(_stream: &OwnedWriteHalf, _bytes: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// All hosts have the one thread.
+/// Returns the stream unchanged, because all hosts share one thread.
 pub fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// As many as most small machines have.
+/// Returns the CPU count of a typical small machine.
 pub fn processors() -> usize {
     2
 }
 
-/// The listener as the HTTP server takes it.
+/// Adapts a listener for the HTTP server.
 pub fn http(listener: TcpListener) -> impl Listener<Io = TcpStream, Addr = SocketAddr> {
     Http(listener)
 }
@@ -222,40 +222,40 @@ impl Listener for Http {
     }
 }
 
-/// Tasks take no processor from each other.
+/// Does nothing, because simulated tasks do not compete for a CPU.
 pub fn take_short_turns() {}
 
-/// Nor do they interrupt each other.
+/// Does nothing in the simulation.
 pub fn take_next_turns() {}
 
-/// Nor do long ones.
+/// Does nothing in the simulation.
 pub fn take_usual_turns() {}
 
-/// Nor does one wait for the others.
+/// Does nothing in the simulation.
 pub fn work_in_background() {}
 
-/// Nor do they keep it from each other.
+/// Does nothing in the simulation.
 pub fn let_others_run() {}
 
-/// The model's hosts have no such limit.
+/// Simulated hosts have no open file limit.
 pub fn raise_open_files() -> u64 {
     u64::MAX
 }
 
-/// The model's hosts leave none.
+/// Simulated hosts write no core dumps.
 pub fn dump_no_core() {}
 
-/// The name of this machine.
+/// Returns a fixed host name.
 pub fn hostname() -> String {
     "simulated".to_owned()
 }
 
-/// Seconds since 1970.
+/// Returns the simulated Unix time in seconds.
 pub fn unix_time() -> u64 {
     turmoil::since_epoch().map_or(0, |since| since.as_secs())
 }
 
-/// Random bytes or numbers, from the seed.
+/// Returns a random value derived from the seed.
 pub fn random<T>() -> T
 where
     StandardUniform: Distribution<T>,
@@ -263,7 +263,7 @@ where
     draw(|state| state.random.random())
 }
 
-/// Does what waits for the disk, also when nobody waits for the answer.
+/// Runs blocking I/O after a simulated delay, even if the result is never awaited.
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Option<T>> {
@@ -274,12 +274,12 @@ pub fn blocking<T: Send + 'static>(
     async { answer.await.ok() }
 }
 
-/// Does what takes the processor for long, in no time.
+/// Runs CPU-intensive work in zero simulated time.
 pub async fn computing<T>(work: impl FnOnce() -> T) -> Option<T> {
     Some(work())
 }
 
-/// Starts a task; what it waits for on the disk takes time, but no thread.
+/// Starts a task in place of a thread. Its disk waits take simulated time without blocking.
 pub fn spawn(_name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thread {
     let (alive, ended) = oneshot::channel();
     tokio::spawn(async move {

@@ -1,4 +1,5 @@
-//! SRV records (RFC 2782), which name candidates. The C library resolves addresses only.
+//! Resolves SRV records (RFC 2782) that list failover candidates. The C library resolves only
+//! addresses.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,23 +14,23 @@ use tokio::time::timeout;
 
 use crate::os;
 
-/// Name servers that are tried, as in `resolv.conf(5)`.
+/// Maximum number of name servers tried, as in `resolv.conf(5)`.
 const SERVERS_MAX: usize = 3;
 
-/// Each answers in this time.
+/// Timeout per name server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A longer answer comes by TCP.
+/// Longer responses are fetched over TCP.
 const DATAGRAM_BYTES_MAX: usize = 4096;
 
-/// An address with or without the port.
+/// Parses a name server address with an optional port.
 pub fn name_server(text: &str) -> Option<SocketAddr> {
     let usual = |ip: IpAddr| SocketAddr::new(ip, 53);
     text.parse().or_else(|_| text.parse().map(usual)).ok()
 }
 
-/// The servers that the records of this name stand for, at least one. Without `servers`, those of the
-/// machine are asked.
+/// Returns the targets of a name's SRV records, at least one. Uses the system's name servers if
+/// `servers` is empty.
 pub async fn resolve(name: &str, servers: &[SocketAddr]) -> Result<Targets, String> {
     let mut servers = servers.to_vec();
     if servers.is_empty() {
@@ -102,7 +103,7 @@ fn targets(answer: &[u8], id: u16) -> io::Result<Targets> {
         let RData::SRV(srv) = &record.rdata else {
             return None;
         };
-        // The root as the target says that there is no such service.
+        // A target of "." means that the service is not available.
         let host = srv.target.to_string().trim_end_matches('.').to_lowercase();
         (!host.is_empty()).then_some((
             Server {

@@ -1,15 +1,15 @@
-//! Moments as people write them: in UTC, unless they name another zone.
+//! Parses and formats timestamps, in UTC unless they specify a zone.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// What is taken for a moment.
+/// Describes the accepted formats.
 const FORMS: &str = "write it as 2026-12-22T10:00:00Z, 2026-12-22 10:00:00 (UTC), 2026-12-22 10:00:00+02:00, \
                      or as seconds since 1970";
 
-/// Microseconds since 1970 as a text: `2026-12-22T10:00:00.123456Z`.
+/// Formats Unix microseconds as `2026-12-22T10:00:00.123456Z`.
 pub fn text(us: u64) -> String {
     let seconds = (us / 1_000_000) as i64;
     match OffsetDateTime::from_unix_timestamp(seconds) {
@@ -23,18 +23,18 @@ pub fn text(us: u64) -> String {
             at.second(),
             us % 1_000_000
         ),
-        // Beyond the year 9999.
+        // After the year 9999.
         Err(_) => us.to_string(),
     }
 }
 
-/// The present moment, as [`text`] has it.
+/// Returns the current time, formatted by [`text`].
 pub fn now() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     text(now.unwrap_or_default().as_micros() as u64)
 }
 
-/// Microseconds since 1970. Error: what is wrong.
+/// Parses a timestamp into Unix microseconds.
 pub fn parse(said: &str) -> Result<u64, String> {
     let said = said.trim();
     let wrong = || format!("`{said}` is no time: {FORMS}");
@@ -48,7 +48,7 @@ pub fn parse(said: &str) -> Result<u64, String> {
     u64::try_from(at.unix_timestamp_nanos() / 1_000).map_err(|_| wrong())
 }
 
-/// Puts in what people leave out: the `T`, the time of day, its seconds, and the zone.
+/// Completes a timestamp to RFC 3339 by adding any missing `T`, time of day, seconds and zone.
 fn whole(said: &str) -> String {
     let (date, time) = match said.split_once(['T', 't', ' ']) {
         Some((date, time)) => (date, time.trim()),

@@ -1,10 +1,10 @@
-//! TLS between nodes. Both sides show a certificate, and what a node says counts for the node alone that its
-//! certificate is for.
+//! Sets up mutual TLS between nodes. A node's messages are accepted only under the node ID that its
+//! certificate is valid for.
 //!
-//! Each node makes its own one, by the authority that comes of the cluster's secret. Its name has the node's
-//! number and the mark of the authority: `node-3.5f0c81d2.kingbus`. So both sides know which of two secrets
-//! is meant while the secret is being changed. An operator may give certificates in their place. Those are
-//! for the host at which a node is called.
+//! Each node issues its own certificate with the CA derived from the cluster secret. The name
+//! contains the node ID and the CA's tag, as in `node-3.5f0c81d2.kingbus`, so both sides know which
+//! of two secrets is in use during a rotation. An operator may provide certificates instead. Those
+//! must be valid for the host at which the node is dialed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,38 +27,39 @@ use crate::os::TcpStream;
 use crate::secret::{Keys, Secret};
 use crate::tls::{Authority, Stream, certificates, private_key, reason};
 
-/// Certificates that an operator gives, as PEM texts.
+/// Operator-provided peer certificates, in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Given {
-    /// The authorities of all nodes' certificates.
+    /// The CAs of all nodes' certificates.
     pub ca: String,
-    /// That of this node.
+    /// This node's certificate.
     pub certificate: String,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: Secret,
 }
 
-/// What encrypts the connections to and from other nodes.
+/// The TLS configuration for incoming and outgoing peer connections.
 pub struct Encryption {
     acceptor: TlsAcceptor,
-    /// For each secret of the cluster, the present one first.
+    /// One per cluster secret, the current one first.
     connectors: Vec<TlsConnector>,
     names: Names,
-    /// Whether nodes of version 0.1, which have no TLS, may belong to the cluster.
+    /// Whether version 0.1 nodes, which have no TLS, may still be members.
     with_plain: AtomicBool,
-    /// Where members are called, by the log and by this node's own file.
+    /// Members' addresses, from the Raft log and this node's configuration.
     hosts: Mutex<BTreeMap<NodeId, String>>,
 }
 
-/// What the certificates are for.
+/// The kind of name that peer certificates must have.
 enum Names {
-    /// The node's number, and the mark of one of these authorities.
+    /// The node ID and one of these CA tags.
     Numbers(Vec<String>),
-    /// The host at which the node is called.
+    /// The host at which the node is dialed.
     Hosts,
 }
 
-/// TLS 1.3 with the cipher that costs least on what databases run on.
+/// Returns the crypto provider: TLS 1.3 with the cipher that is cheapest on typical database
+/// hardware.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         cipher_suites: vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256],
@@ -67,7 +68,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 impl Encryption {
-    /// By certificates that this node makes for itself.
+    /// Uses certificates that this node issues for itself from the cluster secret.
     pub fn by_secret(keys: &Keys, node: NodeId) -> Encryption {
         let authorities = Authority::of_each(keys);
         let mut roots = RootCertStore::empty();
@@ -98,7 +99,7 @@ impl Encryption {
         }
     }
 
-    /// By certificates that were given. Error: the setting, and what is wrong with it.
+    /// Uses operator-provided certificates. The error holds the setting and the problem.
     pub fn by_given(given: &Given, keys: &Keys) -> Result<Encryption, (&'static str, String)> {
         let mut roots = RootCertStore::empty();
         for certificate in certificates(&given.ca).map_err(|text| ("ssl_ca", text))? {
@@ -124,26 +125,27 @@ impl Encryption {
         })
     }
 
-    /// The cluster speaks this version from now on.
+    /// Sets the cluster version.
     pub fn speaks(&self, version: Version) {
         let plain = version == Version::FIRST;
         self.with_plain.store(plain, Ordering::Relaxed);
     }
 
-    /// Whether another node may be of version 0.1.
+    /// Whether a peer may be running version 0.1.
     pub fn with_plain(&self) -> bool {
         self.with_plain.load(Ordering::Relaxed)
     }
 
-    /// Where members are called; `own` is what this node's file says, and wins.
+    /// Sets the members' addresses. Those in `own`, from this node's configuration, take
+    /// precedence.
     pub fn members_are(&self, members: &Members, own: &BTreeMap<NodeId, String>) {
         let in_log = members.iter().map(|one| (one.id, one.address.clone()));
         let own = own.iter().map(|(id, address)| (*id, address.clone()));
         *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = in_log.chain(own).collect();
     }
 
-    /// Encrypts the connection to a node, by the secret of this number. None: the other side may be of
-    /// version 0.1, and such a one may belong to the cluster. Error: why there is no connection.
+    /// Starts TLS to a peer, using the secret at index `secret`. Returns `None` if the peer may be
+    /// a version 0.1 node and those are still allowed.
     pub async fn call(
         &self,
         stream: TcpStream,
@@ -154,20 +156,20 @@ impl Encryption {
         let name = self.name_of(secret, peer, address)?;
         match self.connectors[secret].connect(name, stream).await {
             Ok(stream) => Ok(Some(Stream::Encrypted(Box::new(stream.into())))),
-            // That version takes the first bytes for a greeting that it does not know.
+            // That version mistakes the TLS handshake for an unknown greeting and hangs up.
             Err(error) if has_hung_up(&error) && self.with_plain() => Ok(None),
             Err(error) => Err(self.reason(&error)),
         }
     }
 
-    /// Encrypts a connection that begins with a handshake of TLS.
+    /// Accepts TLS on a connection that starts with a handshake.
     pub async fn answer(&self, stream: TcpStream) -> Result<Stream, String> {
         let accepted = self.acceptor.accept(stream).await;
         let stream = accepted.map_err(|error| self.reason(&error))?;
         Ok(Stream::Encrypted(Box::new(stream.into())))
     }
 
-    /// Why the other side and this one did not come to an encrypted connection.
+    /// Explains why the TLS handshake failed.
     fn reason(&self, error: &io::Error) -> String {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         match (inner, &self.names) {
@@ -189,7 +191,8 @@ impl Encryption {
         }
     }
 
-    /// Whether the caller at the other end is this node, as it says. Error: who it is.
+    /// Verifies that the caller's certificate matches the node ID it claims. The error says what
+    /// the certificate is for.
     pub fn check(&self, stream: &Stream, says: NodeId, address: &str) -> Result<(), String> {
         let Stream::Encrypted(stream) = stream else {
             return Ok(());
@@ -229,18 +232,18 @@ fn has_hung_up(error: &io::Error) -> bool {
     [BrokenPipe, ConnectionReset, UnexpectedEof].contains(&error.kind())
 }
 
-/// Of a node in the certificate that it makes for itself.
+/// Returns the name in a node's self-issued certificate.
 fn name(node: NodeId, mark: &str) -> String {
     format!("node-{node}.{mark}.kingbus")
 }
 
-/// An address without its port.
+/// Strips the port from an address.
 fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// Error: what it is for.
+/// Verifies that a certificate is valid for `name`. The error lists the names that it is valid for.
 fn is_for(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), String> {
     let parsed = ParsedCertificate::try_from(certificate);
     let verified = parsed.and_then(|parsed| verify_server_name(&parsed, name));
@@ -278,7 +281,7 @@ fn server(
 }
 
 fn acceptor(mut server: ServerConfig) -> TlsAcceptor {
-    // The caller reads nothing once it has been answered.
+    // The caller reads nothing after the handshake.
     server.send_tls13_tickets = 0;
     TlsAcceptor::from(Arc::new(server))
 }

@@ -1,4 +1,4 @@
-//! Frames on the wire between nodes, little endian:
+//! Reads and writes the frames exchanged between nodes. All numbers are little endian:
 //!
 //! ```text
 //! length u32 | parts u32 | CRC32C u32 of these 8 bytes and of the list
@@ -6,9 +6,9 @@
 //! the parts, one after the other: `length` bytes
 //! ```
 //!
-//! Length 0 is a sign of life. The first part is the head of a message, the others are payloads; those
-//! have the checksum that they have in the log, so that it need not be made for each receiver, nor again
-//! by it.
+//! A frame of length 0 is a keepalive. The first part is the message header and the others are
+//! payloads. Payloads carry their checksums from the log, so these are not recomputed for each
+//! receiver, nor again when the receiver stores them.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -24,34 +24,34 @@ use tokio::time::timeout;
 use super::SILENCE_MAX;
 use crate::disk::Stored;
 
-/// Longest frame; a message holds entries of 1 MiB together, or one entry.
+/// Maximum frame size. A message holds up to 1 MiB of entries, or a single larger entry.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// Most parts of a frame.
+/// Maximum number of parts in a frame.
 const PARTS_MAX: usize = 1 + MESSAGE_ENTRIES_MAX;
 
 const COUNTS_LEN: usize = 8;
 const PART_LEN: usize = 8;
 
-/// Bytes that are read at once: little enough to be in the processor's cache when they are checked.
+/// Read size, small enough for the data to still be in the CPU cache when it is checksummed.
 const READ_BYTES_MAX: usize = 256 << 10;
 
-/// Slices given to one write.
+/// Maximum slices per vectored write.
 const SLICES_MAX: usize = 64;
 
-/// Frames to be written together, without copying them.
+/// A batch of frames to write, without copying.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     parts: VecDeque<Bytes>,
 }
 
 impl Outgoing {
-    /// Adds a sign of life.
+    /// Adds a keepalive frame.
     pub fn alive(&mut self) {
         self.add(&[]);
     }
 
-    /// Adds a frame with this head and payloads.
+    /// Adds a frame with this header and these payloads.
     pub fn frame(&mut self, head: Bytes, mut payloads: Vec<Stored>) {
         payloads.insert(0, Stored::new(head));
         self.add(&payloads);
@@ -76,12 +76,12 @@ impl Outgoing {
         self.parts.extend(bytes.filter(|bytes| !bytes.is_empty()));
     }
 
-    /// Whether all is written.
+    /// Whether everything has been written.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 
-    /// Writes some of it.
+    /// Writes as much as one vectored write accepts.
     pub async fn write_some<W: AsyncWrite + Unpin>(&mut self, to: &mut W) -> io::Result<()> {
         let slices: Vec<IoSlice<'_>> = self
             .parts
@@ -106,17 +106,17 @@ impl Outgoing {
     }
 }
 
-/// A frame that was read.
+/// A received frame.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Incoming {
-    /// The parts, one after the other; empty for a sign of life.
+    /// The concatenated parts. Empty for a keepalive.
     pub bytes: Bytes,
     /// The checksums of the payloads.
     pub crcs: Vec<u32>,
 }
 
-/// Reads a frame. An error of kind `TimedOut`: nothing came for [`SILENCE_MAX`]. A long frame on a slow way
-/// may take longer than that.
+/// Reads a frame. Fails with `TimedOut` if nothing arrives for [`SILENCE_MAX`]. A long frame on a
+/// slow link may take longer than that in total.
 pub async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) -> io::Result<Incoming> {
     read_within(SILENCE_MAX, from, buffers).await
 }
@@ -127,7 +127,7 @@ async fn read_within<R: AsyncRead + Unpin>(
     buffers: &Buffers,
 ) -> io::Result<Incoming> {
     let (len, list) = within(silence_max, read_list(from)).await?;
-    // The first payload goes to the log as it comes here.
+    // Align the first payload, because it is written to the log straight from this buffer.
     let mut bytes = buffers.take(len, head_len(&list));
     let mut parts = Parts::new(&list);
     while bytes.len() < len {
@@ -144,7 +144,7 @@ async fn read_within<R: AsyncRead + Unpin>(
     })
 }
 
-/// Reads what is before the parts: their length together, and the list.
+/// Reads the frame header. Returns the total length of the parts, and the part list.
 async fn read_list<R: AsyncRead + Unpin>(from: &mut R) -> io::Result<(usize, Vec<u8>)> {
     let mut counts = [0; COUNTS_LEN];
     from.read_exact(&mut counts).await?;
@@ -169,12 +169,12 @@ async fn read_list<R: AsyncRead + Unpin>(from: &mut R) -> io::Result<(usize, Vec
     Ok((len, list))
 }
 
-/// Length of the first part.
+/// Returns the length of the first part.
 fn head_len(mut list: &[u8]) -> usize {
     list.try_get_u32_le().unwrap_or(0) as usize
 }
 
-/// What comes in this time.
+/// Applies the idle timeout to a read.
 async fn within<T>(
     silence_max: Duration,
     reading: impl Future<Output = io::Result<T>>,
@@ -183,15 +183,15 @@ async fn within<T>(
     read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// The parts of a frame as they come, held against the list.
+/// Verifies a frame's parts against the part list as they arrive.
 struct Parts<'a> {
-    /// Of the parts that have not begun.
+    /// List entries of the parts not yet started.
     list: &'a [u8],
-    /// Bytes that are still to come of the present part, what it should have, and what it has so far.
+    /// The current part's remaining bytes, expected checksum and running checksum.
     left: usize,
     wanted: u32,
     crc: u32,
-    /// What the parts have that were begun.
+    /// Checksums of the parts started so far.
     crcs: Vec<u32>,
 }
 
@@ -206,7 +206,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Checks the next bytes.
+    /// Verifies the next bytes.
     fn check(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             if self.left == 0 {
@@ -238,7 +238,7 @@ impl Parts<'_> {
         }
     }
 
-    /// All bytes were checked: the checksums of all parts but the first.
+    /// Finishes verification and returns the checksums of all parts but the first.
     fn payloads(mut self) -> io::Result<Vec<u32>> {
         while !self.list.is_empty() {
             self.begin_part()?;
@@ -300,7 +300,7 @@ mod tests {
         );
     }
 
-    /// Its parts do not end where a read does.
+    /// Part boundaries do not coincide with read boundaries.
     #[tokio::test]
     async fn a_frame_is_checked_over_several_reads() {
         static LONG: [u8; READ_BYTES_MAX * 3 / 2] = [7; READ_BYTES_MAX * 3 / 2];
@@ -354,7 +354,7 @@ mod tests {
         for at in 0..sent.len() {
             let mut bytes = sent.clone();
             bytes[at] ^= 1;
-            // A length that grew makes it wait for more than comes.
+            // A corrupted length may make the reader wait for more bytes.
             bytes.extend_from_slice(&[0; 16 << 10]);
             let error = read(&mut &bytes[..], &Buffers::default())
                 .await

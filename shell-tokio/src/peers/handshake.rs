@@ -1,16 +1,16 @@
-//! How two nodes know each other: each shows that it has the cluster's secret, without telling it. This
-//! happens over the encrypted connection, or over a plain one with a node of version 0.1.
+//! Authenticates two nodes to each other: each proves that it has the cluster secret without
+//! revealing it. The handshake runs over TLS, or over a plain connection with a version 0.1 node.
 //!
 //! ```text
-//! caller:   magic "KBPEER2\n" | cluster 16 bytes | from u64 | to u64 | nonce 32 bytes        72 bytes
+//! caller:   magic "KBPEER2" LF | cluster 16 bytes | from u64 | to u64 | nonce 32 bytes       72 bytes
 //! answerer: the same, with from and to exchanged and a nonce of its own                      72 bytes
 //! caller:   HMAC-SHA256(key, "caller"   | caller's hello | answerer's hello)                 32 bytes
 //! answerer: HMAC-SHA256(key, "answerer" | caller's hello | answerer's hello)                 32 bytes
 //! ```
 //!
-//! The answerer proves nothing to a caller that has not proved itself. After this the caller sends
-//! frames, the first of which is the address at which the caller itself is called, and the answerer is
-//! silent: each direction has its own connection.
+//! The answerer sends its proof only after verifying the caller's. The caller then sends frames,
+//! the first of which holds its own peer address. The answerer sends nothing more, because each
+//! direction has its own connection.
 
 use std::sync::Arc;
 
@@ -28,31 +28,30 @@ const PROOF_LEN: usize = 32;
 
 type Hello = [u8; HELLO_LEN];
 
-/// Who this node is, and what it shows for it.
+/// This node's identity and the credentials that prove it.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: Uuid,
-    /// This node.
     pub node: NodeId,
-    /// From the cluster's secret.
+    /// Keys derived from the cluster secret.
     pub keys: Keys,
-    /// What encrypts its connections with other nodes.
+    /// TLS for peer connections.
     pub encryption: Arc<Encryption>,
 }
 
-/// Why the other side is not believed.
+/// Why a peer failed to authenticate.
 #[derive(Debug)]
 pub enum HandshakeError {
-    /// The connection broke.
+    /// The connection failed.
     Io(std::io::Error),
-    /// It does not speak this protocol.
+    /// The peer does not speak this protocol.
     Stranger,
-    /// It belongs to another cluster.
+    /// The peer belongs to another cluster.
     Cluster(Uuid),
-    /// It is, or calls, another node than the addresses say.
+    /// The peer is, or is dialing, a different node than the addresses indicate.
     Node { expected: NodeId, found: NodeId },
-    /// It does not know the secret.
+    /// The peer does not have the secret.
     Secret,
 }
 
@@ -65,7 +64,7 @@ impl From<std::io::Error> for HandshakeError {
 impl std::fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            // What a node does that does not believe its caller.
+            // A node hangs up on a caller that it rejects.
             HandshakeError::Io(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
                 f.write_str(
                     "it closed the connection; if it goes on doing so, cluster.secret, cluster.nodes and \
@@ -94,7 +93,7 @@ impl std::fmt::Display for HandshakeError {
     }
 }
 
-/// Calls node `peer` on a new connection, with the secret that these keys are of.
+/// Authenticates to `peer` on a new connection, using `keys`.
 pub async fn call<S>(
     stream: &mut S,
     own: &Credentials,
@@ -129,7 +128,7 @@ where
     }
 }
 
-/// Answers a call; returns who calls.
+/// Authenticates an incoming connection and returns the caller's node ID.
 pub async fn answer<S>(stream: &mut S, own: &Credentials) -> Result<NodeId, HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -167,7 +166,7 @@ fn hello(own: &Credentials, to: NodeId) -> Hello {
     hello
 }
 
-/// Reads the other side's hello, which must be for this node of this cluster.
+/// Reads the peer's hello, which must be addressed to this node in this cluster.
 async fn read_hello<S>(stream: &mut S, own: &Credentials) -> Result<Hello, HandshakeError>
 where
     S: AsyncRead + Unpin,
@@ -258,7 +257,7 @@ mod tests {
         let own = node(1, 9, "s");
         let (mut a, mut b) = tokio::io::duplex(1024);
         let mirror = async move {
-            // Pretends to be node 2 with the caller's own words.
+            // Impersonates node 2 by reflecting the caller's own messages.
             let mut hello = [0; HELLO_LEN];
             b.read_exact(&mut hello).await.expect("a hello");
             let (from, to) = (hello[24..32].to_vec(), hello[32..40].to_vec());

@@ -1,7 +1,7 @@
-//! Where nodes are that called this one: each says so when it calls.
+//! Remembers the addresses that peers advertise when they connect.
 //!
-//! The log tells the addresses of the members. A node that lacks the end of the log may have to answer a
-//! member that it does not know yet, or one that is no member any more.
+//! Member addresses come from the Raft log. But a node with an incomplete log may have to answer a
+//! member that it does not know yet, or a node that is no longer a member.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,15 +9,15 @@ use std::sync::{Mutex, PoisonError};
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::ADDRESS_BYTES_MAX;
 
-/// Callers remembered at once.
+/// Maximum number of remembered peers.
 const CALLERS_MAX: usize = 64;
 
-/// Addresses by node.
+/// Advertised addresses by node ID.
 #[derive(Debug, Default)]
 pub struct Heard(Mutex<BTreeMap<NodeId, String>>);
 
 impl Heard {
-    /// A node that has shown the secret says where it is; false if that is no address.
+    /// Records the address advertised by an authenticated node. Returns false if it is invalid.
     pub fn says(&self, node: NodeId, address: &str) -> bool {
         if address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
             return false;
@@ -29,7 +29,7 @@ impl Heard {
         true
     }
 
-    /// Where a node said that it is.
+    /// Returns the address that a node advertised.
     pub fn address(&self, node: NodeId) -> Option<String> {
         let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         heard.get(&node).cloned()

@@ -1,4 +1,4 @@
-//! Connections from other nodes, for what they say.
+//! Accepts connections from peers and receives their messages.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,15 +22,16 @@ use crate::node::driver::Inbox;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::tls::{HANDSHAKE, Stream};
 
-/// Connections of known nodes at once.
+/// Maximum number of authenticated connections.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Between two connections: the node's own thread makes the handshakes, and strangers may call without end.
+/// Delay between accepts. The node's own thread does the handshakes, and unauthenticated clients
+/// could otherwise flood it.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// What all connections share.
+/// State shared by all incoming connections.
 struct Listening {
     own: Credentials,
     heard: Arc<Heard>,
@@ -39,8 +40,8 @@ struct Listening {
     places: Arc<Semaphore>,
 }
 
-/// Takes connections of nodes that know the secret, for ever. Who belongs to the cluster is not asked
-/// here: a node that lacks the end of the log may not know.
+/// Accepts connections forever from nodes that have the secret. Membership is not checked, because
+/// a node with an incomplete log may not know it.
 pub async fn listen(listener: TcpListener, own: Credentials, heard: Arc<Heard>, inbox: Inbox) {
     let all = Arc::new(Listening {
         own,
@@ -72,7 +73,7 @@ pub async fn listen(listener: TcpListener, own: Credentials, heard: Arc<Heard>, 
         });
         all.unknown
             .come(number, address.ip(), connection.abort_handle());
-        // Nobody waits for it only if the connection was given up.
+        // The send fails only if the connection was aborted.
         let _ = placed.send(());
         sleep(ACCEPT_PAUSE).await;
     }
@@ -94,7 +95,7 @@ impl Listening {
         received.map_err(|error| format!("node {peer}: {error}"))
     }
 
-    /// Finds out who calls.
+    /// Authenticates the caller.
     async fn know(&self, mut stream: TcpStream) -> Result<(Stream, NodeId), String> {
         let text = |error: io::Error| error.to_string();
         super::prepare(&stream).map_err(text)?;
@@ -120,7 +121,7 @@ impl Listening {
         let checked = self.own.encryption.check(stream.get_ref(), peer, address);
         if let Err(text) = checked {
             let what = format!("{from} says that it is node {peer}: {text}");
-            // The node that is gone needs no news.
+            // The send fails only if the node has stopped.
             let _ = self.inbox.peer(PeerInput::Impostor(what)).await;
             return Err(wrong(text));
         }

@@ -1,7 +1,8 @@
-//! Messages between nodes: one connection for each direction of each pair, authenticated by the
-//! cluster's secret, made again for ever.
+//! Carries messages between nodes. Each pair has one connection per direction, authenticated with
+//! the cluster secret and re-established indefinitely.
 //!
-//! Nothing waits for a peer: a message that its queue does not take is dropped, and Raft is told.
+//! Sending never blocks: a message that does not fit in a peer's queue is dropped, and Raft is
+//! notified.
 
 mod encryption;
 mod frame;
@@ -32,37 +33,37 @@ pub use self::incoming::listen;
 use crate::disk::Reader;
 use crate::os::{self, TcpStream};
 
-/// Frames waiting for one peer.
+/// Maximum number of frames queued for one peer.
 const QUEUE_FRAMES_MAX: usize = 4096;
 
-/// Bytes of frames waiting for one peer.
+/// Maximum bytes queued for one peer.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
-/// A peer is reported unreachable once in this time.
+/// Minimum interval between reports that a peer is unreachable.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 
-/// A connection is to be made, and both sides to know each other, in this time.
+/// Timeout for connecting and authenticating.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An idle connection shows a sign of life after this time.
+/// An idle connection sends a keepalive after this long.
 const ALIVE_PAUSE: Duration = Duration::from_millis(500);
 
-/// A connection that moves no bytes for this time is given up, on either side.
+/// Either side drops a connection that transfers nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// The way to the other nodes, for the node's thread, which makes the connections too: a message passes
-/// from one to the other without waking a thread. The default is that of a node that has none.
+/// The outgoing peer connections. They run on the node's thread, so sending a message wakes no
+/// other thread. The default value is for a node without peers.
 #[derive(Default)]
 pub struct Peers {
     peers: BTreeMap<NodeId, Peer>,
     caller: Option<Caller>,
 }
 
-/// What is needed to call a peer.
+/// The state needed to dial a peer.
 struct Caller {
     own: Credentials,
-    /// Where nodes are called, this one included, by this node's own file. It wins over what the log says:
-    /// a node may have another way to a member than the rest.
+    /// Peer addresses from this node's configuration, including its own. They override the Raft
+    /// log, because one node may reach a member by a different route than the others.
     nodes: BTreeMap<NodeId, String>,
     heard: Arc<Heard>,
     reader: Reader,
@@ -76,18 +77,19 @@ struct Peer {
     reported: Option<Instant>,
 }
 
-/// Shared by a peer's queue and its connection.
+/// State shared by a peer's queue and its connection.
 #[derive(Debug, Default)]
 struct State {
     connected: AtomicBool,
-    /// Bytes of frames in the queue.
+    /// Bytes queued.
     bytes: AtomicUsize,
-    /// A message was dropped by the connection.
+    /// Whether the connection has dropped a message.
     dropped: AtomicBool,
 }
 
 impl Peers {
-    /// Nobody is called yet. `nodes` are the addresses of this node's own file; others are told its own.
+    /// Creates an empty set of connections. `nodes` holds the configured addresses, of which this
+    /// node's own is advertised to peers.
     pub fn new(
         own: Credentials,
         nodes: BTreeMap<NodeId, String>,
@@ -105,7 +107,7 @@ impl Peers {
         }
     }
 
-    /// Keeps a connection to each of these members but this node, and to nobody else.
+    /// Maintains a connection to every other member and closes all others.
     pub fn set(&mut self, members: &Members) {
         let Some(caller) = &self.caller else {
             return;
@@ -124,20 +126,21 @@ impl Peers {
         }
     }
 
-    /// The cluster speaks this version from now on.
+    /// Sets the cluster version.
     pub fn speak(&self, version: Version) {
         if let Some(caller) = &self.caller {
             caller.own.encryption.speaks(version);
         }
     }
 
-    /// Queues a message. Returns the peer when Raft is to be told that messages to it are dropped.
+    /// Queues a message. Returns the peer if Raft should be notified that its messages are being
+    /// dropped.
     pub fn send(&mut self, envelope: Envelope) -> Option<NodeId> {
         let id = envelope.to;
         if !self.peers.contains_key(&id) {
-            // Not a member, as far as this node knows: it can be answered if it called.
+            // Not a known member, but it can be answered if it connected to this node.
             let caller = self.caller.as_ref()?;
-            // A member whose disk was replaced still runs under a former number.
+            // A member whose disk was replaced still runs under a former node ID.
             let address_of = |is: &dyn Fn(NodeId) -> bool| {
                 let found = self.peers.iter().find(|(member, _)| is(**member));
                 found.map(|(_, peer)| peer.address.clone())
@@ -170,7 +173,7 @@ impl Peers {
         unreachable.then_some(id)
     }
 
-    /// A member that came back answers: nobody is at its address under a former number.
+    /// Stops dialing the former node ID at the address of a rejoined member that has connected.
     fn stop_calling_before(&mut self, member: NodeId) {
         let address = &self.peers[&member].address;
         let is_former =
@@ -183,7 +186,7 @@ impl Peers {
 }
 
 impl Caller {
-    /// Where a node is called that is said to be at `address`.
+    /// Returns the address to dial: the configured one, otherwise `address`.
     fn way_to<'a>(&'a self, peer: NodeId, address: &'a str) -> &'a str {
         self.nodes.get(&peer).map_or(address, String::as_str)
     }
@@ -227,8 +230,8 @@ impl Peer {
     }
 }
 
-/// Settings of every connection between nodes: nothing waits to be sent together, and the kernel
-/// gives up soon what is not acknowledged.
+/// Configures a peer socket: disables Nagle's algorithm and sets a short timeout for unacknowledged
+/// data.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     os::give_up_after(stream, SILENCE_MAX)

@@ -1,4 +1,4 @@
-//! The connection to one peer, for what this node says.
+//! Maintains the outgoing connection to one peer and sends this node's messages.
 
 use std::io;
 use std::sync::Arc;
@@ -21,17 +21,17 @@ use crate::os::TcpStream;
 use crate::secret::KeysOfSecret;
 use crate::tls::Stream;
 
-/// Shortest and longest pause before a peer is called again.
+/// Minimum and maximum reconnect delay.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// Frames written together.
+/// Maximum number of frames per write.
 const FRAMES_MAX: usize = 32;
 
-/// Bytes after which no more frames are added to a write.
+/// No more frames are added to a write once it reaches this size.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// One peer's connection.
+/// The outgoing connection to one peer.
 pub(super) struct Link {
     pub(super) peer: NodeId,
     pub(super) address: String,
@@ -41,7 +41,7 @@ pub(super) struct Link {
     pub(super) state: Arc<State>,
 }
 
-/// Why a connection ended. A node that is killed ends none of its connections in order.
+/// Describes why a connection ended. A killed node closes none of its connections cleanly.
 fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
@@ -50,7 +50,7 @@ fn why(error: &io::Error) -> String {
 }
 
 impl Link {
-    /// Connects and sends, again and again, until nobody is left to queue frames.
+    /// Connects and sends, reconnecting until the frame queue is closed.
     pub(super) async fn run(self, mut frames: mpsc::Receiver<Frame>) {
         let mut pause = RETRY_MIN;
         let mut told = None;
@@ -93,7 +93,7 @@ impl Link {
         }
     }
 
-    /// Calls with each secret in turn: the other node may not have the present one yet.
+    /// Tries each secret in turn, since the peer may not have the current one yet.
     async fn connect(&self) -> Result<Stream, String> {
         let mut refused = None;
         for (secret, keys) in self.own.keys.each().enumerate() {
@@ -127,7 +127,7 @@ impl Link {
         Ok(stream)
     }
 
-    /// What was meant for a lost connection is dropped. False: nobody is left to queue frames.
+    /// Drops the frames queued for a lost connection. Returns false if the queue is closed.
     fn empty(&self, frames: &mut mpsc::Receiver<Frame>) -> bool {
         self.state.dropped.store(true, Ordering::Relaxed);
         loop {
@@ -143,7 +143,7 @@ impl Link {
         self.state.bytes.fetch_sub(frame.len(), Ordering::Relaxed);
     }
 
-    /// Sends frames. Ok: nobody is left to queue them.
+    /// Sends frames. Returns `Ok` when the queue is closed.
     async fn send(&self, mut stream: Stream, frames: &mut mpsc::Receiver<Frame>) -> io::Result<()> {
         let mut out = Outgoing::default();
         let address = Bytes::copy_from_slice(self.own_address.as_bytes());
@@ -174,7 +174,8 @@ impl Link {
         }
     }
 
-    /// Puts a frame's payloads in their places; a frame with an unreadable one is dropped.
+    /// Loads a frame's payloads and adds it to the batch. A frame with an unreadable payload is
+    /// dropped.
     async fn add(&self, frame: Frame, out: &mut Outgoing) {
         self.taken(&frame);
         let mut payloads = Vec::with_capacity(1 + frame.bodies.len());

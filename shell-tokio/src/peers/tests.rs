@@ -51,7 +51,7 @@ fn envelope(from: u64, commit: u64) -> Envelope {
     }
 }
 
-/// A node that listens, and what arrives there.
+/// Starts a listening node. Returns its address and its input queue.
 async fn listening(own: Credentials) -> (String, Inputs) {
     let (inbox, _answers, inputs) = driver::queues();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -60,7 +60,7 @@ async fn listening(own: Credentials) -> (String, Inputs) {
     (address, inputs)
 }
 
-/// A node's way to node 2, which is there by its own file or, where that says nothing, by the log.
+/// Returns connections to node 2, at its configured address or else the one in the log.
 fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
     let folder = tempfile::tempdir().expect("a folder");
     let files = Arc::new(Files::open(folder.path()).expect("opened"));
@@ -74,7 +74,7 @@ fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
     peers
 }
 
-/// What arrives first of what node `from` says to node 2 again and again.
+/// Sends from node `from` to node 2 repeatedly and returns the first input that arrives.
 async fn first(peers: &mut Peers, from: u64, inputs: &mut Inputs) -> Option<PeerInput> {
     first_to(2, peers, from, inputs).await
 }
@@ -164,7 +164,7 @@ async fn nodes_hear_each_other_while_the_secret_is_changed() {
     }
 }
 
-/// Certificates for a host of an authority that signs what it is given.
+/// Returns a TLS configuration with a certificate for `host`, signed by `authority`.
 fn given(host: &str, authority: &Issuer<'_, KeyPair>, ca: &str) -> Encryption {
     let key = KeyPair::generate().expect("a key");
     let params = CertificateParams::new([host.to_owned()]).expect("a name");
@@ -190,7 +190,7 @@ async fn given_certificates_say_which_node_it_is() {
     let node = |id, host| with(id, keys(NEW, None), given(host, &authority, &ca));
     let heard = meet(node(1, "127.0.0.1"), node(2, "127.0.0.1")).await;
     assert!(is_message(heard));
-    // Node 3 knows the secret, too, and says that it is node 1.
+    // Node 3 also has the secret, and claims to be node 1.
     match meet(node(1, "c.example"), node(2, "127.0.0.1")).await {
         Some(PeerInput::Impostor(text)) => {
             assert!(
@@ -200,7 +200,7 @@ async fn given_certificates_say_which_node_it_is() {
         }
         other => panic!("{other:?}"),
     }
-    // Who answers is to be who is called.
+    // The server's certificate must match the dialed node.
     assert!(
         meet(node(1, "127.0.0.1"), node(2, "c.example"))
             .await
@@ -208,7 +208,7 @@ async fn given_certificates_say_which_node_it_is() {
     );
 }
 
-/// Node 1 as version 0.1 has it: it begins without TLS. Whether node 2 knows it.
+/// Whether node 2 accepts a version 0.1 node 1, which connects without TLS.
 async fn plain_caller_is_known(speaks: Version) -> bool {
     let node = credentials(2, keys(NEW, None));
     node.encryption.speaks(speaks);
@@ -221,7 +221,7 @@ async fn plain_caller_is_known(speaks: Version) -> bool {
         .is_ok()
 }
 
-/// Node 2 as version 0.1 has it. Whether node 1 makes itself known without TLS.
+/// Whether node 1 authenticates without TLS to a version 0.1 node 2.
 async fn plain_answerer_is_called(speaks: Version) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();

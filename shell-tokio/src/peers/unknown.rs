@@ -1,6 +1,6 @@
-//! Connections that have not shown yet who they are. They have places of their own, so that strangers take
-//! none from nodes. Where all are taken, the oldest connection goes: a node shows within milliseconds who it
-//! is.
+//! Limits peer connections that have not authenticated yet. They have their own slots, so they
+//! cannot crowd out real nodes. When all slots are taken, the oldest connection is dropped, since a
+//! real node authenticates within milliseconds.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::task::AbortHandle;
 
-/// At once, in all and of one address.
+/// Maximum number of unauthenticated connections, in total and per address.
 const UNKNOWN_MAX: usize = 32;
 const UNKNOWN_OF_ADDRESS_MAX: usize = 8;
 
-/// The places; cheap to clone.
+/// The unauthenticated connections. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unknown(Arc<Mutex<VecDeque<Entry>>>);
 
@@ -24,7 +24,7 @@ struct Entry {
 }
 
 impl Unknown {
-    /// A connection of this number, which `connection` serves.
+    /// Registers a connection served by the task `connection`, evicting an older one if necessary.
     pub(super) fn come(&self, number: u64, address: IpAddr, connection: AbortHandle) {
         let mut all = self.lock();
         let of_address = all.iter().filter(|one| one.address == address).count();
@@ -46,7 +46,7 @@ impl Unknown {
         });
     }
 
-    /// It is known now, or has ended.
+    /// Unregisters a connection that has authenticated or closed.
     pub(super) fn leave(&self, number: u64) {
         self.lock().retain(|one| one.number != number);
     }

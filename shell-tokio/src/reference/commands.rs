@@ -1,4 +1,4 @@
-//! The command line.
+//! Generates the command reference from the clap definitions.
 
 use clap::{Arg, Command, CommandFactory};
 
@@ -16,10 +16,10 @@ const TO_OVERVIEW: &str = "
 [commands.md](commands.md) has the options that say which node is asked, and the exit codes.
 ";
 
-/// The command that has no options but those for the node that it asks.
+/// A command whose only options are those that select the node.
 const ASKS_ONLY: &str = "hand-over";
 
-/// The pages: name, title, and the first words of their commands.
+/// Each page's name, title and top-level commands.
 const TOPICS: [(&str, &str, &str); 4] = [
     (
         "commands-node",
@@ -43,13 +43,13 @@ const TOPICS: [(&str, &str, &str); 4] = [
     ),
 ];
 
-/// The overview, and a page for each topic with its name.
+/// Returns the overview page and the named topic pages.
 pub fn pages() -> (String, Vec<(&'static str, String)>) {
     let mut all = Cli::command();
     all.build();
     let asks = all.find_subcommand(ASKS_ONLY).expect("it is there");
     let of_nodes: Vec<&Arg> = arguments(asks).collect();
-    // clap takes those of one name for equal.
+    // clap treats arguments with the same name as equal.
     let is_of_nodes = |argument: &&Arg| {
         let mut same = of_nodes.iter().filter(|known| *known == argument);
         same.any(|known| known.get_help() == argument.get_help())
@@ -92,7 +92,7 @@ pub fn pages() -> (String, Vec<(&'static str, String)>) {
     (overview, pages.into())
 }
 
-/// The commands that do something, with their whole names.
+/// Returns the leaf commands with their full names.
 fn leaves<'a>(path: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
     let shown = command.get_subcommands();
     let shown = shown.filter(|inner| !inner.is_hide_set() && inner.get_name() != "help");

@@ -1,25 +1,25 @@
-//! The fields of a type and what its source says of them.
+//! Extracts a struct's fields and their doc comments from Rust source.
 
-/// One field.
+/// A struct field.
 pub struct Field {
     pub name: String,
-    /// Its type in Rust.
+    /// The Rust type.
     pub kind: String,
     pub text: String,
-    /// What its text says that counts when it is left out.
+    /// The default stated in the doc comment.
     pub default: Option<String>,
-    /// Whether it may be left out.
+    /// Whether the field may be omitted.
     pub is_optional: bool,
-    /// Whether its fields stand in its place.
+    /// Whether the field is `#[serde(flatten)]`.
     pub is_flat: bool,
 }
 
-/// Whether this source has the type.
+/// Whether `source` defines the struct.
 pub fn has(source: &str, name: &str) -> bool {
     source.contains(&format!("struct {name} {{\n"))
 }
 
-/// Text and fields of a struct in a source as rustfmt leaves it.
+/// Returns a struct's doc comment and fields from rustfmt-formatted source.
 pub fn of(source: &str, name: &str) -> (String, Vec<Field>) {
     let (before, rest) = source
         .split_once(&format!("struct {name} {{\n"))
@@ -61,7 +61,7 @@ pub fn of(source: &str, name: &str) -> (String, Vec<Field>) {
     (text.map(str::trim).collect::<Vec<_>>().join(" "), fields)
 }
 
-/// What a value is, for people.
+/// Returns the user-facing name of a type.
 pub fn shown(kind: &str) -> &str {
     match inner(kind) {
         "String" => "text",
@@ -77,7 +77,7 @@ pub fn shown(kind: &str) -> &str {
     }
 }
 
-/// The type in an `Option`.
+/// Strips `Option` from a type.
 pub fn inner(kind: &str) -> &str {
     let inner = kind.strip_prefix("Option<");
     inner
@@ -86,7 +86,7 @@ pub fn inner(kind: &str) -> &str {
 }
 
 impl Field {
-    /// Its text. A field without one is a mistake.
+    /// Returns the field's description. Panics if it has none.
     #[track_caller]
     pub fn said(&self) -> String {
         assert!(

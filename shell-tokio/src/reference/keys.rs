@@ -1,4 +1,5 @@
-//! The keys of the configuration. What a key does is tried: a configuration is read with it and without it.
+//! Generates the configuration reference. Each key's default is verified by parsing a configuration
+//! with and without it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use crate::serve::reload;
 
 const SECTIONS: &str = include_str!("../config/sections.rs");
 
-/// What has to be given, and every secret.
+/// A configuration with all required keys and every secret.
 const BASE: &str = r#"
     data = "/d"
     [replicas]
@@ -51,12 +52,12 @@ named as its default. A line end after a secret in a file or a variable does not
 After a change, SIGHUP (`kill -HUP`) is enough where the table says so. Other keys count from the next start.
 ";
 
-/// The page.
+/// Renders the page.
 pub fn page() -> String {
     HEAD.to_owned() + &section("", "File")
 }
 
-/// A table of the section's keys, and then those of the sections in it.
+/// Renders the table of a section's keys, followed by its subsections.
 fn section(path: &str, kind: &str) -> String {
     let (text, all) = fields::of(SECTIONS, kind);
     let (sections, keys): (Vec<Field>, Vec<Field>) = all
@@ -89,7 +90,7 @@ fn section(path: &str, kind: &str) -> String {
     format!("{title}\n{text}\n{}", table(head, rows)) + &inner.collect::<String>()
 }
 
-/// What counts when this key is left out.
+/// Describes the key's default.
 fn default(name: &str, key: &Field) -> String {
     let (left_out, asked) = read(&with(name, None));
     let asked_anyway = read(&with("", None)).1;
@@ -110,7 +111,7 @@ fn default(name: &str, key: &Field) -> String {
     parts.collect::<Vec<_>>().join(", or ")
 }
 
-/// The configuration with another value of a key, or without it.
+/// Returns the base configuration with a key replaced or removed.
 fn with(name: &str, value: Option<&Value>) -> Table {
     let mut all: Table = BASE.parse().expect("TOML");
     let (path, key) = name.rsplit_once('.').unwrap_or(("", name));
@@ -126,7 +127,7 @@ fn with(name: &str, value: Option<&Value>) -> Table {
     all
 }
 
-/// What is made of it, and which variables of the environment it asks for.
+/// Parses a configuration and returns the environment variables that it looked up.
 fn read(all: &Table) -> (Result<Config, String>, BTreeSet<String>) {
     let asked = RefCell::new(BTreeSet::new());
     let variable = |name: &str| {

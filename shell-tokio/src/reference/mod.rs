@@ -1,5 +1,5 @@
-//! `docs/reference/` and `docs/openapi.json`, made from the code. The tests fail when a file says something
-//! else, and write it if `REFERENCE=write` is set.
+//! Generates `docs/reference/` and `docs/openapi.json` from the code. The tests fail if a file is
+//! out of date, and rewrite it if `REFERENCE=write` is set.
 
 mod commands;
 mod fields;
@@ -41,7 +41,7 @@ fn programs_are_told_what_the_code_does() {
     is(OPENAPI, &openapi::text());
 }
 
-/// Whether a file says what was made, once it is written if that is asked for.
+/// Asserts that a file matches the generated text, after rewriting it if requested.
 #[track_caller]
 fn is(file: &str, made: &str) {
     if std::env::var_os("REFERENCE").is_some_and(|told| told == "write") {
@@ -56,7 +56,7 @@ fn is(file: &str, made: &str) {
     );
 }
 
-/// A table in Markdown.
+/// Renders a Markdown table.
 fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
     let rows = rows.into_iter();

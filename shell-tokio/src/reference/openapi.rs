@@ -1,5 +1,5 @@
-//! `docs/openapi.json`: the requests of `/v1` and of the port's first version, with the types of their bodies
-//! and answers, as programs read them.
+//! Generates `docs/openapi.json`: the `/v1` and unversioned endpoints, with their request and
+//! response schemas.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use super::requests::{BODY, SOURCES, known, named};
 use crate::http::auth::OPEN;
 use crate::http::routes::{self, BYTES, DONE, LINES, Route, TEXT};
 
-/// The types that are used, by name.
+/// The referenced schemas, by name.
 #[derive(Default)]
 struct Types(BTreeMap<String, Value>);
 
-/// The whole file.
+/// Renders the whole file.
 pub fn text() -> String {
     let mut types = Types::default();
     let mut paths = Map::new();
@@ -130,7 +130,8 @@ impl Types {
         all
     }
 
-    /// The body of a request: of its own type, of that without a version, or of the one that its text names.
+    /// Returns the schema of a request body: the endpoint's own, that of its unversioned form, or
+    /// that of the endpoint its description refers to.
     fn body(&mut self, route: &Route, all: &[Route]) -> Option<Value> {
         let other = route.text.split_once("Body: as of `").map(|(_, rest)| rest);
         let other = other
@@ -170,7 +171,7 @@ impl Types {
                 json!({ "type": "integer", "minimum": 0 })
             }
             "Urgency" => json!({ "enum": ["critical", "warning", "notice"] }),
-            // Nodes tell each other; operators get it as `FindingStatus`.
+            // Exchanged only between nodes. Operators see it as `FindingStatus`.
             "Kind" => json!({ "type": "string" }),
             name => {
                 if !self.0.contains_key(name) {
@@ -202,7 +203,7 @@ impl Types {
     }
 }
 
-/// The fields of a type, and those that stand in the place of one.
+/// Returns a type's fields with flattened fields expanded.
 fn flat(name: &str) -> Vec<Field> {
     let all = known(name)
         .into_iter()
@@ -213,7 +214,7 @@ fn flat(name: &str) -> Vec<Field> {
     all.collect()
 }
 
-/// The body of `POST /members`.
+/// Returns the schema of the body of `POST /members`.
 fn changes() -> Value {
     let one = |name: &str, value: Value| {
         let properties = json!({ name: value });
@@ -234,7 +235,7 @@ fn changes() -> Value {
     json!({ "type": "array", "items": { "oneOf": each } })
 }
 
-/// A text whose link to a page, if it has one, is replaced by the link's words.
+/// Replaces a Markdown link, if there is one, with its text.
 fn without_link(text: &str) -> String {
     let Some((before, target)) = text.split_once("](") else {
         return text.to_owned();

@@ -1,11 +1,11 @@
-//! The requests of the operators' port, and the status.
+//! Generates the reference pages for the admin port's endpoints and the status.
 
 use super::fields::{self, Field};
 use super::table;
 use crate::http::auth::OPEN;
 use crate::http::routes::{self, Route};
 
-/// Where the types of bodies and answers are.
+/// The sources that define the request and response types.
 pub const SOURCES: [&str; 19] = [
     include_str!("../http/files.rs"),
     include_str!("../http/schema.rs"),
@@ -28,7 +28,7 @@ pub const SOURCES: [&str; 19] = [
     include_str!("../../../core/base/src/types.rs"),
 ];
 
-/// What the text of a body's type begins with.
+/// The start of a request body type's doc comment.
 pub const BODY: &str = "/// Body of `";
 
 const HEAD: &str = "\
@@ -63,7 +63,7 @@ const STATUS: &str = "\
 `GET /status` and `kingbus status --json` answer with these fields. `[]` stands for each entry of a list.
 ";
 
-/// The page of the requests.
+/// Renders the HTTP page.
 pub fn page() -> String {
     let all: Vec<Route> = routes::first()
         .into_iter()
@@ -104,24 +104,24 @@ pub fn page() -> String {
     format!("{HEAD}{requests}{ANSWERS}{bodies}")
 }
 
-/// The page of the status.
+/// Renders the status page.
 pub fn status_page() -> String {
     STATUS.to_owned() + &table(["field", "value", "meaning"], status("", "NodeStatus"))
 }
 
-/// The type whose text this is a part of.
+/// Returns the name of the first struct defined in `text`.
 pub fn named(text: &str) -> &str {
     let (_, name) = text.split_once("struct ").expect("a type");
     name.split(' ').next().unwrap_or_default()
 }
 
-/// The fields of a type of these sources.
+/// Returns the fields of a type defined in `SOURCES`.
 pub fn known(name: &str) -> Vec<Field> {
     let source = SOURCES.iter().find(|source| fields::has(source, name));
     fields::of(source.expect("a type of these"), name).1
 }
 
-/// The rows for the fields of this type, and for those in them.
+/// Returns the table rows for a type's fields, recursively.
 fn status(path: &str, name: &str) -> Vec<[String; 3]> {
     let mut rows = Vec::new();
     for field in known(name) {

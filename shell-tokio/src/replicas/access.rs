@@ -1,4 +1,4 @@
-//! Who may log in, and how connections are encrypted: what may change while the port is open.
+//! Holds the MySQL port's reloadable settings: accounts, compression and TLS.
 
 use std::sync::Arc;
 
@@ -10,20 +10,21 @@ use tokio_rustls::TlsAcceptor;
 use crate::config::Replicas;
 use crate::tls::{self, Authority};
 
-/// What a connection goes by from its beginning on.
+/// The settings that apply to a connection from the moment it is accepted.
 pub struct Access {
-    /// Who may log in.
+    /// The accounts that may log in.
     pub account: Arc<Account>,
-    /// What connections may be compressed by.
+    /// Permitted compression algorithms.
     pub compression: Algorithms,
-    /// What encrypts them; None: nothing does.
+    /// The TLS acceptor, or `None` if TLS is unavailable.
     pub acceptor: Option<TlsAcceptor>,
-    /// What clients are told of that.
+    /// Whether TLS is offered or required.
     pub tls: Tls,
 }
 
 impl Access {
-    /// As the configuration and the log say. The authority is for a node that was given no certificate.
+    /// Builds the settings from the configuration and the stored accounts. `authority` issues a
+    /// certificate if none is configured.
     pub fn new(config: &Replicas, authority: &Authority, stored: Arc<StoredAccounts>) -> Access {
         let password = Password::new(config.password.reveal().as_bytes());
         let mut account = Account::new(config.user.clone(), &password);

@@ -1,4 +1,4 @@
-//! Who is connected to this node, for SHOW PROCESSLIST and KILL.
+//! Tracks this node's client connections, for SHOW PROCESSLIST and KILL.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use kingbus_core::server::{Client, ClientDump, Clients as Known, Registration};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-/// All client connections of a node; cheap to clone.
+/// All of a node's client connections. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Clients(Arc<Mutex<All>>);
 
@@ -29,12 +29,12 @@ struct Entry {
     connection: AbortHandle,
 }
 
-/// A connection's place among them, until it ends.
+/// A connection's entry in the process list, removed on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     number: u32,
     all: Clients,
-    /// Whether the client was sent all that there is.
+    /// Whether the client has been sent everything.
     pub(super) has_all: Arc<AtomicBool>,
 }
 
@@ -45,7 +45,6 @@ impl Drop for Place {
 }
 
 impl Clients {
-    /// Nobody yet.
     pub(super) fn new() -> Clients {
         Clients(Arc::new(Mutex::new(All {
             connected: BTreeMap::new(),
@@ -55,7 +54,7 @@ impl Clients {
         })))
     }
 
-    /// A connection, which `task` serves.
+    /// Registers a connection served by `task`.
     pub(super) fn connected(&self, number: u32, address: SocketAddr, task: AbortHandle) -> Place {
         let has_all = Arc::<AtomicBool>::default();
         let client = Client {
@@ -79,7 +78,7 @@ impl Clients {
         }
     }
 
-    /// What SQL shows of them.
+    /// Returns a snapshot for SQL queries.
     pub(super) fn known(&self) -> Known {
         let all = self.lock();
         let client = |entry: &Entry| {
@@ -98,7 +97,7 @@ impl Clients {
         }
     }
 
-    /// Ends a connection of this user. Error: there is none of this number, or it is of somebody else.
+    /// Kills one of `user`'s connections. Fails if the ID is unknown or belongs to another user.
     pub(super) fn kill(&self, number: u32, user: &str) -> Result<(), (u16, String)> {
         let all = self.lock();
         match all.connected.get(&number) {
@@ -119,12 +118,12 @@ impl Clients {
 }
 
 impl Place {
-    /// Number of the connection.
+    /// Returns the connection ID.
     pub(super) fn number(&self) -> u32 {
         self.number
     }
 
-    /// The client has logged in as this user, or asked something.
+    /// Records a login or queries by `user`.
     pub(super) fn heard(&self, user: &str, questions: u64) {
         let mut all = self.all.lock();
         all.questions += questions;
@@ -136,7 +135,7 @@ impl Place {
         }
     }
 
-    /// The client has a dump from now on.
+    /// Records the start of a dump.
     pub(super) fn dumps(&self, dump: ClientDump, registration: Option<Registration>) {
         if let Some(entry) = self.all.lock().connected.get_mut(&self.number) {
             entry.client.dump = Some(dump);

@@ -1,4 +1,4 @@
-//! Logins that were refused: who tries many passwords waits for each answer, and the log names the address.
+//! Throttles failed logins by delaying the responses, and logs the client's address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,68 +12,68 @@ use tracing::warn;
 use super::strangers::Origin;
 use crate::metrics::counters::REFUSED;
 
-/// So many wrong logins of an address are answered without a delay.
+/// Number of failed logins per address that are answered without a delay.
 const AT_ONCE_MAX: u32 = 5;
 
-/// The first delay; each further one is twice as long.
+/// The first delay. Each further one doubles.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// The longest delay. Replicas that are set up as docs/replicas.md says give up an answer after two seconds,
-/// and are to show their operator why they are refused.
+/// The maximum delay. Replicas configured as in docs/replicas.md time out after two seconds, and
+/// must still get the error to show to their operator.
 const DELAY_MAX: Duration = Duration::from_millis(1500);
 
-/// An address without a wrong login for so long begins anew.
+/// An address's failure count is reset after this long without a failure.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
-/// Addresses that are known at once.
+/// Maximum number of tracked addresses.
 const KNOWN_MAX: usize = 4096;
 
-/// Pause between two lines in the log that say the same of an address.
+/// Minimum interval between log lines with the same address and reason.
 const LINE_PAUSE: Duration = Duration::from_secs(60);
 
-/// Lines about all addresses meanwhile.
+/// Maximum number of log lines for all addresses in that interval.
 const LINES_MAX: u32 = 20;
 
-/// What was refused, as [`REASONS`](crate::metrics::counters::REASONS) names it.
+/// The reason for a rejection, in the order of [`REASONS`](crate::metrics::counters::REASONS).
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Refused {
-    /// A user, or its password.
+    /// A wrong user name or password.
     Login,
-    /// A certificate.
+    /// An invalid certificate.
     Certificate,
-    /// One connection too many.
+    /// Too many connections.
     Connection,
 }
 
-/// What is known of those who logged in, or tried to.
+/// Login history per client address.
 #[derive(Debug, Default)]
 pub(super) struct Denials(Mutex<All>);
 
 #[derive(Debug, Default)]
 struct All {
     known: BTreeMap<Origin, Known>,
-    /// Lines in the log, and from when on they are counted.
+    /// Log lines written, and the start of the interval they are counted in.
     lines: u32,
     lines_since: Option<Instant>,
 }
 
 #[derive(Debug)]
 struct Known {
-    /// Somebody has logged in from there.
+    /// Whether a login from this address has succeeded.
     is_welcome: bool,
-    /// When it was heard of last.
+    /// When the address was last seen.
     heard: Instant,
-    /// Wrong logins, and when the last one was.
+    /// The number of failed logins, and the time of the last one.
     denied: u32,
     denied_at: Instant,
-    /// Refusals since the last line in the log.
+    /// Rejections since the last log line.
     unsaid: u32,
-    /// When the last line was written, for each [`Refused`].
+    /// When the last line was logged, for each [`Refused`].
     said: [Option<Instant>; 3],
 }
 
 impl Denials {
-    /// Somebody has not shown who it is, as `text` says. Returns how long it is to wait for its answer.
+    /// Records a failed login, described by `text`. Returns how long to delay the response.
     pub(super) fn denied(&self, address: SocketAddr, text: &str, now: Instant) -> Duration {
         self.refused(address, Refused::Login, text, now);
         let mut all = self.lock();
@@ -83,8 +83,8 @@ impl Denials {
         known.delay()
     }
 
-    /// A client has shown who it is. Returns how long it is to wait for its answer: as long as for a refusal
-    /// where none has logged in before, else the time would tell which password is right.
+    /// Records a successful login and returns how long to delay the response. The first success
+    /// from an address is delayed like a failure, or the timing would reveal the right password.
     pub(super) fn logged_in(&self, address: SocketAddr, now: Instant) -> Duration {
         let mut all = self.lock();
         let known = all.of(address, now);
@@ -94,7 +94,7 @@ impl Denials {
         }
     }
 
-    /// Says in the log, now and then, who was refused and why.
+    /// Counts a rejection and logs it, subject to the rate limits.
     pub(super) fn refused(&self, address: SocketAddr, what: Refused, text: &str, now: Instant) {
         REFUSED[what as usize].fetch_add(1, Ordering::Relaxed);
         let mut all = self.lock();
@@ -126,11 +126,12 @@ impl Denials {
 }
 
 impl All {
-    /// What is known of an address, which was heard of now.
+    /// Returns the entry for an address and marks it as seen now.
     fn of(&mut self, address: SocketAddr, now: Instant) -> &mut Known {
         let origin = Origin::of(address);
         if self.known.len() >= KNOWN_MAX && !self.known.contains_key(&origin) {
-            // Whoever tries passwords from many addresses does not make replicas forgotten.
+            // Evict addresses without a successful login first, so that a distributed attack cannot
+            // push out replicas.
             let first = self.known.iter();
             let first = first.min_by_key(|(_, known)| (known.is_welcome, known.heard));
             let first = first.map(|(origin, _)| *origin);

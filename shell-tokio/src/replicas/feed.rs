@@ -1,5 +1,5 @@
-//! Where the events of a dump come from. The node is asked first. If it refuses, the archive sends what it
-//! has, by the same effects and under the same credit, and the node is asked for the rest.
+//! Chooses the source of a dump's events. The node is asked first. If it refuses, the archive sends
+//! what it has, using the same effects and flow control, and the node is asked for the rest.
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,10 +15,10 @@ use crate::archive::{self, Archive, Trouble};
 use crate::node::driver::{Inbox, NodeGone};
 use crate::node::handle::Requests;
 
-/// MySQL's ER_SERVER_SHUTDOWN. A replica connects again after it.
+/// MySQL's ER_SERVER_SHUTDOWN, after which a replica reconnects.
 const TRY_AGAIN: (u16, &str) = (1053, "08S01");
 
-/// What all dumps of a node come from; cheap to clone.
+/// Starts dumps from the node and the archive. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Feeds {
     pub(super) registry: Registry,
@@ -28,24 +28,24 @@ pub(super) struct Feeds {
     pub(super) server_id: u32,
 }
 
-/// The client's end of a dump. The node hears when it is dropped.
+/// The client's end of a dump. The node is notified when it is dropped.
 pub(super) struct Feed {
     outlet: Outlet,
     inbox: Inbox,
     _alive: oneshot::Sender<()>,
 }
 
-/// The archive's end.
+/// The archive's end of a dump.
 #[derive(Clone)]
 pub struct Outlet {
     replica: ReplicaId,
     registry: Registry,
-    /// Bytes from the archive that the client has not taken.
+    /// Bytes from the archive that the client has not consumed yet.
     undrained: watch::Sender<u64>,
 }
 
 impl Feeds {
-    /// Begins the dump of a client that is in the registry.
+    /// Starts the dump of a client that is in the registry.
     pub(super) fn begin(&self, replica: ReplicaId, request: DumpRequest) -> Feed {
         let outlet = Outlet {
             replica,
@@ -71,7 +71,7 @@ impl Feeds {
         }
     }
 
-    /// Returns when the node serves the dump, or the dump is refused.
+    /// Returns once the node is serving the dump or the dump has been rejected.
     async fn attend(&self, mut request: DumpRequest, to: &Outlet) -> Result<(), NodeGone> {
         let replica = to.replica;
         let Some(requests) = self
@@ -84,7 +84,7 @@ impl Feeds {
                 .replica(ReplicaInput::Dump { replica, request })
                 .await;
         };
-        // Once more for each purge that overtakes the client.
+        // Repeats whenever a purge overtakes the client.
         let refusal = loop {
             let refused = self.registry.divert_refusal(replica);
             self.inbox
@@ -120,7 +120,7 @@ impl Feeds {
 }
 
 impl Outlet {
-    /// Sends events, as soon as the client has credit.
+    /// Sends events as soon as the client has credit.
     pub async fn send(&self, events: Vec<u8>) {
         if events.is_empty() {
             return;
@@ -133,7 +133,7 @@ impl Outlet {
         );
         self.undrained
             .send_modify(|bytes| *bytes += events.len() as u64);
-        // Credit counts the length, so no more memory than that may wait.
+        // Credit counts only the length, so release any spare capacity.
         let head = events.into_boxed_slice().into();
         self.registry.carry_out(ReplicaEffect::Send {
             replica: self.replica,
@@ -145,7 +145,8 @@ impl Outlet {
 }
 
 impl Feed {
-    /// The client has taken so many bytes. Those of the archive came first.
+    /// Returns credit for `bytes` that the client has consumed. Bytes from the archive were sent
+    /// first.
     pub(super) async fn drained(&self, mut bytes: u64) -> Result<(), NodeGone> {
         self.outlet.undrained.send_if_modified(|undrained| {
             let archived = bytes.min(*undrained);
@@ -163,7 +164,7 @@ impl Feed {
         }
     }
 
-    /// A semi-synchronous replica has everything up to here.
+    /// Reports that a semi-synchronous replica has acknowledged everything up to `at`.
     pub(super) async fn acknowledged(&self, at: Coordinate) -> Result<(), NodeGone> {
         let replica = self.outlet.replica;
         self.inbox

@@ -1,4 +1,4 @@
-//! The two halves of a client's connection, which may become encrypted.
+//! Splits a client connection into read and write halves that can be upgraded to TLS.
 
 use std::io::{self, Cursor, IoSlice};
 use std::pin::Pin;
@@ -13,23 +13,23 @@ use tokio_rustls::server::TlsStream;
 use crate::os::{self, OwnedReadHalf, OwnedWriteHalf};
 use crate::tls;
 
-/// The connection below the encryption. What came with the request for it is read first.
+/// The transport under TLS. Bytes that arrived with the SSL request are read first.
 type Below = Join<Chain<Cursor<Bytes>, OwnedReadHalf>, OwnedWriteHalf>;
 
-/// Both halves change the state of the encryption, each for a moment. The client's thread has them, and lends
-/// the one that writes.
+/// The TLS stream, which each half locks briefly. The client's thread owns both halves and lends
+/// out the write half.
 type Shared = Arc<Mutex<TlsStream<Below>>>;
 
-/// What comes from a client.
+/// The read half.
 #[derive(Debug)]
 pub(super) enum FromClient {
     Plain(OwnedReadHalf),
     Encrypted(Shared),
-    /// Given up, or on its way from the first to the second.
+    /// Closed, or being upgraded to TLS.
     Gone,
 }
 
-/// What goes to a client.
+/// The write half.
 #[derive(Debug)]
 pub(super) enum ToClient {
     Plain(OwnedWriteHalf),
@@ -37,20 +37,20 @@ pub(super) enum ToClient {
     Gone,
 }
 
-/// What the halves agreed on with the client.
+/// The negotiated TLS parameters.
 #[derive(Debug)]
 pub(super) struct Agreed {
     pub(super) version: String,
     pub(super) cipher: String,
-    /// Whom the client's certificate is for, if it showed one.
+    /// The subject of the client's certificate, if it presented one.
     pub(super) subject: Option<String>,
 }
 
-/// Encrypted bytes that wait for the socket at most. A client is woken for each write: with 64 KiB, 16
-/// readers of large events get a quarter less, and need half as much time again.
+/// Maximum encrypted bytes buffered for the socket. Each write wakes the client: at 64 KiB, 16
+/// readers of large events get a quarter less throughput and need 50% more time.
 const ENCRYPTED_BYTES_MAX: usize = 512 << 10;
 
-/// Encrypts both halves. `begun`: what has come of the client's part of the handshake.
+/// Upgrades both halves to TLS. `begun` holds the handshake bytes already received.
 pub(super) async fn encrypt(
     from: &mut FromClient,
     to: &mut ToClient,
@@ -102,12 +102,12 @@ fn gone<T>() -> Poll<io::Result<T>> {
 }
 
 impl ToClient {
-    /// Whether what is written is encrypted first.
+    /// Whether the connection uses TLS.
     pub(super) fn is_encrypted(&self) -> bool {
         matches!(self, ToClient::Encrypted(_))
     }
 
-    /// Has the kernel take little more than so many bytes that it cannot send yet.
+    /// Limits the unsent data that the kernel queues to about `bytes`.
     pub(super) fn queue_at_most(&self, bytes: u32) -> io::Result<()> {
         match self {
             ToClient::Plain(stream) => os::queue_at_most(stream, bytes),

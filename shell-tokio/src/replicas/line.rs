@@ -1,7 +1,8 @@
-//! The line to a client: all that it takes to send it something. Who holds it may send.
+//! Holds everything needed to send to a client, behind a lock whose holder may send.
 //!
-//! A client that has got everything waits for the next commit, and its thread lends the line meanwhile. The
-//! node's thread then sends a short commit itself: to wake the other one takes longer than that.
+//! While a caught-up client waits for the next commit, its thread lends the lock to the node's
+//! thread. That thread then sends a short commit directly, which is faster than waking the client's
+//! thread.
 
 use std::io;
 use std::pin::pin;
@@ -23,43 +24,44 @@ use super::halves::ToClient;
 use super::outbox::Outbox;
 use crate::disk::Cache;
 
-/// A client takes some bytes in this time, or is given up.
+/// A client that accepts no bytes for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The node's thread sends to so many clients at most: it does nothing else meanwhile.
+/// Maximum number of clients that the node's thread sends to directly, since it does nothing else
+/// meanwhile.
 pub(super) const SENT_AT_ONCE_MAX: usize = 4;
 
 /// Longer events are left to the client's thread.
 const SHORT_BYTES_MAX: u32 = 8 << 10;
 
-/// What sends to a client.
+/// The sending side of a client connection.
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) stream: ToClient,
     pub(super) session: Session,
     pub(super) out: Outbox,
-    /// Packets of a dump on their way into the outbox, for a client that compresses.
+    /// Dump packets waiting to be compressed into the outbox, for a client that uses compression.
     pub(super) block: Option<Outbox>,
-    /// Bytes of events that went to the outbox, of which the node does not know.
+    /// Event bytes passed to the outbox and not yet reported to the node.
     pub(super) drained: u64,
-    /// Whether the node's thread may send. Not when the client's thread has failed: events may be missing
-    /// then, or the end of one.
+    /// Whether the node's thread may send. It must not after the client's thread has failed, since
+    /// events or the end of one may be missing.
     pub(super) lent: bool,
 }
 
-/// The node's end of the way to a client with a dump.
+/// The node's end of the effect channel to a client with a dump.
 #[derive(Debug)]
 pub(super) struct Way {
     queue: UnboundedSender<ReplicaEffect>,
-    /// Effects that the client's thread has not begun to carry out.
+    /// Number of effects that the client's thread has not started executing.
     waiting: Arc<AtomicUsize>,
-    /// What the node's thread may send with, and what was written lately.
+    /// The sender and the hot cache, if the node's thread may send directly.
     direct: Option<(Arc<Mutex<Line>>, Arc<Cache>)>,
-    /// Gets the next effect in the client's place, if that is a refusal.
+    /// Receives the next effect instead of the client, if that effect is a refusal.
     pub(super) refusals: Option<oneshot::Sender<ReplicaEffect>>,
 }
 
-/// The end of the client's thread.
+/// The client thread's end of the effect channel.
 #[derive(Debug)]
 pub(super) struct Effects {
     queue: UnboundedReceiver<ReplicaEffect>,
@@ -70,9 +72,9 @@ fn silent() -> io::Error {
     io::Error::other("it took nothing for a minute")
 }
 
-/// A way to a client.
+/// Creates the effect channel to a client.
 pub(super) fn way(direct: Option<(Arc<Mutex<Line>>, Arc<Cache>)>) -> (Way, Effects) {
-    // What is queued is bounded by the client's credit.
+    // The queue is bounded by the client's credit.
     let (to, queue) = mpsc::unbounded_channel();
     let waiting = Arc::<AtomicUsize>::default();
     let way = Way {
@@ -84,8 +86,8 @@ pub(super) fn way(direct: Option<(Arc<Mutex<Line>>, Arc<Cache>)>) -> (Way, Effec
     (way, Effects { queue, waiting })
 }
 
-/// Lends the line until something is there, but only that of a client that has all: the thread of another one
-/// is to learn when it does.
+/// Releases the lock until `waiting` completes. It is lent to the node's thread only if the client
+/// is caught up, because otherwise its own thread must see when it catches up.
 pub(super) async fn lend<'a, T>(
     line: &'a Mutex<Line>,
     mut held: MutexGuard<'a, Line>,
@@ -101,7 +103,8 @@ pub(super) async fn lend<'a, T>(
 }
 
 impl Way {
-    /// Sends what is to be sent, or queues it for the client's thread; never waits.
+    /// Sends directly if possible, and otherwise queues the effect for the client's thread. Never
+    /// blocks.
     pub(super) fn carry_out(&self, mut effect: ReplicaEffect) {
         if self.waiting.load(Ordering::SeqCst) == 0
             && let Some((line, cache)) = &self.direct
@@ -111,23 +114,24 @@ impl Way {
             return;
         }
         self.waiting.fetch_add(1, Ordering::SeqCst);
-        // A connection that is gone has told the node, or is about to.
+        // A closed connection has notified the node or is about to.
         let _ = self.queue.send(effect);
     }
 }
 
 impl Effects {
-    /// The next one, without holding the line. It is to be [`begun`](Self::begun) with it.
+    /// Waits for the next effect without holding the lock. Call [`begun`](Self::begun) once the
+    /// lock is held.
     pub(super) async fn next(&mut self) -> Option<ReplicaEffect> {
         self.queue.recv().await
     }
 
-    /// The line is held again: what comes behind this effect does not overtake it.
+    /// Marks an effect as started. The lock must be held, so that later effects cannot overtake it.
     pub(super) fn begun(&self) {
         self.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 
-    /// One that is there already, for who holds the line.
+    /// Returns an effect that is already queued. The caller must hold the lock.
     pub(super) fn queued(&mut self) -> Option<ReplicaEffect> {
         let effect = self.queue.try_recv().ok()?;
         self.begun();
@@ -136,7 +140,7 @@ impl Effects {
 }
 
 impl Line {
-    /// Writes what is gathered.
+    /// Writes all buffered output.
     pub(super) async fn write(&mut self) -> io::Result<()> {
         self.pack();
         while !self.out.is_empty() {
@@ -145,14 +149,14 @@ impl Line {
             written.map_err(|_| silent())??;
         }
         if self.stream.is_encrypted() {
-            // What is encrypted already may wait for the socket.
+            // TLS may still have data buffered for the socket.
             let flushed = timeout(WRITE_TIMEOUT, self.stream.flush()).await;
             flushed.map_err(|_| silent())??;
         }
         Ok(())
     }
 
-    /// Compresses what is gathered for a client that wants it so.
+    /// Compresses the buffered packets, if the client uses compression.
     pub(super) fn pack(&mut self) {
         let (session, out) = (&mut self.session, &mut self.out);
         if let Some(block) = self.block.as_mut().filter(|block| !block.is_empty()) {
@@ -160,14 +164,14 @@ impl Line {
         }
     }
 
-    /// The same with a piece of a long event behind it, from where it lies.
+    /// Like `pack`, then compresses a piece of a long event without copying it first.
     pub(super) fn pack_with(&mut self, piece: &[u8]) {
         self.pack();
         self.out.append(|out| self.session.pack(piece, out));
     }
 
-    /// Sends short events that were written lately. False: the client's thread is to do what is left of the
-    /// effect.
+    /// Sends short, recently written events directly. Returns false if the client's thread must
+    /// finish the effect.
     fn sends(&mut self, effect: &mut ReplicaEffect, cache: &Cache) -> bool {
         let ReplicaEffect::Send { head, body, .. } = effect else {
             return false;
@@ -195,10 +199,10 @@ impl Line {
             let writing = pin!(self.out.write_some(&mut self.stream, &[]));
             writing.poll(&mut context)
         };
-        // An effect without events has the client's thread write the rest, or meet the error.
+        // An effect without events makes the client's thread write the remainder or hit the error.
         *body = None;
         let is_taken = matches!(written, Poll::Ready(Ok(_))) && self.out.is_empty();
-        // What is encrypted already may wait for the socket.
+        // TLS may still have data buffered for the socket.
         is_taken
             && (!self.stream.is_encrypted()
                 || matches!(
@@ -262,7 +266,7 @@ pub(super) mod tests {
             }
         }
 
-        /// An event of so many bytes is written and committed.
+        /// Writes an event of `len` bytes and returns the effect that sends it.
         fn committed(&mut self, len: usize) -> ReplicaEffect {
             let body = Bytes::from(event(len));
             let header = RecordHeader {
@@ -298,7 +302,7 @@ pub(super) mod tests {
             bytes
         }
 
-        /// The lengths of events that are left to the client's thread.
+        /// Returns the lengths of the events queued for the client's thread.
         fn queued(&mut self) -> Vec<Option<u32>> {
             let mut queued = Vec::new();
             while let Some(ReplicaEffect::Send { body, .. }) = self.effects.queued() {
@@ -308,7 +312,7 @@ pub(super) mod tests {
         }
     }
 
-    /// A client that has logged in and asked for a dump.
+    /// Returns a session that has logged in and requested a dump.
     pub(crate) fn dumping() -> Session {
         let identity = Identity {
             server_id: 1,
@@ -329,7 +333,7 @@ pub(super) mod tests {
         let password = Password::new("repl");
         let account = Arc::new(Account::new("repl".to_owned(), &password));
         let mut session = Session::new(identity, account, None, "client", Ok(greeting));
-        // PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH; the longest packet; utf8mb4.
+        // PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH; the maximum packet size; utf8mb4.
         let mut login = 0x0008_8200_u32.to_le_bytes().to_vec();
         login.extend_from_slice(&(1_u32 << 30).to_le_bytes());
         login.push(45);
@@ -337,7 +341,7 @@ pub(super) mod tests {
         login.extend_from_slice(b"repl\0\x20");
         login.extend_from_slice(&scramble(Plugin::CachingSha2, &[1; 20], &password));
         login.extend_from_slice(b"caching_sha2_password\0");
-        // COM_BINLOG_DUMP_GTID of a replica that has nothing.
+        // COM_BINLOG_DUMP_GTID with an empty GTID set.
         let mut dump = vec![0x1e, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0];
         dump.extend_from_slice(&[8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
         for (mut seq, payload) in [(1, login), (0, dump)] {
@@ -365,7 +369,7 @@ pub(super) mod tests {
         event
     }
 
-    /// Its packet in a dump, which begins with the number 1.
+    /// Returns the dump packet for an event. Sequence numbers start at 1.
     fn packet(seq: u8, len: usize) -> Vec<u8> {
         let len_bytes = (len as u32 + 1).to_le_bytes();
         [&len_bytes[..3], &[seq, 0], &event(len)].concat()
@@ -403,7 +407,7 @@ pub(super) mod tests {
         })
         .await;
         assert_eq!(client.got(45).await, packet(1, 40));
-        // As when its thread could not read an event.
+        // Simulates the client's thread failing to read an event.
         drop(held);
         let effect = client.committed(41);
         client.way.carry_out(effect);
@@ -436,7 +440,7 @@ pub(super) mod tests {
             if why == "the node is to be told" {
                 line.drained = REPLICA_DRAINED_BYTES - 40;
             }
-            // A client's thread that is busy holds the line.
+            // A busy client thread holds the lock.
             let busy = (why == "it is busy").then_some(line);
             let first = match why {
                 "the node made it" => send(b"an event of the node", None),
@@ -447,7 +451,7 @@ pub(super) mod tests {
             drop(busy);
             let second = client.committed(41);
             client.way.carry_out(second);
-            // Taken from the queue, and not yet carried out.
+            // Dequeued but not yet executed.
             assert!(client.effects.next().await.is_some());
             let third = client.committed(42);
             client.way.carry_out(third);

@@ -1,5 +1,5 @@
-//! The port for replicas: takes connections on every node, whether or not it serves at the moment
-//! (a replica goes on to its next source only when it is refused).
+//! Runs the MySQL port. Every node accepts connections even while it is not serving, because a
+//! replica moves on to its next source only when it is refused.
 
 pub mod access;
 mod clients;
@@ -49,16 +49,16 @@ use crate::node::serving::ServingState;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::secret::Keys;
 
-/// Clients with a dump, by the number that the node knows them by.
+/// Clients with a running dump, by the ID that the node knows them by.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
     dumps: Arc<Mutex<BTreeMap<ReplicaId, Way>>>,
-    /// How many of them have got all that there was for them.
+    /// Number of clients that are caught up.
     waiting: Arc<AtomicUsize>,
 }
 
 impl Registry {
-    /// Carries out an effect, or has the client's thread do so; never waits.
+    /// Executes an effect or queues it for the client's thread. Never blocks.
     pub fn carry_out(&self, effect: ReplicaEffect) {
         let id = match &effect {
             ReplicaEffect::Send { replica, .. }
@@ -68,14 +68,14 @@ impl Registry {
         };
         if let Some(way) = self.dumps().get_mut(&id) {
             match (way.refusals.take(), &effect) {
-                // Nobody listens once the client is gone.
+                // The send fails only if the client has disconnected.
                 (Some(diverted), ReplicaEffect::Refuse { .. }) => drop(diverted.send(effect)),
                 _ => way.carry_out(effect),
             }
         }
     }
 
-    /// The client's next effect, if that is a refusal; the client does not get it then.
+    /// Intercepts the client's next effect if it is a refusal. The client then does not receive it.
     fn divert_refusal(&self, replica: ReplicaId) -> oneshot::Receiver<ReplicaEffect> {
         let (diverted, refusal) = oneshot::channel();
         if let Some(way) = self.dumps().get_mut(&replica) {
@@ -84,12 +84,12 @@ impl Registry {
         refusal
     }
 
-    /// Whether a client waits for the next commit.
+    /// Whether any client is waiting for the next commit.
     fn somebody_waits(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether there is one client with a dump, and no other.
+    /// Whether exactly one client has a dump.
     fn has_one(&self) -> bool {
         self.dumps().len() == 1
     }
@@ -99,40 +99,40 @@ impl Registry {
     }
 }
 
-/// What all client connections share.
+/// State shared by all client connections.
 pub struct Port {
-    /// Who the cluster is.
+    /// The cluster's server ID and UUID.
     pub identity: Identity,
-    /// Who may log in, and how, from now on.
+    /// The current login and TLS settings.
     access: watch::Receiver<Arc<Access>>,
-    /// For clients that have logged in.
+    /// Connection slots for authenticated clients.
     places: Arc<Semaphore>,
-    /// Connections that have not.
+    /// Connections that have not logged in yet.
     strangers: Strangers,
-    /// Who was refused.
+    /// Throttles and logs failed logins.
     denials: Denials,
-    /// Whether clients are served now.
+    /// Whether clients are currently served.
     pub serving: ServingState,
-    /// Stored bytes; none before this node serves.
+    /// Reads stored bytes. Unset until the log is open.
     pub reader: Arc<OnceLock<Reader>>,
     feeds: Feeds,
-    /// Clients with a dump.
+    /// Clients with a running dump.
     pub registry: Registry,
     own_dumps: OwnDumps,
-    /// What operators may ask; none before the log is open.
+    /// The handle for admin requests. Unset until the log is open.
     pub requests: Arc<OnceLock<Arc<Requests>>>,
-    /// To seal the password of a source.
+    /// Keys for encrypting a source's password.
     keys: Keys,
-    /// What clients encrypt passwords with that do not encrypt the connection; made for the first of them.
+    /// The RSA key with which clients without TLS encrypt their passwords. Generated on first use.
     password_key: OnceCell<Arc<ServerKey>>,
-    /// All clients.
+    /// The process list.
     clients: Clients,
-    /// The name of this machine, and the port that clients connect to.
+    /// This machine's host name and the MySQL port number.
     place: (String, u16),
 }
 
 impl Port {
-    /// A port behind which nothing is open yet.
+    /// Creates the port. It has no log or node behind it yet.
     pub fn new(
         identity: Identity,
         access: watch::Receiver<Arc<Access>>,
@@ -169,7 +169,7 @@ impl Port {
         }
     }
 
-    /// Takes connections until `stop`, then closes all of them.
+    /// Accepts connections until `stop`, then closes them all.
     pub async fn listen(self, listener: TcpListener, mut stop: watch::Receiver<bool>) {
         let port = Arc::new(self);
         let threads = Threads::start(&port, os::processors());
@@ -206,12 +206,12 @@ impl Port {
         threads.stop().await;
     }
 
-    /// Dumps that this process reads itself.
+    /// Returns the handle for in-process dumps.
     pub fn own_dumps(&self) -> OwnDumps {
         self.own_dumps.clone()
     }
 
-    /// A connection that has not logged in; None: there are too many already.
+    /// Admits an unauthenticated connection. Returns `None` if there are too many.
     fn enter(&self, address: SocketAddr) -> Option<Stranger> {
         let places_free = self.places.available_permits();
         if places_free == 0 {
@@ -248,7 +248,7 @@ impl Port {
             .await;
     }
 
-    /// None: no account needs it.
+    /// Returns the RSA key, or `None` if no account needs it.
     async fn password_key(&self) -> Option<Arc<ServerKey>> {
         if !self.access.borrow().account.stored().need_exchange() {
             return None;
@@ -261,7 +261,7 @@ impl Port {
         Some(self.password_key.get_or_init(make).await.clone())
     }
 
-    /// The greeting, or why there is none.
+    /// Builds the greeting, or returns the reason why this node is not serving.
     fn greeting(&self, connection_id: u32, access: &Access) -> Result<Greeting, String> {
         match self.serving.get() {
             Serving::No { text } => Err(text),
@@ -285,8 +285,8 @@ impl Port {
     }
 }
 
-/// What the kernel does for a client connection: no waiting for more to send, and a sign of life from
-/// clients that only listen.
+/// Configures a client socket: disables Nagle's algorithm and enables keepalive for clients that
+/// only read.
 fn prepare(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     os::keep_alive(stream)
@@ -307,7 +307,7 @@ mod tests {
     use crate::node::driver::{self, Inputs};
     use crate::secret::Secret;
 
-    /// A port without a log behind it, and what keeps its node's queues open.
+    /// Returns a port without a log, and the receiver that keeps its node's queues open.
     pub(super) fn serving_port(connections_max: usize) -> (Port, Inputs) {
         let (inbox, _answers, inputs) = driver::queues();
         let identity = Identity {
@@ -340,7 +340,7 @@ mod tests {
         (port, inputs)
     }
 
-    /// The payload of the next packet.
+    /// Reads the next packet's payload.
     async fn payload(stream: &mut TcpStream) -> Vec<u8> {
         let mut head = [0; 4];
         stream.read_exact(&mut head).await.expect("a packet");
@@ -349,14 +349,16 @@ mod tests {
         payload
     }
 
-    /// Connects and logs in; the first packet without a greeting, or the last one of the login.
+    /// Connects and logs in. Returns the error sent instead of a greeting, or the last packet of
+    /// the login.
     async fn log_in(address: SocketAddr, password: &str) -> (TcpStream, Vec<u8>) {
         let mut stream = TcpStream::connect(address).await.expect("a connection");
         let greeting = payload(&mut stream).await;
         if greeting[0] == 0xff {
             return (stream, greeting);
         }
-        // Version 9.7.4, a number of four bytes; then the first part of the challenge.
+        // Skip the version 9.7.4 and the four-byte connection ID to get the first part of the
+        // challenge.
         let challenge = [&greeting[11..19], &greeting[38..50]].concat();
         let challenge = challenge.try_into().expect("twenty bytes");
         let mut login = 0x0008_8200_u32.to_le_bytes().to_vec();
@@ -376,7 +378,7 @@ mod tests {
         (stream, last)
     }
 
-    /// Has a port take connections until it is told to stop.
+    /// Runs a port until it is stopped.
     async fn listen(port: Port) -> (SocketAddr, watch::Sender<bool>, JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
@@ -424,7 +426,7 @@ mod tests {
         let mut second = TcpStream::connect(address).await.expect("a connection");
         let mut told = Vec::new();
         second.read_to_end(&mut told).await.expect("an answer");
-        // An error packet as MySQL sends it before the greeting: 1040, without an SQL state.
+        // The error packet that MySQL sends instead of the greeting: 1040, without an SQL state.
         assert_eq!(told, b"\x17\0\0\0\xff\x10\x04Too many connections");
 
         first.shutdown().await.expect("closed");

@@ -1,4 +1,4 @@
-//! What is gathered for a client's socket.
+//! Buffers output for a client's socket.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -13,35 +13,37 @@ use super::halves::ToClient;
 use crate::metrics::counters::SENT_BYTES;
 use crate::os;
 
-/// A client that takes nothing for so long holds no stored bytes while it is waited for.
+/// A client that accepts nothing for this long releases its stored bytes while it is waited for.
 pub(super) const HOLD_MAX: Duration = Duration::from_millis(10);
 
-/// So many bytes are gathered before they are written: the more, the fewer calls of the system, and the
-/// seldomer is the client woken.
+/// Maximum bytes buffered before a write. Larger writes mean fewer system calls and fewer client
+/// wakeups.
 const GATHERED_BYTES_MAX: usize = 512 << 10;
-/// With many clients it is less, so that all of them together do not need much more than this.
+/// With many clients the buffers shrink, so that their total stays near this size.
 const GATHERED_BYTES_OF_ALL: usize = 8 << 20;
-/// But not less than this.
+/// Minimum buffer size.
 const GATHERED_BYTES_MIN: usize = 64 << 10;
-/// So many clients' sockets take as much as the kernel likes, up to 4 MiB as most systems are set.
+/// This many clients get the kernel's full send buffer, up to 4 MiB on most systems.
 const QUEUES_UNBOUND: usize = 64;
-/// Each further one takes about this much beyond what is on its way: hundreds of them would take gigabytes.
+/// Each further client may queue about this much beyond what is in flight. Hundreds of full buffers
+/// would take gigabytes.
 const QUEUE_BYTES_MAX: u32 = 64 << 10;
-/// Who writes so much at once has more to send: whoever waits for the processor comes first, since it may be
-/// for a commit.
+/// A write this large means that more is pending, so the thread yields afterwards: a commit may be
+/// waiting for the CPU.
 const LONG_WRITE_BYTES: usize = 32 << 10;
 
-/// Buffers kept for whoever of a thread's clients is next.
+/// Maximum number of buffers pooled per thread.
 const SPARE_MAX: usize = 8;
-/// One that a long compressed packet has made longer is not kept.
+/// A buffer that a long compressed packet has grown beyond this size is not pooled.
 const SPARE_BYTES_MAX: usize = 2 * GATHERED_BYTES_MAX;
 
 thread_local! {
-    /// The one that was used last comes first: the processor's cache still has it.
+    /// The buffer pool. The most recently used buffer is reused first, while it is still in the CPU
+    /// cache.
     static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Bounds what the kernel queues for the last of so many clients.
+/// Limits the kernel's send queue for the newest of `clients` clients, if there are many.
 pub(super) fn bound_queue(stream: &ToClient, clients: usize) -> io::Result<()> {
     if clients > QUEUES_UNBOUND {
         stream.queue_at_most(QUEUE_BYTES_MAX)?;
@@ -49,7 +51,7 @@ pub(super) fn bound_queue(stream: &ToClient, clients: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Counts the bytes that were written to a client at once, and lets others go first if they were many.
+/// Counts bytes written to a client, and yields after a large write.
 pub(super) fn after_write(written: usize) {
     SENT_BYTES.fetch_add(written as u64, Ordering::Relaxed);
     if written >= LONG_WRITE_BYTES {
@@ -57,32 +59,32 @@ pub(super) fn after_write(written: usize) {
     }
 }
 
-/// For who has had the processor for long, and has more to do.
+/// Resets the time slice and yields, for a thread that has run for a long time and has more to do.
 pub(super) fn let_others_go_first() {
     os::take_usual_turns();
     os::let_others_run();
 }
 
-/// Bytes for a socket.
+/// The output buffer of a socket.
 #[derive(Debug)]
 pub(super) struct Outbox {
-    /// A buffer of the thread, while there is something in it.
+    /// Borrowed from the thread's pool while it holds data.
     bytes: Vec<u8>,
-    /// So many are gathered.
+    /// Capacity in bytes.
     room: usize,
-    /// How many of them are for the socket, and how many of these are gone.
+    /// Bytes buffered, and how many of them have been written.
     filled: usize,
     written: usize,
 }
 
 impl Outbox {
-    /// For one of so many clients, itself among them.
+    /// Creates an outbox sized for one of `clients` clients.
     pub(super) fn of_one_among(clients: usize) -> Outbox {
         let room = GATHERED_BYTES_OF_ALL / clients.max(1);
         Outbox::with_room(room.clamp(GATHERED_BYTES_MIN, GATHERED_BYTES_MAX))
     }
 
-    /// In which so many bytes are gathered.
+    /// Creates an outbox with a capacity of `room` bytes.
     pub(super) fn with_room(room: usize) -> Outbox {
         Outbox {
             bytes: Vec::new(),
@@ -96,12 +98,12 @@ impl Outbox {
         self.filled == 0
     }
 
-    /// How many bytes are gathered at most.
+    /// Returns the maximum number of buffered bytes.
     pub(super) fn capacity(&self) -> usize {
         self.room
     }
 
-    /// Bytes that are gathered and not gone.
+    /// Returns the number of buffered bytes not yet written.
     pub(super) fn len(&self) -> usize {
         self.filled - self.written
     }
@@ -121,7 +123,7 @@ impl Outbox {
         });
     }
 
-    /// Adds all of this.
+    /// Appends all of `bytes`.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.take_buffer();
         let end = self.filled + bytes.len();
@@ -132,7 +134,7 @@ impl Outbox {
         self.filled = end;
     }
 
-    /// Adds what `make` appends to the buffer.
+    /// Lets `make` append to the buffer.
     pub(super) fn append(&mut self, make: impl FnOnce(&mut Vec<u8>)) {
         self.take_buffer();
         self.bytes.truncate(self.filled);
@@ -140,7 +142,7 @@ impl Outbox {
         self.filled = self.bytes.len();
     }
 
-    /// Takes out all that is gathered; nothing of it was written.
+    /// Drains the buffer into `to`. None of it may have been written yet.
     pub(super) fn take_all(&mut self, to: impl FnOnce(&[u8])) {
         assert!(self.written == 0, "what was begun is to be written");
         to(&self.bytes[..self.filled]);
@@ -148,7 +150,7 @@ impl Outbox {
         self.let_go();
     }
 
-    /// Where bytes may be added, to be followed by [`added`](Self::added).
+    /// Returns the free space to fill. Call [`added`](Self::added) afterwards.
     pub(super) fn room(&mut self) -> &mut [u8] {
         self.take_buffer();
         if self.bytes.len() < self.room {
@@ -157,12 +159,12 @@ impl Outbox {
         &mut self.bytes[self.filled..self.room.max(self.filled)]
     }
 
-    /// So many bytes were added.
+    /// Records that `len` bytes were added.
     pub(super) fn added(&mut self, len: usize) {
         self.filled += len;
     }
 
-    /// Adds as much of this as there is room for, and returns how much.
+    /// Appends as much of `bytes` as fits and returns that length.
     pub(super) fn take(&mut self, bytes: &[u8]) -> usize {
         let room = self.room();
         let taken = bytes.len().min(room.len());
@@ -171,8 +173,8 @@ impl Outbox {
         taken
     }
 
-    /// Waits until the socket takes some of what is gathered, then of `direct`; returns how much of `direct`
-    /// is gone.
+    /// Writes some of the buffered bytes, followed by `direct`. Returns how much of `direct` was
+    /// written.
     pub(super) async fn write_some(
         &mut self,
         stream: &mut ToClient,
@@ -194,7 +196,8 @@ impl Outbox {
         Ok(written - of_gathered)
     }
 
-    /// Waits for something. What is gathered does not wait with it: it may be the first that a client gets.
+    /// Awaits `waiting` while writing the buffered bytes, which may be the first that the client
+    /// gets.
     pub(super) async fn write_while<T>(
         &mut self,
         stream: &mut ToClient,
@@ -227,7 +230,7 @@ pub(super) mod tests {
     use super::*;
     use crate::os::TcpStream;
 
-    /// The way to a client, and its end of the connection.
+    /// Returns the write half of a connection, and the client's end.
     pub(crate) async fn connection() -> (ToClient, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
@@ -264,12 +267,13 @@ pub(super) mod tests {
         assert!(out.is_empty() && got == *b"abc");
     }
 
-    /// Bytes that the kernel takes for the last of so many clients, which reads nothing.
+    /// Returns how many bytes the kernel accepts for the newest of `clients` clients, which reads
+    /// nothing.
     async fn queued(clients: usize) -> usize {
         let (stream, _client) = connection().await;
         bound_queue(&stream, clients).expect("an option of the socket");
         let mut queued = 0;
-        // The other end's queue grows a little later.
+        // The receiver's buffer grows after a short delay.
         while let Ok(written) = timeout(HOLD_MAX, write(&stream)).await {
             queued += written;
         }
@@ -294,7 +298,7 @@ pub(super) mod tests {
         assert!(many < 512 << 10 && many < few / 2, "{many} of {few}");
     }
 
-    /// How often another thread of the same processor runs during 32 long writes.
+    /// Counts how often another thread on the same CPU runs during 32 long writes.
     async fn runs_of_another_thread() -> u32 {
         let (mut stream, _client) = connection().await;
         let runs = Arc::new(AtomicU32::new(0));
@@ -327,14 +331,14 @@ pub(super) mod tests {
         one.set(first.expect("a processor"));
         sched_setaffinity(None, &one).expect("one of its own");
         let mut most = 0;
-        // The machine may be busy with other things.
+        // The machine may be busy with other work.
         for _ in 0..20 {
             most = most.max(runs_of_another_thread().await);
         }
         assert!(most >= 24, "{most}");
     }
 
-    /// How long this thread may go on when others wait, in nanoseconds, where the kernel says so.
+    /// Returns this thread's time slice in nanoseconds, if the kernel reports it.
     fn turn() -> Option<u64> {
         let text = std::fs::read_to_string("/proc/thread-self/sched").ok()?;
         let line = text.lines().find(|line| line.starts_with("se.slice "))?;
@@ -362,7 +366,7 @@ pub(super) mod tests {
             [1, 16, 32, 64, 128, 5000].map(room),
             [512, 512, 256, 128, 64, 64].map(|kib| kib << 10)
         );
-        // They come one after the other.
+        // Clients connect one after another.
         let all: usize = (1..=256).map(room).sum();
         assert!(all < 34 << 20, "{all}");
     }

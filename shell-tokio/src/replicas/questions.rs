@@ -1,4 +1,4 @@
-//! What the statements of clients ask of the node.
+//! Executes the requests that clients' SQL statements make of the node.
 
 use std::time::Duration;
 
@@ -25,13 +25,13 @@ const NOT_EXECUTED: u16 = 1220;
 /// `ER_CANNOT_USER`.
 const CANNOT_USER: u16 = 1396;
 
-/// Between two looks whether the store has what somebody waits for.
+/// Polling interval while waiting for the store to have a GTID set.
 const WAIT_PAUSE: Duration = Duration::from_millis(20);
 
 type Refusal = (u16, String);
 
 impl Port {
-    /// Answers a question of a client.
+    /// Answers a client's request.
     pub(super) async fn answer(&self, question: Question, user: &str) -> Told {
         let Some(requests) = self.requests.get().cloned() else {
             return Told::Refused(0, GONE.to_owned());
@@ -40,7 +40,7 @@ impl Port {
         let answered = match question {
             Question::Status => match requests.status().await {
                 Some(mut status) => {
-                    // Debezium reads `gtid_purged` to decide whether it can go on.
+                    // Debezium reads `gtid_purged` to decide whether it can resume.
                     self.feeds.archive.widen(&mut status);
                     Ok(Told::Status(status))
                 }
@@ -99,7 +99,7 @@ impl Port {
         answered.unwrap_or_else(|(code, text)| Told::Refused(code, text))
     }
 
-    /// The files that the archive adds, as far as this node knows, and those of the nodes.
+    /// Lists the older files known to be in the archive, followed by those on the nodes.
     async fn files(&self, requests: &Requests) -> Result<Told, Refusal> {
         let own = list(requests).await?;
         let mut all = self.archived(requests).await?;
@@ -154,7 +154,8 @@ impl Port {
         set.map_err(|text| (0, text))
     }
 
-    /// The source that is named now, with what is new. Another account needs a password, too.
+    /// Merges the new options into the current source definition. The password must always be given
+    /// again.
     async fn definition(
         &self,
         requests: &Requests,
@@ -195,7 +196,7 @@ impl Port {
         source_body::definition(source, &self.keys).map_err(|text| (1210, text))
     }
 
-    /// Has the node send the events as to a client, and describes them.
+    /// Runs SHOW BINLOG EVENTS by dumping the events and describing each one.
     async fn events(&self, wanted: Events) -> Result<Told, Refusal> {
         let mut rows = EventRows::new(wanted);
         let request = DumpRequest {
@@ -233,7 +234,7 @@ impl Port {
     }
 }
 
-/// All binlog files of the store.
+/// Lists all stored binlog files.
 async fn list(requests: &Requests) -> Result<Vec<ListedFile>, Refusal> {
     requests
         .files(v1::FILES_MAX)

@@ -1,5 +1,5 @@
-//! Packets that the clients of a thread are sent one after the other. Who reads near each other in the log
-//! gets the same events, and only the packets' numbers differ: most of them need no copy of their own.
+//! Shares framed packets among the clients of one thread. Clients at nearby log positions get the
+//! same events and differ only in packet sequence numbers, so most need no copy of their own.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -16,36 +16,36 @@ use super::halves::ToClient;
 use super::outbox::{HOLD_MAX, Outbox, after_write};
 use crate::os;
 
-/// A chunk full of short events fits.
+/// Large enough for a chunk full of short events.
 const PACKETS_BYTES_MAX: usize = 1152 << 10;
-/// Packets of so many slices are kept for who is next there.
+/// Number of slices whose packets are cached for the next client.
 const KEPT_MAX: usize = 4;
-/// So many slices are remembered that clients were sent: some for each of those that a thread may have.
+/// Number of recently sent slices to remember: a few for each client that a thread may have.
 const SENT_MAX: usize = 512;
 
-/// The packets of a slice's first events. Who sends some holds them.
+/// The packets of a slice's first events. Each client sending them holds a reference.
 type Kept = (Slice, Arc<Mutex<Packets>>);
 
-/// What a client shares with the others of its thread.
+/// A client's handle to the packets shared on its thread.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shared {
     thread: Arc<Mutex<Thread>>,
-    /// The slice that this client was sent before.
+    /// The previous slice sent to this client.
     before: Option<Slice>,
 }
 
-/// Of all clients of a thread; the last comes last.
+/// State shared by a thread's clients, oldest entries first.
 #[derive(Debug, Default)]
 struct Thread {
-    /// What was put into packets lately.
+    /// Recently framed packets.
     kept: VecDeque<Kept>,
-    /// What clients were sent lately, once for each of them.
+    /// Recently sent slices, one entry per client and slice.
     sent: VecDeque<Slice>,
 }
 
 impl Shared {
-    /// Whether others read near the client that is next sent this slice: they were sent the same, or what it
-    /// was sent before. Packets that nobody else is sent cost more than they save.
+    /// Whether other clients are reading near this one: they were sent `slice` or this client's
+    /// previous slice. Packets that are not shared cost more than they save.
     pub(super) fn has_company(&mut self, slice: Slice) -> bool {
         let sent = &mut lock(&self.thread).sent;
         let times = |of| sent.iter().filter(|sent| **sent == of).count();
@@ -58,7 +58,7 @@ impl Shared {
         company
     }
 
-    /// The packets of the first events of a slice; None: others are being sent everything that is kept.
+    /// Returns the packets of a slice's first events, or `None` if all cache entries are in use.
     fn packets(&self, slice: Slice, events: &[u8]) -> Option<Arc<Mutex<Packets>>> {
         let kept = &mut lock(&self.thread).kept;
         let found = kept.iter().position(|(of, _)| *of == slice);
@@ -77,9 +77,9 @@ impl Shared {
         Some(packets)
     }
 
-    /// Sends the first events of a slice, numbered from `seq` on, at most `write_max` bytes at once. What the
-    /// client does not take goes to the empty `out`, as far as there is room. Returns what is on its way;
-    /// nothing where others are sent all that is kept.
+    /// Sends a slice's first events with sequence numbers from `seq`, at most `write_max` bytes per
+    /// write. What the client does not accept goes into the empty `out`, as far as it fits. Returns
+    /// the extent sent or buffered, which is empty if all cache entries are in use.
     pub(super) async fn send(
         &self,
         (slice, events): (Slice, &[u8]),
@@ -91,12 +91,13 @@ impl Shared {
         let Some(packets) = self.packets(slice, events) else {
             return Ok(Extent::default());
         };
-        // Putting them into packets took as long as a long write.
+        // Framing the packets took as long as a long write.
         os::let_others_run();
         let all = lock(&packets).all();
         let mut gone = 0;
         while gone < all.bytes {
-            // While this client waits, others give them numbers of their own.
+            // Renumber on every poll, since other clients overwrite the numbers while this one
+            // waits.
             let writing = poll_fn(|cx| {
                 let mut packets = lock(&packets);
                 let left = &packets.numbered_from(seq)[gone..];
@@ -120,7 +121,7 @@ impl Shared {
     }
 }
 
-/// Each holds it for a moment, and all are of one thread.
+/// Uncontended: all holders run on one thread and hold it only briefly.
 fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -139,7 +140,7 @@ mod tests {
 
     const EVENT_LEN: usize = 250;
 
-    /// Events of this length each, in a record of their own.
+    /// Returns `count` events of `len` bytes each, in a record of their own.
     fn events(offset: u64, len: usize, count: usize) -> (Slice, Vec<u8>) {
         let to = (len * count) as u32;
         let span = Span {
@@ -152,7 +153,8 @@ mod tests {
         (Slice { span, from: 0, to }, event.repeat(count))
     }
 
-    /// Reads so many packets of events of [`EVENT_LEN`] bytes, the first with this number.
+    /// Reads `count` packets with events of [`EVENT_LEN`] bytes, starting at sequence number
+    /// `first`.
     async fn expect(client: &mut TcpStream, first: u8, count: usize) {
         let mut packet = [0; 5 + EVENT_LEN];
         for n in 0..count {
@@ -180,7 +182,7 @@ mod tests {
         }
     }
 
-    /// It has the transactions behind them.
+    /// The client already has the transactions that follow.
     #[tokio::test]
     async fn who_lacks_only_the_first_events_of_a_chunk_is_sent_no_others() {
         let shared = Shared::default();
@@ -208,7 +210,7 @@ mod tests {
         let (mut stream, mut client) = connection().await;
         let mut out = Outbox::of_one_among(100);
         let mut packets = 0;
-        // Until the sockets are full.
+        // Send until the socket buffers are full.
         for at in 0.. {
             let (slice, events) = events(at, EVENT_LEN, 4000);
             let sending = shared.send(

@@ -1,21 +1,21 @@
-//! Connections that have not logged in. Anybody can open them, so they take no place of
-//! `replicas.connections_max`, and one address has a part of them at most.
+//! Limits connections that have not logged in. Anyone can open them, so they do not count against
+//! `replicas.connections_max`, and one address may hold only a share of them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Strangers besides those who may use places that are free. The process has files for so many, see
-/// [`open_files`](crate::os::open_files).
+/// Unauthenticated connections allowed in addition to the free connection slots. The process
+/// reserves file descriptors for them: see [`open_files`](crate::os::open_files).
 const STRANGERS_MAX: usize = 128;
 
-/// One address has at most this part of the strangers that there may be.
+/// One address may hold at most 1/n of the unauthenticated connections.
 const PART_OF_AN_ADDRESS: usize = 4;
 
-/// Bits of an IPv6 address that its user does not choose.
+/// Length of the IPv6 prefix that a user cannot choose.
 const NETWORK_BITS: u32 = 64;
 
-/// An address as strangers have it: of IPv6, the network of 2^64 addresses that one user has.
+/// The key for per-address limits: an IPv4 address, or the /64 network of an IPv6 address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Origin(IpAddr);
 
@@ -31,11 +31,11 @@ impl Origin {
     }
 }
 
-/// How many there are, of each origin; cheap to clone.
+/// Counts unauthenticated connections per origin. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Strangers(Arc<Mutex<BTreeMap<Origin, usize>>>);
 
-/// A connection that has not logged in, until this is dropped.
+/// A guard that counts a connection as unauthenticated until dropped.
 #[derive(Debug)]
 pub(super) struct Stranger {
     origin: Origin,
@@ -43,7 +43,8 @@ pub(super) struct Stranger {
 }
 
 impl Strangers {
-    /// One more, while so many places of `replicas.connections_max` are free. None: there are too many.
+    /// Admits a connection, given the number of free `replicas.connections_max` slots. Returns
+    /// `None` if there are too many.
     pub(super) fn enter(&self, address: SocketAddr, places_free: usize) -> Option<Stranger> {
         let origin = Origin::of(address);
         let max = STRANGERS_MAX + places_free;

@@ -1,7 +1,7 @@
-//! The threads of client connections: one for each processor, up to a bound, with connections of its own.
+//! Runs client connections on one thread per CPU, up to a limit. Each thread owns its connections.
 //!
-//! A runtime with several threads wakes a second one whenever the first has something to do, to look whether
-//! there is more. At each commit that is a thread too many, just when others want the processor.
+//! A multi-threaded runtime wakes a second worker to look for more work whenever the first has
+//! some. That is one extra wakeup per commit, just when the CPU is needed most.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,31 +15,31 @@ use super::shared::Shared;
 use super::strangers::Stranger;
 use crate::os::{self, TcpStream};
 
-/// More are not needed to fill any network; each takes some open files of its own.
+/// Enough to saturate any network. Each thread also uses a few file descriptors.
 const THREADS_MAX: usize = 16;
 
-/// A connection that is to be served.
+/// An accepted connection waiting to be served.
 pub(super) struct Accepted {
     pub(super) stream: TcpStream,
     pub(super) address: SocketAddr,
     pub(super) number: u32,
-    /// Kept until it logs in or ends.
+    /// Held until the client logs in or disconnects.
     pub(super) stranger: Stranger,
 }
 
-/// All of them.
+/// The pool of client threads.
 pub(super) struct Threads(Vec<Clients>);
 
 struct Clients {
-    /// What waits here was let in, so there is a bound.
+    /// Bounded in practice, because only admitted connections are queued.
     to: mpsc::UnboundedSender<(Accepted, Arc<()>)>,
-    /// Held by each of its connections.
+    /// Each connection holds a clone, which counts them.
     held: Arc<()>,
     thread: os::Thread,
 }
 
 impl Threads {
-    /// Those of a machine with so many processors.
+    /// Starts the threads for a machine with `processors` CPUs.
     pub(super) fn start(port: &Arc<Port>, processors: usize) -> Threads {
         let start = |_| {
             let (to, accepted) = mpsc::unbounded_channel();
@@ -51,7 +51,7 @@ impl Threads {
         Threads((0..count).map(start).collect())
     }
 
-    /// Gives a connection to the thread that has fewest.
+    /// Assigns a connection to the thread with the fewest.
     pub(super) fn serve(&self, accepted: Accepted) {
         let fewest = self.0.iter().min_by_key(|c| Arc::strong_count(&c.held));
         let clients = fewest.expect("there is a processor");
@@ -68,7 +68,7 @@ impl Threads {
     }
 }
 
-/// Serves connections until nobody is left to bring more, then closes them.
+/// Serves connections until the channel is closed, then closes them.
 async fn serve(port: Arc<Port>, mut accepted: mpsc::UnboundedReceiver<(Accepted, Arc<()>)>) {
     let mut connections = JoinSet::new();
     let shared = Shared::default();

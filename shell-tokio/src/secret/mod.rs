@@ -1,4 +1,5 @@
-//! What is secret, and what is made from it: text that does not print itself, keys, sealed passwords.
+//! Handles secrets: strings that are redacted in output, keys derived from the cluster secret, and
+//! encrypted passwords.
 
 use std::iter;
 
@@ -11,32 +12,32 @@ use zeroize::Zeroizing;
 
 use crate::os;
 
-/// Shortest secret that a cluster may have, in bytes.
+/// Minimum length of a cluster secret, in bytes.
 pub const SECRET_BYTES_MIN: usize = 16;
 
 const NONCE_LEN: usize = 24;
 const SEALED_VERSION: u8 = 1;
-/// Several of them follow, each behind this and its length.
+/// Tags each ciphertext, followed by its length, when a password is encrypted under several
+/// secrets.
 const SEALED_FOR_SEVERAL: u8 = 2;
 const SEALED_FOR: &[u8] = b"kingbus source password";
 
-/// A password, token or secret. It shows neither in `{:?}` nor anywhere else by itself, and does not stay in
-/// memory behind its use.
+/// A password, token or secret. It is redacted in `{:?}`, never printed implicitly, and zeroed on
+/// drop.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    /// From its text.
     pub fn new(text: impl Into<String>) -> Secret {
         Secret(Zeroizing::new(text.into()))
     }
 
-    /// The text.
+    /// Returns the plain text.
     pub fn reveal(&self) -> &str {
         &self.0
     }
 
-    /// Whether `other` is the same text; takes the same time wherever they differ.
+    /// Compares with `other` in time independent of where they differ.
     pub fn is(&self, other: &str) -> bool {
         let (a, b) = (self.0.as_bytes(), other.as_bytes());
         a.len() == b.len() && a.iter().zip(b).fold(0, |diff, (a, b)| diff | (a ^ b)) == 0
@@ -49,7 +50,7 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Why a sealed password could not be opened.
+/// The error for a password that none of the secrets can decrypt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrongSecret;
 
@@ -62,15 +63,15 @@ impl std::fmt::Display for WrongSecret {
     }
 }
 
-/// The keys of a cluster. While its secret is being changed there are those of the one before, too: what was
-/// made with either is taken.
+/// A cluster's keys. During a secret rotation they include those of the previous secret, and data
+/// made with either is accepted.
 #[derive(Clone)]
 pub struct Keys {
     present: KeysOfSecret,
     before: Option<KeysOfSecret>,
 }
 
-/// The keys of one secret, each for one use.
+/// The keys derived from one secret, one per purpose.
 #[derive(Clone)]
 pub(crate) struct KeysOfSecret {
     seal: [u8; 32],
@@ -86,7 +87,7 @@ impl std::fmt::Debug for Keys {
 }
 
 impl Keys {
-    /// From the cluster's secret.
+    /// Derives the keys from the cluster secret.
     pub fn new(secret: &Secret) -> Keys {
         Keys {
             present: KeysOfSecret::new(secret),
@@ -94,7 +95,7 @@ impl Keys {
         }
     }
 
-    /// With those of the secret that the cluster had before, if it is being changed.
+    /// Adds the keys of the previous secret, if one is being rotated out.
     pub fn and_before(self, secret: Option<&Secret>) -> Keys {
         Keys {
             before: secret.map(KeysOfSecret::new),
@@ -102,17 +103,18 @@ impl Keys {
         }
     }
 
-    /// Those of each secret, the present one first.
+    /// Returns the keys of each secret, the current one first.
     pub(crate) fn each(&self) -> impl Iterator<Item = &KeysOfSecret> {
         iter::once(&self.present).chain(&self.before)
     }
 
-    /// From which the key is made that clients encrypt passwords with: one for all nodes.
+    /// Returns the seed of the RSA key with which clients encrypt passwords. It is the same on all
+    /// nodes.
     pub(crate) fn rsa_seed(&self) -> [u8; 32] {
         self.present.rsa
     }
 
-    /// By which values can be known again, and not read.
+    /// Returns a keyed fingerprint that identifies `values` without revealing them.
     pub fn fingerprint(&self, values: &[String]) -> String {
         let lengths = values
             .iter()
@@ -126,8 +128,8 @@ impl Keys {
             .collect()
     }
 
-    /// Encrypts a password, so that only a node with the same secret can read it. While the secret is being
-    /// changed, some nodes may have one of the two only.
+    /// Encrypts a password so that only nodes with the same secret can read it. During a rotation
+    /// it is encrypted under both secrets, since some nodes may have only one.
     pub fn seal(&self, password: &Secret) -> Sealed {
         let mut out = Vec::new();
         for keys in self.each() {
@@ -141,7 +143,7 @@ impl Keys {
         Sealed(out)
     }
 
-    /// Reads what [`seal`](Self::seal) made.
+    /// Decrypts the output of [`seal`](Self::seal).
     pub fn open(&self, sealed: &Sealed) -> Result<Secret, WrongSecret> {
         let mut rest = &sealed.0[..];
         if rest.first() != Some(&SEALED_FOR_SEVERAL) {
@@ -176,12 +178,13 @@ impl KeysOfSecret {
         }
     }
 
-    /// The key for authentication between nodes.
+    /// Returns the key for peer authentication.
     pub(crate) fn peer(&self) -> &[u8; 32] {
         &self.peer
     }
 
-    /// A text for the key of the cluster's certificate authority; the next one, where that is no key.
+    /// Returns a candidate private key for the cluster's CA. If it is not a valid key, the next
+    /// `number` is tried.
     pub(crate) fn authority(&self, number: u8) -> [u8; 32] {
         mac(&self.authority, &[&[number]])
     }
@@ -224,12 +227,12 @@ impl KeysOfSecret {
     }
 }
 
-/// HMAC-SHA256 of the parts, one after the other.
+/// Computes the HMAC-SHA256 of the concatenated parts.
 pub(crate) fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     keyed(key, parts).finalize().into_bytes().into()
 }
 
-/// Whether `tag` is the [`mac`] of the parts; takes the same time wherever it differs.
+/// Verifies in constant time that `tag` is the [`mac`] of the parts.
 pub(crate) fn mac_is(key: &[u8], parts: &[&[u8]], tag: &[u8]) -> bool {
     keyed(key, parts).verify_slice(tag).is_ok()
 }

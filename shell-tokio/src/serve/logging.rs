@@ -1,8 +1,8 @@
-//! The log of a node: lines on standard error, as text or as JSON.
+//! Writes the server log to standard error, as text or JSON.
 //!
-//! A thread writes them, so that nobody who logs ever waits for a full pipe or a slow terminal. What does not
-//! fit into its queue is lost, and counted. A line that comes again and again is written once a minute, with
-//! a count.
+//! A dedicated thread does the writing, so logging never blocks on a full pipe or a slow terminal.
+//! Lines that do not fit in its queue are dropped and counted. A line that keeps repeating is
+//! summarized once a minute with a count.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -19,20 +19,20 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 use crate::config::Log;
 use crate::os::timestamp as moment;
 
-/// Lines that wait for standard error.
+/// Capacity of the line queue.
 const LINES_MAX: usize = 8_192;
 
-/// Lines that are known again.
+/// Number of recent lines tracked for repeat detection.
 const KNOWN_MAX: usize = 64;
 
-/// The same line is written so often in this time. What comes beyond that is counted.
+/// The same line is written at most this many times per interval. Further repeats are only counted.
 const WRITTEN_MAX: u64 = 5;
 const AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// What waits is written in this time, before a process ends.
+/// How long an exiting process waits for queued lines to be written.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
-/// What chooses the lines, before the configuration does.
+/// Overrides the configured log level.
 const VARIABLE: &str = "KINGBUS_LOG";
 
 static LOST: AtomicU64 = AtomicU64::new(0);
@@ -40,13 +40,13 @@ static LINES: OnceLock<SyncSender<Job>> = OnceLock::new();
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 enum Job {
-    /// A line without its time, and the time.
+    /// A line without its timestamp, and the timestamp.
     Line(String, String),
-    /// Answer when everything before is written.
+    /// Replies once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
-/// Writes what is logged from now on.
+/// Starts the server log.
 pub fn start(log: &Log) {
     let (to, jobs) = sync_channel(LINES_MAX);
     if LINES.set(to).is_err() {
@@ -63,23 +63,23 @@ pub fn start(log: &Log) {
         .with_target(false)
         .with_ansi(false)
         .without_time()
-        // A node outlives the terminal that it was started on, and this would be said there, too.
+        // A node may outlive its terminal, and internal errors would be written there too.
         .log_internal_errors(false);
     let lines = match json {
         true => lines.json().flatten_event(true).boxed(),
         false => lines.boxed(),
     };
-    // Fails only where a log is there already, in tests.
+    // Fails only if a subscriber is already installed, which happens in tests.
     let _ = tracing_subscriber::registry()
         .with(filter)
         .with(lines)
         .try_init();
 }
 
-/// Chooses other lines.
+/// Changes the log level.
 pub fn choose(log: &Log) {
     if let Some(handle) = FILTER.get() {
-        // It fails when the log is gone.
+        // Fails only if the subscriber is gone.
         let _ = handle.reload(filter(log));
     }
 }
@@ -89,7 +89,7 @@ fn filter(log: &Log) -> EnvFilter {
     said.unwrap_or_else(|_| EnvFilter::new(&log.level))
 }
 
-/// Waits until everything is written, but not for long.
+/// Waits briefly for the queued lines to be written.
 pub fn flush() {
     let (done, written) = sync_channel(1);
     if let Some(lines) = LINES.get()
@@ -99,7 +99,7 @@ pub fn flush() {
     }
 }
 
-/// Takes lines, each in one piece.
+/// A writer that queues each write as one line.
 #[derive(Clone, Copy, Debug)]
 struct Lines;
 
@@ -129,13 +129,13 @@ fn queue(lines: Option<&SyncSender<Job>>, lost: &AtomicU64, line: &[u8]) {
     }
 }
 
-/// A line that was written lately.
+/// A recently written line.
 struct Known {
     line: String,
     written: Instant,
-    /// How often it was written.
+    /// Times it has been written.
     times: u64,
-    /// How often it came since then.
+    /// Repeats suppressed since then.
     again: u64,
 }
 
@@ -177,7 +177,7 @@ fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Dur
             },
             Ok(Job::Flush(done)) => {
                 let _ = out.flush();
-                // Who waits no longer needs no answer.
+                // The requester may have timed out.
                 let _ = done.try_send(());
             }
             Err(RecvTimeoutError::Timeout) => {}
@@ -186,7 +186,7 @@ fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Dur
     }
 }
 
-/// Writes a line with its time. Nobody can be told that standard error is closed.
+/// Writes a line with its timestamp. A closed standard error cannot be reported anywhere.
 fn put(out: &mut impl Write, json: bool, at: &str, line: &str) {
     let line = match json {
         true => format!("{{\"timestamp\":\"{at}\",{}", line.trim_start_matches('{')),
@@ -195,7 +195,7 @@ fn put(out: &mut impl Write, json: bool, at: &str, line: &str) {
     let _ = out.write_all(line.as_bytes());
 }
 
-/// A line of the log itself.
+/// Formats a warning about the log itself.
 fn said(json: bool, text: &str) -> String {
     match json {
         true => format!("{{\"level\":\"WARN\",\"message\":\"{text}\"}}\n"),
@@ -203,7 +203,7 @@ fn said(json: bool, text: &str) -> String {
     }
 }
 
-/// A line that came so often again.
+/// Formats a line with its repeat count.
 fn counted(json: bool, line: &str, again: u64) -> String {
     let line = line.trim_end();
     match json {
@@ -216,7 +216,7 @@ fn counted(json: bool, line: &str, again: u64) -> String {
 mod tests {
     use super::*;
 
-    /// What is written of these lines, without their times.
+    /// Returns the output for these lines, with a fixed timestamp.
     fn written(lines: &[&str], json: bool) -> Vec<String> {
         let (to, jobs) = sync_channel(64);
         for line in lines {
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn who_logs_never_waits() {
-        // Nothing takes lines from the queue, as when standard error is blocked.
+        // Nothing drains the queue, as when standard error is blocked.
         let (to, jobs) = sync_channel(2);
         let lost = AtomicU64::new(0);
         (0..5).for_each(|_| queue(Some(&to), &lost, b"a line\n"));

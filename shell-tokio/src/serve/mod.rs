@@ -1,4 +1,5 @@
-//! `kingbus serve`: opens the log, starts node and ports, and ends them in order.
+//! Implements `kingbus serve`: opens the log, starts the node and its ports, and shuts them down in
+//! order.
 
 pub mod logging;
 pub mod ports;
@@ -45,13 +46,13 @@ use crate::source::configured::OwnSource;
 use crate::tls::Authority;
 use crate::{archive, source};
 
-/// A node that cannot open its log says so to the others so often.
+/// Interval at which a node that cannot open its log reports that to its peers.
 const TOLD_EVERY: Duration = Duration::from_secs(1);
 
-/// Between two looks whether another node has taken over the connection to the source.
+/// Polling interval while another node takes over the source connection.
 const SOURCE_LEFT_PAUSE: Duration = Duration::from_millis(5);
 
-/// Runs a node until it is told to stop. Error: one text for the operator.
+/// Runs a node until it is stopped. The error is a message for the operator.
 pub fn run(config: &Config) -> Result<(), String> {
     os::keep_files_private();
     os::dump_no_core();
@@ -75,13 +76,13 @@ pub fn run(config: &Config) -> Result<(), String> {
     }
 }
 
-/// What a node has before its log is open.
+/// A node's state before its log is open.
 struct Base<'a> {
     config: &'a Config,
     identity: Identity,
     keys: Keys,
     encryption: Arc<Encryption>,
-    /// What the configuration said of the source at the last start.
+    /// Holds the fingerprint of `[source]` at the previous start.
     source_before: Note,
     ports: Ports,
     inbox: Inbox,
@@ -90,8 +91,8 @@ struct Base<'a> {
     changes: watch::Receiver<Arc<Config>>,
 }
 
-/// Runs a node on an opened folder until `stop`, on the running runtime. The ports take over what changes in
-/// the configuration. Error: one text for the operator.
+/// Runs a node in an open data directory on the current runtime until `stop`. The ports apply
+/// configuration changes. The error is a message for the operator.
 pub async fn serve(
     changes: watch::Receiver<Arc<Config>>,
     folder: &Folder,
@@ -111,7 +112,8 @@ pub async fn serve(
     let keys = Keys::new(&identity.secret).and_before(identity.secret_before.as_ref());
     let mut authorities = Authority::of_each(&keys);
     let pem: String = authorities.iter().map(Authority::pem).collect();
-    // Replicas that know the nodes by it get the next one while the secret is being changed.
+    // During a rotation the ports keep using the previous CA, which gives replicas that verify
+    // against it time to get the new one.
     let authority = authorities.pop().expect("there is a secret");
     let known = folder.note("ca.pem");
     if known.read()?.as_ref() != Some(&pem) {
@@ -184,7 +186,7 @@ impl Base<'_> {
         let thread = os::spawn("node", async move {
             os::take_short_turns();
             tokio::spawn(hears);
-            // Nobody listens once the process is being stopped.
+            // The receiver is gone once the process is shutting down.
             let _ = ended_to.send(driver.run(stopped).await);
         });
         let own_source = config.source.clone().map(|source| OwnSource {
@@ -222,7 +224,7 @@ impl Base<'_> {
         if let Some(task) = own_source {
             task.abort();
         }
-        // A node that ended by itself hears nothing.
+        // The send fails if the node has already stopped.
         let _ = stop_node.send(());
         if timeout(STOP_TIMEOUT, thread.ended()).await.is_err() {
             warn!("the disk is slow; what it has not written is not acknowledged either");
@@ -232,7 +234,7 @@ impl Base<'_> {
         result?.map_or(Ok(()), |number| number.take_over(&config.data))
     }
 
-    /// Says what is wrong, on all ports, and neither votes nor serves.
+    /// Reports the corruption on all ports, without voting or serving.
     async fn run_damaged(self, damage: &Damage, stop: impl Future<Output = ()>) {
         let text = format!(
             "{damage}. This node neither votes nor serves; the others go on without it while they are \
@@ -245,7 +247,7 @@ impl Base<'_> {
         self.ports.node_is_damaged(refusal, status);
         let (node, data) = (NodeId(self.config.node()), &self.config.data);
         let others = node_config(self.config, &self.identity).members;
-        // Nothing is read from the log any more.
+        // Nothing is read from the log in this state.
         let (answers, _unheard) = unbounded_channel();
         let peers = Files::open(&log_folder(data)).map(|files| {
             let cache = Arc::new(Cache::new(0));
@@ -292,7 +294,7 @@ impl Base<'_> {
         Peers::new(own, nodes.collect(), self.heard.clone(), reader.clone())
     }
 
-    /// Takes the connections of other nodes, if it has a port for them.
+    /// Returns the task that accepts peer connections, if there is a peer port.
     fn hear_peers(&mut self) -> impl Future<Output = ()> + Send + use<> {
         let listener = self.peers.take();
         let (own, heard, inbox) = (self.credentials(), self.heard.clone(), self.inbox.clone());
@@ -322,12 +324,12 @@ fn between_nodes(config: &Config, keys: &Keys) -> Encryption {
     }
 }
 
-/// What the core is told of this node.
+/// Builds the core's configuration for this node.
 pub fn node_config(config: &Config, identity: &Identity) -> node::Config {
     let uuid = identity.server_uuid;
     let alone = BTreeMap::from([(config.node(), String::new())]);
     let nodes = config.cluster.as_ref().map_or(&alone, |c| &c.nodes);
-    // A node that joins learns from the log who belongs to the cluster.
+    // A joining node learns the membership from the log.
     let joins = config.cluster.as_ref().is_some_and(|c| c.join);
     let members = nodes.iter().filter(|_| !joins);
     let members = members.map(|(id, address)| Member::voter(NodeId(*id), address.as_str()));
@@ -349,7 +351,7 @@ pub fn node_config(config: &Config, identity: &Identity) -> node::Config {
     }
 }
 
-/// Has the node do as the configuration says at the moment.
+/// Passes each reloaded configuration to the node.
 async fn do_as_configured(mut changes: watch::Receiver<Arc<Config>>, requests: Arc<Requests>) {
     while changes.changed().await.is_ok() {
         let (limits, conduct) = {
@@ -360,7 +362,7 @@ async fn do_as_configured(mut changes: watch::Receiver<Arc<Config>>, requests: A
     }
 }
 
-/// A leader that stops has another node lead first, so that nobody has to wait for an election.
+/// Transfers leadership before shutdown, so that the cluster does not wait for an election.
 async fn hand_over(requests: &Requests) {
     match timeout(STOP_TIMEOUT, requests.step_down()).await {
         Ok(Ok(())) => {
@@ -370,10 +372,10 @@ async fn hand_over(requests: &Requests) {
                     sleep(SOURCE_LEFT_PAUSE).await;
                 }
             };
-            // If it takes longer, commits wait a little.
+            // If it takes longer, commits stall briefly.
             let _ = timeout(STOP_TIMEOUT, taken_over).await;
         }
-        // It did not lead, or nobody can take the lead.
+        // This node was not the leader, or no other voter can take over.
         Ok(Err(_)) => {}
         Err(_) => warn!("no other node took the lead in time"),
     }

@@ -1,5 +1,5 @@
-//! The ports for replicas and operators. They are open before the log is, which may take long: whoever comes
-//! is told so, and looks for another node.
+//! Opens the MySQL port and the admin port. They open before the Raft log, which can take a long
+//! time, so that clients get an error and try another node.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -30,24 +30,24 @@ use crate::source;
 use crate::source::schema_tracker::Historian;
 use crate::tls::Authority;
 
-/// What clients are told until the log is open.
+/// The error that clients get until the log is open.
 pub const OPENING: &str =
     "this node is opening its log; where the index is missing it is made anew, which takes time";
 
-/// Clients are gone, and the disk has what it was given, in this time after the order to stop.
+/// Time allowed at shutdown for clients to disconnect and for the disk to finish its writes.
 pub const STOP_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// The ports that are open.
+/// The open ports.
 pub struct Ports {
-    /// The TCP port for replicas.
+    /// The MySQL port's number.
     pub replicas_port: u16,
-    /// Clients with a dump.
+    /// Clients with a running dump.
     pub registry: Registry,
     /// Whether clients are served.
     pub serving: ServingState,
-    /// The accounts of the log.
+    /// Accounts stored in the Raft log.
     pub accounts: Arc<StoredAccounts>,
-    /// The node, once there is one.
+    /// The node, once it has started.
     pub requests: Arc<OnceLock<Arc<Requests>>>,
     reader: Arc<OnceLock<Reader>>,
     operators: http::Port,
@@ -56,7 +56,7 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Takes connections from now on, each as the configuration says then.
+    /// Starts accepting connections, each under the configuration current at that time.
     pub fn open(
         mut changes: watch::Receiver<Arc<Config>>,
         identity: &Identity,
@@ -151,12 +151,13 @@ impl Ports {
         ports
     }
 
-    /// Answers the requests of kingbus 0.8 there, too.
+    /// Also serves the kingbus 0.8 API on `listener`.
     pub fn listen_08(&self, listener: TcpListener) {
         tokio::spawn(predecessor::listen(self.operators.clone(), listener));
     }
 
-    /// The log is open: the node answers, and says whether it serves.
+    /// Hands the ports over to the node once the log is open. The node then decides whether to
+    /// serve.
     pub fn node_begins(&self, reader: Reader, requests: Arc<Requests>) {
         let text = "this node has only just begun".to_owned();
         self.serving.set(Serving::No { text });
@@ -166,13 +167,13 @@ impl Ports {
         self.answer(Answerer::Node(requests));
     }
 
-    /// The log cannot be trusted: clients are told `refusal`, operators this status.
+    /// Marks the log as untrustworthy: clients get `refusal` and the admin port reports `status`.
     pub fn node_is_damaged(&self, refusal: String, status: Status) {
         self.serving.set(Serving::No { text: refusal });
         self.answer(Answerer::Damaged(Arc::new(status)));
     }
 
-    /// For what this process reads itself.
+    /// Returns the handle for in-process dumps.
     pub fn dumps(&self) -> OwnDumps {
         self.operators.dumps.clone()
     }
@@ -182,7 +183,7 @@ impl Ports {
         assert!(answerer.is_ok(), "said once");
     }
 
-    /// Sends the replicas away, so that they look for another node at once.
+    /// Disconnects the replicas, so that they move to another node immediately.
     pub async fn close(self) {
         self.stop.send_replace(true);
         if timeout(STOP_TIMEOUT, self.replicas).await.is_err() {

@@ -1,7 +1,7 @@
-//! The configuration while a node runs: SIGHUP has it read again, and the log says when a certificate ends.
+//! Reloads the configuration on SIGHUP, and warns about expiring certificates.
 //!
-//! Each port takes its part from what is sent here. What none of them takes counts from the next start on,
-//! and is named in the log: see [`FIXED`].
+//! Each port applies its part of the published configuration. Other changes take effect at the next
+//! restart and are logged: see [`FIXED`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::serve::systemd::ServiceManager;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Sends the configuration whenever it was read again.
+/// Publishes the configuration each time it is reloaded.
 pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
     let began = config.borrow().clone();
     let mut asked = match signal(SignalKind::hangup()) {
@@ -55,7 +55,7 @@ async fn read_again(began: &Config, config: &watch::Sender<Arc<Config>>) {
     let read = match read {
         Some(Ok(read)) => read,
         Some(Err(error)) => return error!("{error}. Nothing changes: this node goes on as before"),
-        // It was reported when it happened.
+        // The panic has already been reported.
         None => return,
     };
     let fixed = fixed(began, &read);
@@ -70,10 +70,10 @@ async fn read_again(began: &Config, config: &watch::Sender<Arc<Config>>) {
     }
 }
 
-/// Whether two configurations differ in something.
+/// Tests whether two configurations differ in one setting.
 type Differ = fn(&Config, &Config) -> bool;
 
-/// Keys and sections that count from the next start on. The ports take over all others.
+/// Keys and sections that require a restart. The ports apply all others on reload.
 pub const FIXED: [(&str, Differ); 10] = [
     ("data", |a, b| a.data != b.data),
     ("segment_mib", |a, b| a.segment_bytes != b.segment_bytes),
@@ -93,7 +93,7 @@ pub const FIXED: [(&str, Differ); 10] = [
     ("[cluster]", |a, b| a.cluster != b.cluster),
 ];
 
-/// What has changed since the start, and takes another one.
+/// Returns the changed settings that require a restart.
 fn fixed(began: &Config, read: &Config) -> Vec<&'static str> {
     let changed = FIXED.iter().filter(|(_, differ)| differ(began, read));
     changed.map(|(key, _)| *key).collect()

@@ -1,5 +1,5 @@
-//! What the service manager that started this process is told (systemd, sd_notify(3)): that the node listens,
-//! that it lives, that it reads its configuration again, that it stops.
+//! Notifies the service manager (systemd, sd_notify(3)) of readiness, liveness, reloads and
+//! shutdown.
 
 use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt;
@@ -15,19 +15,19 @@ use tracing::warn;
 
 use crate::node::handle::Requests;
 
-/// A service manager that does not take a message in this time does not get it.
+/// A notification that is not accepted within this time is dropped.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The service manager, if there is one that wants to know.
+/// The connection to the service manager, if there is one.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceManager {
     socket: Option<SocketAddr>,
-    /// It ends a process that it has not heard of for so long.
+    /// The watchdog timeout, after which the service manager kills the process.
     patience: Option<Duration>,
 }
 
 impl ServiceManager {
-    /// As the environment has it: `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
+    /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
     pub fn of_environment() -> ServiceManager {
         let Some(name) = env::var_os("NOTIFY_SOCKET") else {
             return ServiceManager::default();
@@ -48,24 +48,24 @@ impl ServiceManager {
         }
     }
 
-    /// The node listens, or goes on after [`reloading`](Self::reloading).
+    /// Reports that the node is listening, or has finished [`reloading`](Self::reloading).
     pub fn ready(&self) {
         self.tell("READY=1");
     }
 
-    /// The configuration is being read again.
+    /// Reports that the configuration is being reloaded.
     pub fn reloading(&self) {
         let now = clock_gettime(ClockId::Monotonic);
         let now_us = now.tv_sec * 1_000_000 + now.tv_nsec / 1000;
         self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={now_us}"));
     }
 
-    /// The node stops.
+    /// Reports that the node is stopping.
     pub fn stopping(&self) {
         self.tell("STOPPING=1");
     }
 
-    /// Tells that the process lives: while the log is being opened, and then as long as the node answers.
+    /// Pings the watchdog while the log is being opened, and then for as long as the node responds.
     pub async fn keep_alive(self, node: Arc<OnceLock<Arc<Requests>>>) {
         let Some(patience) = self.patience else {
             return;
@@ -99,7 +99,7 @@ impl ServiceManager {
     }
 }
 
-/// A path, or a name without one after `@`.
+/// Parses a socket path, or an abstract socket name after `@`.
 fn address(name: &OsStr) -> io::Result<SocketAddr> {
     match name.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
     use crate::node::driver;
 
-    /// A service manager at this address, and what it hears.
+    /// Returns a service manager at this address, and the socket that receives its notifications.
     fn listens(name: &str) -> (ServiceManager, UnixDatagram) {
         let socket = address(OsStr::new(name)).expect("an address");
         let heard = UnixDatagram::bind_addr(&socket).expect("bound");
@@ -154,7 +154,7 @@ mod tests {
             assert_eq!(next(&heard).as_deref(), Some("STOPPING=1"));
         }
         assert!(address(OsStr::new("vsock:2:1")).is_err());
-        // Nobody is there to hear it, and nothing happens.
+        // Without a service manager, this does nothing.
         ServiceManager::default().ready();
     }
 
@@ -174,7 +174,7 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(hear().await.as_deref(), Some("WATCHDOG=1"));
         }
-        // It has a queue, and takes nothing out of it: silence follows.
+        // A node that never reads its queue, so the pings stop.
         let (inbox, _answers, _inputs) = driver::queues();
         node.set(Arc::new(Requests::new(inbox))).expect("one node");
         while hear().await.is_some() {}

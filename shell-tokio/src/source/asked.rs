@@ -1,5 +1,5 @@
-//! Connections on which a server is asked how it is, or told what to do, and which bring no binlog to the
-//! node.
+//! Runs short-lived connections that query a server's state or execute statements on it, and
+//! deliver no binlog to the node.
 
 use std::net::IpAddr;
 
@@ -15,24 +15,25 @@ use super::{
 };
 use crate::tls::Stream;
 
-/// The text in the answers of one connection; the longest are the definitions of all tables.
+/// Limit on the result text of one connection. The largest results are the definitions of all
+/// tables.
 const ANSWERS_BYTES_MAX: usize = 128 << 20;
 
-/// What a server said.
+/// A server's state and query results.
 pub struct Said {
-    /// Of itself, before all statements.
+    /// The server's state before any statement ran.
     pub facts: SourceFacts,
-    /// The rows of each statement that has some.
+    /// The rows of each statement that returned a result set.
     pub answers: Vec<Vec<Vec<String>>>,
 }
 
-/// Logs in and asks for the facts, no more.
+/// Logs in and fetches only the server's state.
 pub(super) async fn look(
     epoch: Epoch,
     identity: &Identity,
     definition: &SourceDefinition,
 ) -> Result<SourceFacts, Over> {
-    // Nothing is sent on this connection that could be acknowledged.
+    // This connection receives nothing that could be acknowledged.
     let definition = SourceDefinition {
         semi_sync: false,
         ..definition.clone()
@@ -47,10 +48,10 @@ pub(super) async fn look(
     .map(|said| said.facts)
 }
 
-/// Statements for a server, from what it says of itself, and from the address that it sees us at.
+/// Builds the statements for a server from its state and this node's address as the server sees it.
 pub type Statements<'a> = &'a (dyn Fn(&SourceFacts, IpAddr) -> Vec<String> + Sync);
 
-/// Has a server carry out statements, or say how it is. Error: why it did not.
+/// Fetches a server's state and executes `statements` on it, if given.
 pub async fn told(
     identity: &Identity,
     definition: &SourceDefinition,
@@ -78,17 +79,17 @@ pub async fn told(
     tried.map_err(|over| over.text())
 }
 
-/// What is wanted of a server that has said how it is.
+/// What to do after fetching the server's state.
 #[derive(Clone, Copy)]
 enum Then<'a> {
     Quit,
-    /// Binlog, until it begins to send.
+    /// Request a dump and wait for it to start.
     Dump,
-    /// These statements.
+    /// Run these statements.
     Run(Statements<'a>),
 }
 
-/// Logs in and asks for the facts, and for what comes then.
+/// Logs in, fetches the server's state and performs `then`.
 async fn ask(
     epoch: Epoch,
     identity: &Identity,
@@ -151,8 +152,8 @@ async fn ask(
     }
 }
 
-/// Tries a source as a node would use it, before there is one: the account, what it may do, and whether
-/// binlog comes. Error: what is wrong, with the source's address.
+/// Tests a source as a node would use it, without needing a node: the login, the privileges and a
+/// dump. Errors include the source's address.
 pub async fn try_out(
     identity: &Identity,
     source: &SourceDefinition,
@@ -167,7 +168,7 @@ pub async fn try_out(
 async fn try_in_time(identity: &Identity, source: &SourceDefinition) -> Result<SourceFacts, Over> {
     let both = async {
         let facts = ask(Epoch(0), identity, source, Then::Quit).await?.facts;
-        // The source is not to wait for acknowledgements of this connection.
+        // The source must not wait for acknowledgements from this connection.
         let source = SourceDefinition {
             semi_sync: false,
             ..source.clone()

@@ -1,10 +1,10 @@
-//! The source of the configuration, and when the store takes it.
+//! Decides whether the `[source]` section of the configuration is applied to the store.
 //!
-//! The log says which source the cluster follows: `kingbus source set` changes it while the files of the
-//! nodes stay as they are, so a file that is unchanged says nothing. What people do change in the file is
-//! the account, when its password is replaced. So at a start a `[source]` that is not what it was at the
-//! last one is taken, if it names the source that is followed, or if nothing is stored yet. It never moves a
-//! store to another source.
+//! The Raft log determines the cluster's source. `kingbus source set` changes it without touching
+//! the nodes' files, so an unchanged file carries no information. What operators do edit in the
+//! file is the account, when its password is rotated. At startup, a `[source]` that changed since
+//! the previous start is therefore applied if it names the current source or nothing is stored yet.
+//! It never moves a store to a different source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,36 +20,35 @@ use crate::node::handle::Requests;
 use crate::os;
 use crate::secret::{Keys, Secret};
 
-/// Pause between looks at the store.
+/// Polling interval for the node's status.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// A node that does not lead has what the leader has when so many looks in a row find it at the end of its
+/// A follower is considered caught up after this many consecutive polls find it at the end of its
 /// log.
 const LOOKS_MIN: u32 = 4;
 
-/// The source of the configuration, on its way to the store.
+/// The configured source, waiting to be applied to the store.
 pub struct OwnSource {
-    /// What the file says.
+    /// The source from the configuration file.
     pub source: Source,
-    /// To seal its password.
+    /// Keys for encrypting its password.
     pub keys: Keys,
-    /// What the file said at the last start, without showing it.
+    /// Holds the fingerprint of the section at the previous start.
     pub before: Note,
-    /// The node.
     pub requests: Arc<Requests>,
 }
 
-/// What becomes of it.
+/// Whether the configured source is applied.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// The store takes it.
+    /// Apply it.
     Take,
-    /// The store keeps what it has, for this reason, if that is worth a word.
+    /// Keep the store's source, with a reason to log, if any.
     Leave(Option<&'static str>),
 }
 
 impl Source {
-    /// As the store keeps it.
+    /// Converts the source to its stored form, with the password encrypted.
     pub(crate) fn definition(&self, keys: &Keys) -> SourceDefinition {
         SourceDefinition {
             host: self.host.clone(),
@@ -68,10 +67,11 @@ impl Source {
 }
 
 impl OwnSource {
-    /// Gives it to the store, if that is to have it.
+    /// Applies the source to the store if appropriate.
     pub async fn offer(self) {
         let print = self.fingerprint();
-        // A note that cannot be read counts as none; the folder's other notes would have ended the start.
+        // Treat an unreadable file as absent. A real problem with the directory would already have
+        // failed startup.
         let before = self.before.read().ok().flatten();
         let changed = before.map(|before| before != print);
         let (mut looks, mut told) = (0, None);
@@ -80,7 +80,7 @@ impl OwnSource {
             looks = if at_end { looks + 1 } else { 0 };
             if at_end && (status.role == "leader" || looks >= LOOKS_MIN) {
                 match judge(&self.source, changed, &status) {
-                    // The leader's own configuration begins a store.
+                    // Only the leader's configuration initializes a store.
                     Verdict::Take if status.source.state == "none" && status.role != "leader" => {}
                     Verdict::Take => {
                         let definition = self.source.definition(&self.keys);
@@ -138,7 +138,8 @@ impl OwnSource {
     }
 }
 
-/// `changed`: whether the file says something else than at the last start; None: there was no such start.
+/// Decides whether to apply the source. `changed` tells whether the section differs from the
+/// previous start, and is `None` if there was none.
 fn judge(own: &Source, changed: Option<bool>, status: &Status) -> Verdict {
     let followed = &status.source;
     let is_followed =
@@ -197,7 +198,7 @@ mod tests {
         let takes = |changed, status: &Status| judge(&own, changed, status) == Verdict::Take;
         let followed = status("db1", "failed", "binlog.000001");
         assert!(takes(Some(true), &followed));
-        // What `kingbus source set` said stays, and what an unknown past may have said.
+        // Keep what `kingbus source set` configured, also when the previous section is unknown.
         assert!(!takes(Some(false), &followed) && !takes(None, &followed));
         let other = status("db2", "streaming", "binlog.000001");
         assert!(
@@ -205,7 +206,7 @@ mod tests {
                 .iter()
                 .all(|changed| !takes(*changed, &other))
         );
-        // A typing error in the first configuration.
+        // A typo in the initial configuration.
         assert!(takes(Some(true), &status("db2", "failed", "")));
         assert!(takes(None, &status("", "none", "")));
         assert!(!takes(Some(true), &status("", "none", "binlog.000001")));

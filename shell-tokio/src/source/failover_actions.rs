@@ -1,5 +1,5 @@
-//! What servers are told when another one takes the source's place: to be read-only or writable, and to get
-//! from this store what they lack. And the operators' own command, which hears of it before and after.
+//! Executes failover actions on MySQL servers: fencing, unfencing, promotion, and catching up from
+//! this store. Also runs the operator's hooks before and after a failover.
 
 use std::net::IpAddr;
 use std::process::Stdio;
@@ -22,20 +22,20 @@ use crate::os::{self, srv};
 use crate::secret::Secret;
 use crate::source::{self, Identity};
 
-/// An operators' command is done in this time.
+/// Timeout of a hook.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
 
 const PROMOTION_NEEDS: &str =
     "Its account needs REPLICATION_SLAVE_ADMIN and SYSTEM_VARIABLES_ADMIN";
 
-/// Since this release statements speak of sources and replicas.
+/// The release that introduced SOURCE and REPLICA in replication statements.
 const NEW_WORDS: [u32; 3] = [8, 0, 23];
 
-/// The configuration at the moment, which has the account of replicas and the operators' own commands.
-/// None: no orders are carried out.
+/// The current configuration, which holds the replication account and the hooks. With `None`, no
+/// actions are executed.
 pub type Means = Option<watch::Receiver<Arc<Config>>>;
 
-/// Has a server do what it is told. Error: why it was not done.
+/// Executes a failover action against a server.
 pub async fn obey(
     identity: &Identity,
     definition: &SourceDefinition,
@@ -93,7 +93,8 @@ pub async fn obey(
     Ok(Outcome::Done)
 }
 
-/// The hook is to be done when it ends. Otherwise it would be run again and again.
+/// Promotes through the hook, then checks that the server is writable. Otherwise the hook would be
+/// run repeatedly.
 async fn promoted_by_hook(
     identity: &Identity,
     definition: &SourceDefinition,
@@ -122,7 +123,8 @@ fn what(order: &Order) -> &'static str {
     }
 }
 
-/// Statements of which a server passes over those whose variable it does not have.
+/// Returns the statements that fence a server. One that sets a variable the server does not have is
+/// skipped.
 fn retire() -> Vec<String> {
     let all = [
         "SET GLOBAL super_read_only = ON",
@@ -135,7 +137,7 @@ fn promote(new_words: bool, semi_sync: bool) -> Vec<String> {
     let replica = if new_words { "REPLICA" } else { "SLAVE" };
     let mut all = vec![format!("STOP {replica}"), format!("RESET {replica} ALL")];
     if semi_sync {
-        // Each release and each plugin knows one of them.
+        // Each release and plugin has only one of these variables.
         let names = ["source", "master"];
         all.extend(names.map(|name| format!("SET GLOBAL rpl_semi_sync_{name}_enabled = ON")));
     }
@@ -143,7 +145,7 @@ fn promote(new_words: bool, semi_sync: bool) -> Vec<String> {
     all
 }
 
-/// It may itself replicate from somebody, which goes on.
+/// Returns the statements that unfence a server. Any replication into it continues.
 fn stay() -> [String; 2] {
     let all = [
         "SET GLOBAL super_read_only = OFF",
@@ -164,7 +166,7 @@ fn catch_up(new_words: bool, from: &Server, (user, password): (&str, &Secret)) -
     let (host, port) = (quoted(&from.host), from.port);
     let (user, password) = (quoted(user), quoted(password.reveal()));
     vec![
-        // Otherwise a backslash in the password would mean something else.
+        // Otherwise a backslash in the password would be an escape character.
         "SET SESSION sql_mode = 'NO_BACKSLASH_ESCAPES'".to_owned(),
         format!("STOP {replica}"),
         format!(
@@ -175,7 +177,7 @@ fn catch_up(new_words: bool, from: &Server, (user, password): (&str, &Secret)) -
     ]
 }
 
-/// A text in a statement, where backslashes mean nothing.
+/// Quotes a string literal for `NO_BACKSLASH_ESCAPES` mode.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
@@ -187,7 +189,7 @@ fn has_new_words(version: &str) -> bool {
     release >= NEW_WORDS
 }
 
-/// Tells the operators' own command and server. Error: one of them forbids it.
+/// Runs the hook command and posts to the webhook. An error from either vetoes the change.
 async fn hook(
     hooks: &Hooks,
     event: &str,

@@ -1,5 +1,6 @@
-//! The connection to the source: a task that carries bytes between its socket and a `source::Session`,
-//! and what the session says to the node. When to connect, and when again, is the node's business.
+//! Runs the connection to the source: a task that moves bytes between its socket and a
+//! `source::Session`, and passes the session's output to the node. The node decides when to connect
+//! and reconnect.
 
 mod asked;
 pub mod configured;
@@ -34,55 +35,55 @@ use crate::secret::Keys;
 use crate::source::failover_actions::{self as orders, Means};
 use crate::tls::{self, Stream};
 
-/// A connection is to be made in this time.
+/// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A source that is tried out answers in this time.
+/// Timeout for testing a source.
 const TRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A write moves some bytes in this time.
+/// A write must make progress within this time.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The session hears of the time so often.
+/// The session's tick interval.
 const TICK: Duration = Duration::from_millis(200);
 
-/// The source sends a heartbeat after so long.
+/// The heartbeat period requested from the source.
 const HEARTBEAT_MS: u64 = 250;
 
-/// Silence after which the connection counts as lost.
+/// The connection is considered lost after this long without data.
 const TIMEOUT_MS: u64 = 5_000;
 
-/// Who this node is to a source.
+/// The identity that this node presents to a source.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// `server_id`.
     pub server_id: u32,
     /// `server_uuid`.
     pub server_uuid: Uuid,
-    /// The port that replicas connect to.
+    /// This node's MySQL port.
     pub port: u16,
-    /// To open the password.
+    /// Keys for decrypting the password.
     pub keys: Keys,
-    /// To carry out orders.
+    /// The configuration needed to execute failover actions.
     pub means: Means,
 }
 
-/// A connection that is let go reminds the source so often, and for so long at most.
+/// Interval and maximum count of the wakeup packets that a released connection sends to the source.
 const REMIND: Duration = Duration::from_millis(10);
 const REMINDS_MAX: usize = 100;
 
-/// Takes the node's orders; keeps at most one connection.
+/// Executes the node's source effects. Keeps at most one replication connection.
 pub struct Connector {
     identity: Identity,
     inbox: Inbox,
     running: Option<Running>,
-    /// A second connection, on which the source is asked what it says of itself.
+    /// A second connection that queries the source's state.
     looking: Option<Task>,
-    /// The connection before this one, which another node may be taking over.
+    /// The previous connection, which another node may be taking over.
     leaving: Option<Task>,
 }
 
-/// A task that ends when nobody wants it any more.
+/// A task that is aborted on drop.
 struct Task(tokio::task::JoinHandle<()>);
 
 impl Drop for Task {
@@ -98,7 +99,7 @@ struct Running {
 }
 
 impl Connector {
-    /// Connections report to `inbox`.
+    /// Creates a connector whose connections report to `inbox`.
     pub fn new(identity: Identity, inbox: Inbox) -> Connector {
         Connector {
             identity,
@@ -109,8 +110,8 @@ impl Connector {
         }
     }
 
-    /// Takes an order; never waits. A connection runs on the thread that gives the order, the node's: what it
-    /// reads is the node's next step, and another thread would have to be woken in between.
+    /// Executes an effect without blocking. The connection runs on the caller's thread, the node's,
+    /// because what it reads is the node's next input and another thread would add a wakeup.
     pub fn carry_out(&mut self, effect: SourceEffect) {
         match effect {
             SourceEffect::Connect { epoch, definition } => {
@@ -147,7 +148,7 @@ impl Connector {
             SourceEffect::Look { epoch, definition } => {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
                 self.looking = Some(Task(tokio::spawn(async move {
-                    // What it says when it cannot be asked, the other connection finds out.
+                    // Ignore failures, which the replication connection detects.
                     let mut looked = look(epoch, &identity, &definition).await;
                     if let (Err(Over::NotEncrypted(_)), Some(definition)) =
                         (&looked, unencrypted(&definition))
@@ -185,25 +186,25 @@ impl Connector {
             .as_ref()
             .filter(|running| running.epoch == epoch)
         {
-            // A connection that has ended has said so.
+            // A connection that has ended has already reported it.
             let _ = running.orders.send(input);
         }
     }
 }
 
-/// One connection.
+/// A replication connection to the source.
 struct Connection {
     epoch: Epoch,
     address: String,
     inbox: Inbox,
     orders: mpsc::UnboundedReceiver<Input>,
-    /// When chunks were given to the node that are not committed.
+    /// When each uncommitted chunk was passed to the node.
     given: VecDeque<(u64, Instant)>,
     _counted: Counted<'static>,
 }
 
 impl Drop for Connection {
-    /// A defect of ours must not look like a connection that streams.
+    /// Reports a panic as a failure, so that a bug does not look like a streaming connection.
     fn drop(&mut self) {
         let runtime = tokio::runtime::Handle::try_current();
         let (true, Ok(runtime)) = (std::thread::panicking(), runtime) else {
@@ -216,18 +217,18 @@ impl Drop for Connection {
     }
 }
 
-/// Why a connection is over.
+/// Why a connection ended.
 enum Over {
-    /// The node was told why, or is gone.
+    /// The node already knows, or has stopped.
     Told,
-    /// The node does not know yet.
+    /// The node has not been notified yet.
     Lost(Failure),
-    /// The source offers encryption, and it does not come to that.
+    /// The source offers TLS, but the handshake failed.
     NotEncrypted(String),
 }
 
 impl Over {
-    /// Of a connection that no node knows of.
+    /// Returns the error message of a connection that does not report to a node.
     fn text(self) -> String {
         match self {
             Over::Lost(failure) => failure.text,
@@ -262,7 +263,7 @@ impl Connection {
         };
         let (epoch, failure) = (self.epoch, failure.at(&self.address));
         let failed = SourceInput::Failed { epoch, failure };
-        // Without a node there is nobody left to tell.
+        // The send fails only if the node has stopped.
         let _ = self.inbox.source(failed).await;
     }
 
@@ -316,7 +317,7 @@ impl Connection {
         }
     }
 
-    /// All chunks up to this one are.
+    /// Records the commit latency of all chunks up to `seq`.
     fn committed(&mut self, seq: u64) {
         while let Some((_, at)) = self.given.pop_front_if(|(given, _)| *given <= seq) {
             times::COMMIT.took(at.elapsed());
@@ -368,9 +369,9 @@ fn session(
     ))
 }
 
-/// Lets a connection go. The thread of a source that reads acknowledgements sleeps for up to a second, and
-/// finds the connection of the next leader only when an earlier one wakes it. Commits would wait for that.
-/// The source ends this connection itself when the next one asks for binlog.
+/// Releases a connection. The source's acknowledgement receiver thread sleeps for up to a second
+/// and notices the next leader's connection only when an existing one wakes it, so commits would
+/// stall. The source closes this connection itself once the next one requests a dump.
 async fn leave(mut session: Session, wire: &mut Wire<'_>) -> Over {
     let mut unread = BytesMut::new();
     let mut reminds = interval(REMIND);
@@ -390,8 +391,8 @@ async fn leave(mut session: Session, wire: &mut Wire<'_>) -> Over {
     Over::Told
 }
 
-/// The same source without encryption, for one that has it and does not come to it with us, as an old one
-/// may: only where that is not asked for.
+/// Returns the same source with TLS disabled, as a fallback when the handshake fails, as it may
+/// with an old server. Returns `None` unless the mode is `preferred`.
 fn unencrypted(definition: &SourceDefinition) -> Option<SourceDefinition> {
     let mut definition = definition.clone();
     let preferred = definition.encryption.mode == SslMode::Preferred;
@@ -399,7 +400,7 @@ fn unencrypted(definition: &SourceDefinition) -> Option<SourceDefinition> {
     preferred.then_some(definition)
 }
 
-/// A connection, and what it takes to encrypt it.
+/// A connection and the settings needed to upgrade it to TLS.
 struct Wire<'a> {
     stream: Stream,
     definition: &'a SourceDefinition,

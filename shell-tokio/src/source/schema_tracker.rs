@@ -1,5 +1,5 @@
-//! The history of the source's tables: read from the source, brought up to date from the binlog, and kept in
-//! the log.
+//! Maintains the schema history: reads the table definitions from the source, updates them from the
+//! binlog and stores them in the Raft log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,17 +22,17 @@ use crate::node::handle::{Requests, SILENT};
 use crate::replicas::own_dump::{OwnDumps, Piece};
 use crate::source::{self, Identity};
 
-/// Between two looks whether the history is to be written anew, and after that failed.
+/// Interval between checks whether the history must be rewritten, and the delay after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_FAILED: Duration = Duration::from_secs(30);
 
-/// The store has in this time what the source committed while it was read.
+/// Timeout for the store to catch up with what the source committed during the read.
 const CURRENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Tables that are read on one connection.
+/// Maximum number of tables read on one connection.
 const BATCH_TABLES_MAX: usize = 500;
 
-/// What the source is asked first.
+/// The initial queries to the source.
 const LISTS: [&str; 3] = [
     "SELECT @@lower_case_table_names",
     "SELECT schema_name, default_character_set_name FROM information_schema.schemata",
@@ -40,16 +40,16 @@ const LISTS: [&str; 3] = [
      WHERE table_type = 'BASE TABLE' AND table_schema <> 'performance_schema'",
 ];
 
-/// A node's way to the history.
+/// Loads the schema history and keeps it current.
 pub struct Historian {
     dumps: OwnDumps,
     identity: Identity,
-    /// The entry that was read last, and what has become of its history since.
+    /// The last entry loaded, and its history with later changes applied.
     known: Mutex<Option<(Index, Arc<History>)>>,
 }
 
 impl Historian {
-    /// It logs in at the source as `identity`.
+    /// Creates a tracker that logs in to the source as `identity`.
     pub fn new(dumps: OwnDumps, identity: Identity) -> Historian {
         Historian {
             dumps,
@@ -58,7 +58,7 @@ impl Historian {
         }
     }
 
-    /// The history up to the end of the store. None: none is kept.
+    /// Returns the history up to the end of the store, or `None` if none is kept.
     pub async fn current(&self, requests: &Requests) -> Result<Option<Arc<History>>, String> {
         let mut known = self.known.lock().await;
         let schemas = requests.schemas().await?;
@@ -116,7 +116,7 @@ impl Historian {
         Ok(Arc::new(history))
     }
 
-    /// Reads the source's tables, and has the cluster keep their history from here on.
+    /// Reads the source's table definitions and has the cluster track them from this point on.
     pub async fn read_source(
         &self,
         requests: &Requests,
@@ -140,7 +140,7 @@ impl Historian {
             .unwrap_or_default();
         history.until = history.until.max(status.scn.number());
         self.read_tables(&source, &mut history).await?;
-        // No lock keeps tables as they are meanwhile. The binlog shows which ones changed.
+        // Tables are not locked during the read. The binlog shows which ones changed.
         let status = wait_for(requests, &executed().await?).await?;
         let history = self.catch_up(requests, Arc::new(history), true).await?;
         write(requests, &history, &status, replaces).await?;
@@ -201,7 +201,7 @@ impl Historian {
         Ok(())
     }
 
-    /// Writes the history anew whenever the node says that this is due.
+    /// Rewrites the history whenever the node reports that this is due.
     pub async fn keep(self: Arc<Self>, requests: Arc<Requests>) {
         loop {
             sleep(PAUSE).await;
@@ -224,7 +224,7 @@ impl Historian {
     }
 }
 
-/// The status, as soon as the store has these transactions.
+/// Waits until the store has `executed` and returns the status.
 async fn wait_for(requests: &Requests, executed: &GtidSet) -> Result<Box<Status>, String> {
     let began = Instant::now();
     while began.elapsed() < CURRENT_TIMEOUT {
@@ -240,7 +240,7 @@ async fn wait_for(requests: &Requests, executed: &GtidSet) -> Result<Box<Status>
     )
 }
 
-/// The history has followed all that `status` counts.
+/// Stores the history, which must cover everything applied as of `status`.
 async fn write(
     requests: &Requests,
     history: &History,

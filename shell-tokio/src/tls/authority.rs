@@ -1,5 +1,5 @@
-//! The certificate authority of a cluster that was given no certificates. Its key comes from the cluster's
-//! secret, so that it is the same on all nodes, and none of them has to ask another one for it.
+//! Implements the cluster's own CA, used when no certificates are configured. Its key is derived
+//! from the cluster secret, so it is the same on all nodes without any exchange.
 
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey};
@@ -15,16 +15,17 @@ use crate::secret::{Keys, KeysOfSecret};
 
 const NAME: &str = "kingbus CA";
 
-/// The years from whose beginning and up to which certificates are good: who has the secret makes new ones.
+/// The first and last year of validity, each as of January 1. Anyone with the secret can issue new
+/// certificates anyway.
 const YEARS: [i32; 2] = [2020, 2120];
 
-/// Makes certificates for the nodes.
+/// The cluster's CA, which issues the nodes' certificates.
 pub struct Authority {
     key: Key,
     params: CertificateParams,
 }
 
-/// The key, and its public part as it stands in certificates.
+/// The CA's private key, and its public key as encoded in certificates.
 struct Key {
     private: SigningKey,
     public: Vec<u8>,
@@ -41,7 +42,7 @@ impl PublicKeyData for Key {
 }
 
 impl rcgen::SigningKey for Key {
-    /// Needs no randomness: the same certificate comes out on each node.
+    /// Signs deterministically, so every node produces the same CA certificate.
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         let signature: Signature = self.private.sign(message);
         Ok(signature.to_der().as_bytes().to_vec())
@@ -49,13 +50,13 @@ impl rcgen::SigningKey for Key {
 }
 
 impl Authority {
-    /// That of each secret, the present one first.
+    /// Returns the CA of each secret, the current one first.
     pub fn of_each(keys: &Keys) -> Vec<Authority> {
         keys.each().map(Authority::new).collect()
     }
 
     fn new(keys: &KeysOfSecret) -> Authority {
-        // One of 2^32 texts is no key.
+        // About one in 2^32 candidates is not a valid key.
         let private = (0_u8..=255).find_map(|n| SigningKey::from_slice(&keys.authority(n)).ok());
         let private = private.expect("one of 256 is a key");
         let public = private.verifying_key().to_encoded_point(false);
@@ -73,12 +74,12 @@ impl Authority {
         }
     }
 
-    /// Its certificate, for clients that are to know the nodes.
+    /// Returns the CA certificate as PEM, for clients that verify the nodes.
     pub fn pem(&self) -> String {
         self.certificate().pem()
     }
 
-    /// The same for this program's own use.
+    /// Returns the CA certificate as DER.
     pub fn root(&self) -> CertificateDer<'static> {
         self.certificate().der().clone()
     }
@@ -88,7 +89,7 @@ impl Authority {
         certificate.expect("a complete certificate")
     }
 
-    /// By which it is told from those of other secrets.
+    /// Returns a short tag that distinguishes this CA from those of other secrets.
     pub fn mark(&self) -> String {
         let digest = Sha256::digest(&self.key.public);
         digest[..4]
@@ -97,8 +98,8 @@ impl Authority {
             .collect()
     }
 
-    /// Whether a certificate is that of an authority of this kind, by its name and its last day. Whatever it
-    /// vouches for is a node of its cluster, under any name.
+    /// Whether a certificate is a kingbus cluster CA, judged by its name and expiry date. Any
+    /// certificate that it signs belongs to a node of its cluster, whatever the name.
     pub fn is(certificate: &CertificateDer<'_>) -> bool {
         let last = format!("{}0101000000Z", YEARS[1]);
         let has = |text: &str| {
@@ -108,10 +109,10 @@ impl Authority {
         has(NAME) && has(&last)
     }
 
-    /// A certificate for a node with these names and addresses, and its key.
+    /// Issues a certificate and key for a node with these names and addresses.
     pub fn issue(&self, names: &[String]) -> (CertificateDer<'static>, PrivateKeyDer<'static>) {
         let mut params = params();
-        // What cannot be in a certificate is not a name that a client could look for.
+        // Skip names that cannot appear in a certificate, since no client could verify them.
         let named = names
             .iter()
             .filter_map(|name| CertificateParams::new([name.clone()]).ok());

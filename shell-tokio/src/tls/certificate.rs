@@ -1,4 +1,4 @@
-//! What stands in certificates: whom they are for, and how long they are good.
+//! Reads the subject and validity period of certificates.
 
 use std::path::Path;
 
@@ -12,10 +12,10 @@ use super::certificates;
 
 const DAY_S: u64 = 86_400;
 
-/// Whoever looks after certificates learns so long before that one ends.
+/// How long before expiry the warnings start.
 const NOTICE_S: u64 = 30 * DAY_S;
 
-/// How long the certificates of a file are good, in seconds since 1970.
+/// The validity period of the certificates in a file, in Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Good {
     /// Configuration key and file.
@@ -25,14 +25,14 @@ pub struct Good {
 }
 
 impl Good {
-    /// Of the file's text; None: it has no certificates, or they cannot be read.
+    /// Reads the validity from a file's content. Returns `None` if it has no readable certificates.
     pub fn of_file(key: &str, file: &Path, text: &str) -> Option<Good> {
         let all = certificates(text).ok()?;
         let all = all.iter().filter_map(dates);
         let (from_s, until_s) = match key.ends_with("ssl_ca") {
-            // One authority takes over from another.
+            // In a CA bundle, the longest-lived certificate succeeds the others.
             true => all.max_by_key(|(_, until)| *until)?,
-            // All of a chain are needed.
+            // Every certificate in a chain must be valid.
             false => all.reduce(|a, b| (a.0.max(b.0), a.1.min(b.1)))?,
         };
         Some(Good {
@@ -42,7 +42,7 @@ impl Good {
         })
     }
 
-    /// What an operator has to know of it now.
+    /// Returns a warning if the certificate is not yet valid, expires soon or has expired.
     pub fn warning(&self, unix_time: u64) -> Option<String> {
         let (name, from, until) = (&self.name, time_text(self.from_s), time_text(self.until_s));
         if unix_time < self.from_s {
@@ -70,7 +70,7 @@ fn dates(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
     Some((unix_time(validity.not_before.timestamp()), until))
 }
 
-/// Whom a certificate is for, as `REQUIRE SUBJECT` of MySQL has it: `/O=shop/CN=db1`.
+/// Formats a certificate's subject as MySQL's `REQUIRE SUBJECT` does: `/O=shop/CN=db1`.
 pub fn subject(certificate: &CertificateDer<'_>) -> String {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
         return String::new();
@@ -99,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    /// Good in these years.
+    /// Creates a certificate valid between these years.
     fn made(years: [i32; 2]) -> rcgen::Certificate {
         let mut params = CertificateParams::default();
         [params.not_before, params.not_after] = years.map(|year| date_time_ymd(year, 1, 1));

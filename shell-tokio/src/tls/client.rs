@@ -1,4 +1,4 @@
-//! Encryption towards the source, by the modes of MySQL's clients.
+//! Sets up TLS to the source, following the SSL modes of MySQL clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use super::{Stream, certificates, private_key, provider, reason, roots_of};
 use crate::os::TcpStream;
 use crate::secret::{Keys, Secret};
 
-/// Both sides come to an encrypted connection in this time.
+/// TLS handshake timeout.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// What is said in place of a name that cannot be in a certificate.
+/// The server name used when the host is not a valid certificate name.
 const NAMELESS: &str = "source";
 
-/// What an operator says of the encryption; certificates and key are PEM texts.
+/// The operator's TLS settings for a source. Certificates and keys are in PEM format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Given {
     /// `ssl_mode`.
@@ -40,7 +40,8 @@ pub struct Given {
 }
 
 impl Given {
-    /// What goes into the log. Error: the setting, and what is wrong with it.
+    /// Validates the settings and converts them to the form stored in the Raft log. The error holds
+    /// the setting and the problem.
     pub fn encryption(&self, keys: &Keys) -> Result<Encryption, (&'static str, String)> {
         let key = self.key.as_ref().map(|key| keys.seal(key));
         let (ca, certificate) = (self.ca.clone(), self.certificate.clone());
@@ -61,13 +62,13 @@ impl Given {
         Ok(encryption)
     }
 
-    /// Whether it can be used.
+    /// Validates the settings.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         self.encryption(&Keys::new(&Secret::new(""))).map(|_| ())
     }
 }
 
-/// Encrypts a connection to the source of this name. Error: why there is none.
+/// Upgrades a connection to the source at `host` to TLS.
 pub async fn encrypt(
     stream: TcpStream,
     host: &str,
@@ -93,7 +94,7 @@ pub async fn encrypt(
     }
 }
 
-/// Error: the setting, and what is wrong with it.
+/// Builds the client configuration. The error holds the setting and the problem.
 fn config(
     encryption: &Encryption,
     key: Option<&Secret>,
@@ -114,10 +115,10 @@ fn config(
     })
 }
 
-/// Asks of the source's certificate what the mode says.
+/// Verifies the source's certificate according to the SSL mode.
 #[derive(Debug)]
 struct Verifier {
-    /// None: nothing is asked of it, as MySQL's clients do it.
+    /// `None` disables verification, as in MySQL clients.
     authorities: Option<Arc<WebPkiServerVerifier>>,
     by_name: bool,
 }
@@ -158,7 +159,7 @@ impl ServerCertVerifier for Verifier {
             now,
         );
         match verified {
-            // The name is looked at last.
+            // The name is checked last, so all other checks have passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if !self.by_name => Ok(ServerCertVerified::assertion()),

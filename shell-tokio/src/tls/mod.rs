@@ -1,4 +1,4 @@
-//! Encryption by rustls: what the connections to the source, to clients and to other nodes have in common.
+//! Provides the rustls helpers shared by source, client and peer connections.
 
 mod authority;
 mod certificate;
@@ -22,16 +22,15 @@ pub use self::server::{acceptor, acceptor_of, check_authorities};
 pub use self::stream::Stream;
 use crate::secret::Secret;
 
-/// The first byte of a connection that is encrypted from its beginning: a record of the handshake (RFC 8446,
-/// 5.1).
+/// The first byte of a connection that starts with TLS: a handshake record (RFC 8446, 5.1).
 pub const HANDSHAKE: u8 = 0x16;
 
-/// Who does the arithmetic.
+/// Returns the rustls crypto provider.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
-/// The certificates of a PEM text, of which there is one at least.
+/// Parses the certificates in a PEM text. Fails if there are none.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, pem::Error> =
         CertificateDer::pem_slice_iter(text.as_bytes()).collect();
@@ -43,7 +42,7 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> 
     }
 }
 
-/// The authorities of a PEM text.
+/// Parses the CA certificates in a PEM text.
 fn roots_of(text: &str) -> Result<Arc<RootCertStore>, String> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(text)? {
@@ -53,7 +52,7 @@ fn roots_of(text: &str) -> Result<Arc<RootCertStore>, String> {
     Ok(Arc::new(roots))
 }
 
-/// The private key in a PEM text.
+/// Parses the private key in a PEM text.
 pub fn private_key(text: &Secret) -> Result<PrivateKeyDer<'static>, String> {
     if text.reveal().contains("ENCRYPTED") {
         let text = "holds a key with a passphrase: write it without one, with `openssl pkey`";
@@ -63,7 +62,7 @@ pub fn private_key(text: &Secret) -> Result<PrivateKeyDer<'static>, String> {
         .map_err(|_| "holds no private key: one begins with -----BEGIN PRIVATE KEY-----".to_owned())
 }
 
-/// Why the other side and this one did not come to an encrypted connection.
+/// Explains why a TLS handshake failed.
 pub fn reason(error: &io::Error) -> String {
     if let Some(text) = wrong_certificate(error) {
         return text;
@@ -78,7 +77,7 @@ pub fn reason(error: &io::Error) -> String {
     }
 }
 
-/// What is wrong with the other side's certificate, if there was no encrypted connection for that.
+/// Describes the problem with the peer's certificate, if that caused the failure.
 pub fn wrong_certificate(error: &io::Error) -> Option<String> {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     match inner {
@@ -87,7 +86,7 @@ pub fn wrong_certificate(error: &io::Error) -> Option<String> {
     }
 }
 
-/// What is wrong with the other side's certificate, and what to do.
+/// Describes a certificate error and how to fix it.
 pub fn certificate_reason(wrong: &CertificateError) -> String {
     match wrong {
         CertificateError::ExpiredContext { not_after, .. } => format!(
@@ -126,7 +125,7 @@ mod tests {
 
     use super::*;
 
-    /// `openssl x509 -req` makes such ones by itself, and MySQL takes them.
+    /// `openssl x509 -req` creates such certificates by default, and MySQL accepts them.
     #[test]
     fn certificates_without_extensions_are_explained() {
         let wrong = OtherError(Arc::new(io::Error::other("UnsupportedCertVersion")));

@@ -1,4 +1,4 @@
-//! Encryption towards replicas and other clients.
+//! Sets up TLS for replicas and other clients.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,10 +13,11 @@ use super::{Authority, certificates, private_key, provider, roots_of};
 use crate::os;
 use crate::secret::Secret;
 
-/// Why a connection cannot be encrypted: the setting, and what is wrong with it.
+/// An invalid TLS setting: its name and the problem.
 type Wrong = (&'static str, String);
 
-/// With a certificate that was given. Clients may show one of these authorities.
+/// Builds an acceptor with a configured certificate. Clients may present a certificate issued by
+/// `authorities`.
 pub fn acceptor(
     certificate: &str,
     key: &Secret,
@@ -27,7 +28,8 @@ pub fn acceptor(
     with(chain, key, authorities)
 }
 
-/// With one of the cluster's own authority, for this machine and the address that it listens on.
+/// Builds an acceptor with a certificate from the cluster's own CA, valid for this machine and the
+/// listen address.
 pub fn acceptor_of(
     authority: &Authority,
     listen: &str,
@@ -67,12 +69,12 @@ fn with(
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-/// Whether clients can be known by the authorities in this text.
+/// Checks that the CAs in `text` can be used to verify clients.
 pub fn check_authorities(text: &str) -> Result<(), String> {
     verifier(text).map(|_| ())
 }
 
-/// Looks at the certificates of clients that show one.
+/// Builds a verifier for optional client certificates.
 fn verifier(text: &str) -> Result<Arc<dyn ClientCertVerifier>, String> {
     let roots = roots_of(text)?;
     WebPkiClientVerifier::builder_with_provider(roots, provider())

@@ -1,4 +1,4 @@
-//! A connection that may become encrypted.
+//! Wraps a TCP connection that can be upgraded to TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,19 +9,18 @@ use tokio_rustls::TlsStream;
 
 use crate::os::TcpStream;
 
-/// A connection to a source or another node.
+/// A connection to a source or a peer.
 #[derive(Debug)]
 pub enum Stream {
-    /// As the network has it.
+    /// Unencrypted.
     Plain(TcpStream),
-    /// Encrypted.
     Encrypted(Box<TlsStream<TcpStream>>),
-    /// Given up, or on its way from the first to the second.
+    /// Closed, or being upgraded to TLS.
     Gone,
 }
 
-/// Reads all that has come: the other side sends records of 16 KiB at most, and one by one they would end up
-/// in the log.
+/// Reads everything available. TLS records hold at most 16 KiB, and would otherwise reach the log
+/// one at a time.
 fn read_all(
     stream: &mut TlsStream<TcpStream>,
     context: &mut Context<'_>,
@@ -34,7 +33,7 @@ fn read_all(
         let (some, full) = (into.filled().len() > empty, into.remaining() == 0);
         match read {
             Poll::Ready(Ok(())) if into.filled().len() > before && !full => {}
-            // An end or an error comes again.
+            // An EOF or error is returned again by the next read.
             _ if some => return Poll::Ready(Ok(())),
             read => return read,
         }

@@ -1,4 +1,5 @@
-//! A story in a minute: a real source, three nodes, a real replica, and a leader that is killed.
+//! Runs a one-minute demo with a real source, three nodes and a real replica, in which the leader
+//! is killed.
 
 #![allow(clippy::print_stdout, reason = "it is told on the terminal")]
 
@@ -15,9 +16,9 @@ use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
-/// Rows written before anything goes wrong.
+/// Number of rows written before the failure.
 const ROWS: u64 = 1000;
-/// Time between two rows of one client.
+/// Interval between two rows of one client.
 const PAUSE: Duration = Duration::from_millis(2);
 
 struct Story {

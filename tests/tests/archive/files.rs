@@ -1,4 +1,4 @@
-//! `kingbus dump`, `import` and `verify`, as docs/files.md has them.
+//! Tests that `kingbus dump`, `import` and `verify` work as documented in docs/files.md.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::{assert_files, done, fill, in_folder, refused, stage, text};
 
-/// The numbers of the transactions that `mysqlbinlog` finds in the files of a folder.
+/// Returns the GTID sequence numbers that `mysqlbinlog` finds in the files of a directory.
 fn numbers(folder: &Path) -> Vec<u64> {
     let mut files: Vec<_> = folder
         .read_dir()
@@ -88,7 +88,7 @@ fn files_leave_one_store_begin_another_and_are_verified() {
         "no GTID set",
     );
 
-    // The first of three nodes takes the files. One is missing at first, and then cut off.
+    // Import the files into the first of three nodes. One file is missing at first, then truncated.
     let elsewhere = Scratch::new("files-anew");
     let mut anew = Cluster::prepare(&elsewhere, 3, false);
     anew.nodes.truncate(1);
@@ -143,7 +143,7 @@ fn files_leave_one_store_begin_another_and_are_verified() {
     );
     let offline = ["verify", "--offline", "--config", text(&config)];
     done(node, &offline);
-    // The index of another log.
+    // Swap in the index of a different log.
     fs::remove_dir_all(node.data().join("index")).expect("removed");
     fs::rename(&index, node.data().join("index")).expect("moved");
     refused(

@@ -1,4 +1,4 @@
-//! The archive: closed binlog files leave the nodes, and come back as they were.
+//! Tests that closed binlog files are archived and can be restored byte for byte.
 
 mod files;
 mod one_log;
@@ -15,7 +15,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::told;
 use kingbus_tests::wait::{self, seconds};
 
-/// A cluster that archives there, and its source.
+/// Starts a cluster with this archive configuration, and its source.
 fn stage(scratch: &Scratch, nodes: usize, archive: &str) -> (Cluster, Server) {
     let mut cluster = Cluster::prepare(scratch, nodes, false);
     cluster
@@ -34,7 +34,7 @@ fn stage(scratch: &Scratch, nodes: usize, archive: &str) -> (Cluster, Server) {
     (cluster, source)
 }
 
-/// Closes a file of the source that has some rows.
+/// Inserts some rows on the source and rotates its binlog.
 fn fill(source: &Server, rows: usize, bytes: usize) {
     for _ in 0..rows {
         let insert =
@@ -55,12 +55,12 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path")
 }
 
-/// The section of an archive in a folder.
+/// Returns the configuration section for an archive in a directory.
 fn in_folder(folder: &Path) -> String {
     format!("url = \"{}\"\n", folder.display())
 }
 
-/// What a command prints that ends well.
+/// Runs a command that must succeed, and returns its output.
 #[track_caller]
 fn done(node: &Node, arguments: &[&str]) -> String {
     let (text, done) = node.command(arguments, None);
@@ -74,7 +74,7 @@ fn refused(node: &Node, arguments: &[&str], words: &str) {
     assert!(!done && text.contains(words), "{arguments:?}: {text}");
 }
 
-/// The folder has these files of the source, byte for byte.
+/// Asserts that the directory contains these binlog files of the source, byte for byte.
 #[track_caller]
 fn assert_files(source: &Server, folder: &Path, numbers: std::ops::RangeInclusive<u32>) {
     for name in numbers.map(|number| format!("binlog.{number:06}")) {
@@ -83,7 +83,7 @@ fn assert_files(source: &Server, folder: &Path, numbers: std::ops::RangeInclusiv
     }
 }
 
-/// Waits until the archive has the files of the source but the last one, and compares their bytes.
+/// Waits until all of the source's files except the last are archived, and compares their contents.
 fn assert_archived(node: &Node, source: &Server, to: &Path) {
     let files: Vec<String> = source
         .rows::<(String, u64, String)>("SHOW BINARY LOGS")
@@ -111,7 +111,7 @@ fn another_leader_goes_on_and_what_is_wrong_is_said() {
     let folder = scratch.folder("archive");
     let (mut cluster, source) = stage(&scratch, 3, &in_folder(&folder));
     fill(&source, 3, 100);
-    // Longer than an entry of the log, and than a block.
+    // Larger than a Raft log entry, and than a block.
     fill(&source, 5, 9_000_000);
     assert_archived(&cluster.nodes[0], &source, &scratch.folder("first"));
 
@@ -124,7 +124,7 @@ fn another_leader_goes_on_and_what_is_wrong_is_said() {
     let (text, _) = cluster.nodes[leader].command(&["consumers", "list"], None);
     assert!(text.contains("archive"), "{text}");
 
-    // The disk of the archive is not mounted.
+    // The archive's file system is unmounted.
     let away = scratch.path().join("away");
     fs::rename(&folder, &away).expect("moved");
     fill(&source, 1, 100);
@@ -144,7 +144,7 @@ fn another_leader_goes_on_and_what_is_wrong_is_said() {
     told::nowhere(&scratch, &cluster.nodes[leader], "not-archived", &text);
     assert_archived(&cluster.nodes[leader], &source, &scratch.folder("third"));
 
-    // A byte rots, and a file is gone.
+    // Corrupt one byte and remove one file.
     let packed = folder.join("binlog.000002.zst");
     let mut bytes = fs::read(&packed).expect("it is there");
     let middle = bytes.len() / 2;
@@ -191,7 +191,7 @@ fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
         node.kill();
     }
 
-    // As docs/archive.md says.
+    // Follow the procedure in docs/archive.md.
     let other = Server::start(&scratch, "other", &["--max-allowed-packet=1G"]);
     let names: Vec<String> = (1..=3).map(|n| format!("binlog.{n:06}")).collect();
     let script = scratch.path().join("all.sql");

@@ -1,4 +1,4 @@
-//! What only the archive has is served as if the nodes had it.
+//! Tests that binlog held only in the archive is served as if it were on the nodes.
 
 use std::fs::{self, File};
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use mysql::prelude::Queryable;
 
 use crate::{assert_files, done, fill, in_folder, refused, stage, text};
 
-/// The first column of what a node answers.
+/// Runs a query on a node and returns the first column.
 fn ask(node: &Node, query: &str) -> Vec<String> {
     let url = format!(
         "mysql://{REPL}:{REPL}@127.0.0.1:{}?prefer_socket=false",
@@ -51,7 +51,7 @@ fn clients_read_through_an_encrypted_bucket_that_fails_and_a_new_cluster_begins_
     let section = format!("{place}key_file = \"{}\"\n", key.display());
     let (mut cluster, source) = stage(&scratch, 3, &section);
     fill(&source, 5, 100);
-    // More than one part of an upload, also when it is compressed.
+    // Needs more than one part of a multipart upload, even when compressed.
     source.run(&[
         "SET cte_max_recursion_depth = 10000",
         "CREATE TABLE shop.noise (id INT PRIMARY KEY, b BLOB)",
@@ -91,7 +91,7 @@ fn clients_read_through_an_encrypted_bucket_that_fails_and_a_new_cluster_begins_
         assert_files(&source, &folder, 1..=5);
     }
 
-    // A replica waits while the bucket is away, and does not stop.
+    // While the bucket is unavailable, a replica retries instead of stopping.
     is_down.store(true, Ordering::SeqCst);
     let replica = Server::start(&scratch, "replica", &[]);
     follow(&replica, &[node.port()]);
@@ -107,7 +107,7 @@ fn clients_read_through_an_encrypted_bucket_that_fails_and_a_new_cluster_begins_
     wait_same_executed(&source, &replica, seconds(120));
     assert_same_data(&source, &replica);
 
-    // All nodes are lost. As docs/archive.md says:
+    // All nodes are lost. Recover as described in docs/archive.md.
     cluster.purge("binlog.000006");
     cluster.nodes.iter_mut().for_each(Node::kill);
     let elsewhere = Scratch::new("one-log-anew");
@@ -193,7 +193,7 @@ fn file_that_the_store_began_in_is_archived_old_files_expire_and_a_gap_is_named(
         !folder.join("binlog.000001.json").exists() && folder.join("binlog.000002.json").exists()
     );
 
-    // Another cluster, of another source, is given the same folder.
+    // A cluster with a different source is configured with the same archive directory.
     let elsewhere = Scratch::new("archive-other");
     let (other, other_source) = stage(&elsewhere, 1, &in_folder(&folder));
     fill(&other_source, 1, 100);

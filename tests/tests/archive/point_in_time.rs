@@ -1,4 +1,4 @@
-//! docs/point-in-time.md, step by step.
+//! Tests the procedure in docs/point-in-time.md step by step.
 
 use kingbus_tests::check::replica_status;
 use kingbus_tests::mysqld::{REPL, Server};

@@ -1,4 +1,4 @@
-//! The shapes of other programs.
+//! Tests the Debezium, Maxwell and server-sent events formats of the change stream.
 
 use std::path::Path;
 use std::{env, fs};
@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use crate::changes;
 use crate::types::{FLAGS, fill};
 
-/// What does not depend on the server or the day. Long texts go by their checksums.
+/// Keeps the fields that do not depend on the server or the date. Long strings are replaced by
+/// their checksums.
 fn lasting(line: &Value) -> Value {
     let source = &line["source"];
     let mut kept = json!({
@@ -32,7 +33,8 @@ fn lasting(line: &Value) -> Value {
     kept
 }
 
-/// With `DEBEZIUM=record`, the real engine reads the same binlog, and what it says is recorded anew.
+/// With `DEBEZIUM=record`, the real Debezium engine reads the same binlog and its output is
+/// recorded again.
 #[test]
 fn lines_for_debezium_say_what_its_engine_says() {
     let stage = Stage::new("debezium", 1, FLAGS);
@@ -89,8 +91,8 @@ fn lines_for_debezium_say_what_its_engine_says() {
     assert_eq!(differ, DIFFERENCES);
 }
 
-/// Where the engine says something else than the server, and we do not: the largest BIGINT UNSIGNED, an ENUM
-/// with a comma, times and bytes inside of JSON, the year 0.
+/// Values for which Debezium disagrees with the server and kingbus does not: the largest BIGINT
+/// UNSIGNED, an ENUM with a comma, temporal and binary values inside JSON, and the year 0.
 const DIFFERENCES: [&str; 4] = [
     "-1",
     r#"it's\, "sent""#,

@@ -1,4 +1,4 @@
-//! Changes of rows over HTTP, beside what the server itself says of its rows.
+//! Tests the HTTP change stream against the rows that the source itself reports.
 
 mod formats;
 mod readers;
@@ -12,7 +12,7 @@ use kingbus_tests::stage::Stage;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
 
-/// `kingbus changes`, as JSON.
+/// Runs `kingbus changes` and parses its lines as JSON.
 fn changes(stage: &Stage, node: usize, more: &[&str]) -> Vec<Value> {
     stage
         .cluster
@@ -26,7 +26,7 @@ fn changes(stage: &Stage, node: usize, more: &[&str]) -> Vec<Value> {
         .collect()
 }
 
-/// Lines about rows, without what only says how far the stream is.
+/// Returns the row change lines, without DDL and heartbeats.
 fn rows(lines: &[Value]) -> Vec<&Value> {
     lines
         .iter()
@@ -34,7 +34,8 @@ fn rows(lines: &[Value]) -> Vec<&Value> {
         .collect()
 }
 
-/// Reads what there is behind a place, at any node, and dies after so much of it.
+/// Reads the changes after `scn` from a node, and simulates a consumer crash after `percent` of the
+/// output.
 fn read_on(
     stage: &Stage,
     (node, percent): (usize, usize),
@@ -56,7 +57,7 @@ fn read_on(
         if !ends {
             continue;
         }
-        // A transaction counts when it is whole.
+        // Apply a transaction only once it is complete.
         for line in std::mem::take(&mut read) {
             let id = |row: &Value| row["number"].as_u64().expect("a number");
             match line["op"].as_str() {
@@ -106,7 +107,7 @@ fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
             ),
             &format!("DELETE FROM load_.rows_ WHERE number % 13 = {round}"),
         ]);
-        // It reads at one node after the other, as one of them dies.
+        // The consumer switches between nodes while one of them is down.
         let victim = (round / 2) as usize % 3;
         if round % 2 == 0 {
             stage.cluster.nodes[victim].kill();
@@ -143,7 +144,7 @@ fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
         "the second source has a generation of its own"
     );
 
-    // Where it is, all nodes know.
+    // The consumer's position is replicated to all nodes.
     let node = &stage.cluster.nodes[1];
     let (text, done) = node.command(&["consumers", "set", "cache", &scn.to_string()], None);
     assert!(done, "{text}");
@@ -163,7 +164,7 @@ fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
     assert!(!done && text.contains("PUT /v1/consumers/cache"), "{text}");
 }
 
-/// What happened to rows.
+/// Returns the operation of each row change.
 fn rows_of(lines: &[Value]) -> Vec<&str> {
     rows(lines)
         .into_iter()

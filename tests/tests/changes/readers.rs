@@ -1,4 +1,4 @@
-//! What readers may see, and what they cost each other.
+//! Tests access control for change stream readers, and that stalled readers do not affect others.
 
 use std::fs;
 use std::io::Write;

@@ -1,4 +1,5 @@
-//! Names of columns from the schema history, beside those that the server writes with FULL metadata.
+//! Tests column names from the schema history against those that the server writes with FULL row
+//! metadata.
 
 use kingbus_tests::http;
 use kingbus_tests::stage::Stage;
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{changes, rows};
 
-/// Statements as people and tools write them; each leaves a table `t`.
+/// DDL as people and tools write it. Table `t` exists after each entry.
 const STATEMENTS: &[&str] = &[
     "CREATE TABLE IF NOT EXISTS t (other INT, names INT, here INT)",
     "ALTER TABLE t CHANGE a b INT, CHANGE b a INT",
@@ -27,7 +28,7 @@ const STATEMENTS: &[&str] = &[
     "ALTER TABLE t REMOVE PARTITIONING; TRUNCATE t",
 ];
 
-/// One to three clauses; the server refuses many of them.
+/// Generates an `ALTER TABLE` with one to three clauses. The server rejects many of them.
 fn alteration(draw: &mut impl FnMut(usize) -> usize) -> String {
     let clauses = (0..=draw(3)).map(|_| {
         let [one, other, third] = [(); 3].map(|()| ["a", "b", "C", "d", "e", "f"][draw(6)]);
@@ -51,7 +52,7 @@ fn alteration(draw: &mut impl FnMut(usize) -> usize) -> String {
     format!("ALTER TABLE t {}", clauses.collect::<Vec<_>>().join(", "))
 }
 
-/// Inserts one row twice, with names in the binlog and without.
+/// Inserts the same row twice, with and without column names in the binlog.
 fn probe(sql: &mut Conn) {
     let columns = sql
         .query::<mysql::Row, _>("SHOW COLUMNS FROM t")
@@ -70,7 +71,7 @@ fn probe(sql: &mut Conn) {
     }
 }
 
-/// Returns the number of pairs.
+/// Asserts that both inserts of each pair have the same columns, and returns the number of pairs.
 fn assert_named(lines: &[Value]) -> usize {
     let inserts: Vec<&Value> = lines.iter().filter(|line| line["op"] == "insert").collect();
     for [full, minimal] in inserts.as_chunks().0 {
@@ -111,7 +112,7 @@ fn history_names_columns_as_the_server_does_through_purges_and_restarts() {
         "[{\"name\":\"shop.t\",\"id\":1}]\n"
     );
 
-    // A reader that is there all the time follows the statements by itself.
+    // A long-running reader tracks the DDL on its own.
     let live = stage.scratch.path().join("live.txt");
     let _reader = stage.cluster.nodes[1].spawn(&["changes", "--after", "earliest"], &live);
     let mut sql = stage.source.connect();
@@ -145,7 +146,8 @@ fn history_names_columns_as_the_server_does_through_purges_and_restarts() {
         (assert_named(&lines) == probes).then_some(())
     });
 
-    // The statements are purged, all nodes start without an index, and the source cannot be read again.
+    // The DDL is purged, all nodes restart without an index, and the schema cannot be read from the
+    // source again.
     stage
         .source
         .run(&["REVOKE REFERENCES ON *.* FROM repl", "FLUSH BINARY LOGS"]);
@@ -172,7 +174,7 @@ fn history_names_columns_as_the_server_does_through_purges_and_restarts() {
     );
     assert_eq!(gone.expect("an answer").code, 410);
 
-    // What the binlog does not show makes the table unknown.
+    // DDL that bypasses the binlog makes the table's column names unknown.
     stage.source.run(&[
         "SET sql_log_bin = 0",
         "ALTER TABLE shop.t ADD hidden INT FIRST",

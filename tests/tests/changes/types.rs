@@ -1,4 +1,4 @@
-//! Values of every type, beside what the server itself says of them.
+//! Tests values of every column type against what the server itself returns.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::{changes, rows};
 
-/// A column: its type, and its values as SQL.
+/// Column types, each with its values as SQL.
 const COLUMNS: &[(&str, &[&str])] = &[
     ("TINYINT", &["-128", "127", "0"]),
     ("TINYINT UNSIGNED", &["255", "0", "7"]),
@@ -88,7 +88,7 @@ const COLUMNS: &[(&str, &[&str])] = &[
         ],
     ),
     ("YEAR", &["1901", "2155", "0"]),
-    // A year has a bit among the signs.
+    // YEAR takes up a bit in the signedness bitmap.
     ("INT", &["-1", "0", "1"]),
     ("INT UNSIGNED", &["4294967295", "0", "1"]),
     ("FLOAT", &["-1.5", "0.25", "1e10"]),
@@ -115,7 +115,7 @@ const COLUMNS: &[(&str, &[&str])] = &[
     ("SET('a','b c','d')", &["'a,d'", "''", "'a,b c,d'"]),
 ];
 
-/// The same for values that are compared in another way: how SQL says them.
+/// Columns whose values are compared through an SQL expression: type, expression and values.
 const OTHERS: &[(&str, &str, &[&str])] = &[
     (
         "VECTOR(2)",
@@ -169,7 +169,7 @@ fn column(number: usize) -> String {
     format!("c{number}")
 }
 
-/// What the server says of its rows, by their number and column.
+/// Returns the values that the server reports, by row ID and column.
 fn said(server: &Server) -> BTreeMap<(u64, String), Option<String>> {
     let mut all = BTreeMap::new();
     let forms = COLUMNS
@@ -203,14 +203,14 @@ fn assert_same_value(name: &str, line: &Value, server: Option<&str>) {
     assert!(same, "{name}: {line}, and the server says {server:?}");
 }
 
-/// How the source is started for [`fill`].
+/// Source flags that [`fill`] requires.
 pub const FLAGS: &[&str] = &[
     "--binlog-row-metadata=FULL",
     "--sql-mode=",
     "--default-time-zone=+00:00",
 ];
 
-/// Makes `types_.t`, with three rows.
+/// Creates `types_.t` with three rows.
 pub fn fill(stage: &Stage) {
     let types = COLUMNS.iter().map(|(kind, _)| *kind);
     let types = types.chain(OTHERS.iter().map(|(kind, ..)| *kind));
@@ -266,7 +266,7 @@ fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
         }
     }
 
-    // A transaction has one number, and its end is marked.
+    // All lines of a transaction share one SCN, and the last is marked.
     let other: Vec<&Value> = rows(&all)
         .into_iter()
         .filter(|line| line["table"] == "other")
@@ -286,7 +286,7 @@ fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
     assert_eq!(other[2]["key"], serde_json::json!({ "b": "y", "a": 2 }));
     assert_eq!(other[2]["after"], serde_json::json!({ "a": 9, "b": "y" }));
 
-    // Of a document only its changes are in the binlog; it is told whole.
+    // The binlog has only a partial JSON update, but the stream returns the whole document.
     stage.source.run(&[
         "CREATE TABLE types_.documents (id INT PRIMARY KEY, d JSON)",
         "INSERT INTO types_.documents VALUES (1, JSON_OBJECT('a', REPEAT('x', 500), 'b', \
@@ -309,7 +309,7 @@ fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
         .expect("a row");
     assert_same_value("d", &updated["after"]["d"], Some(&document));
 
-    // Any node goes on behind any transaction, by its number, its GTIDs or its time.
+    // Any node can resume after any transaction, given its SCN, GTIDs or time.
     let transactions: BTreeMap<u64, &Value> = all
         .iter()
         .map(|line| (line["scn"].as_u64().expect("a number"), line))
@@ -343,7 +343,7 @@ fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
         }
     }
 
-    // What nobody has, or cannot be asked for, is refused with a reason.
+    // Unknown positions and invalid arguments are rejected with a reason.
     for (arguments, part) in [
         (["--after", "99999999"], "the last has"),
         (["--after", "yesterday"], "GTID set"),
@@ -377,7 +377,7 @@ fn every_character_set_comes_out_as_the_server_converts_it() {
     stage.source.run(&["CREATE DATABASE texts"]);
     let charsets: Vec<String> = stage.source.rows(all);
     for charset in &charsets {
-        // What a character set lacks becomes `?`.
+        // Characters missing from a character set become `?`.
         stage.source.run(&[
             &format!("CREATE TABLE texts.`{charset}` (t TEXT CHARACTER SET {charset})"),
             &format!("INSERT INTO texts.`{charset}` VALUES ('a äöß łč ğ αβ אב عر ไท Աբ აბ 日本 你 한 🐢')"),

@@ -1,4 +1,5 @@
-//! A disk that fails while it is used: a FUSE file system over the leader's open segment.
+//! Tests a disk that fails in use, through a FUSE file system mounted over the leader's open
+//! segment.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -21,10 +22,12 @@ use rustix::io::Errno;
 use super::rounds::wait_clean;
 use super::{EAGER, assert_sound, insert, number, offset_of, stage};
 
-/// Longer than any election time-out, and shorter than what a leader hands over for.
+/// Longer than any election timeout, and shorter than the stall that triggers a leadership
+/// transfer.
 const SLOW: Duration = Duration::from_millis(1_200);
 
-/// One file. A bad block fails until it is written as a whole, and syncs are slow while there is one.
+/// A single-file file system. A bad block fails until it is completely overwritten, and syncs are
+/// slow while any block is bad.
 struct Failing {
     file: File,
     bad: Arc<Mutex<BTreeSet<u64>>>,
@@ -114,7 +117,8 @@ impl Filesystem for Failing {
     }
 }
 
-/// Starts node 3 with such a file as its open segment, and makes it the leader. None: this machine cannot.
+/// Starts node 3 with a failing file as its open segment, and makes it the leader. Returns `None`
+/// if this machine cannot mount FUSE.
 fn lead_on(
     cluster: &mut Cluster,
     segment: &Path,
@@ -127,7 +131,7 @@ fn lead_on(
         .ok()?;
     cluster.start_all();
     cluster.wait_serving();
-    // Of equal followers, the last one is handed the lead.
+    // Among equally up-to-date followers, leadership is transferred to the last.
     wait::until("the node leads", seconds(60), || {
         let leader = cluster.leader();
         (leader == 2)
@@ -137,7 +141,7 @@ fn lead_on(
     Some(mounted)
 }
 
-/// Stops node 3. Its open segment.
+/// Stops node 3 and returns its open segment.
 fn stop_third(cluster: &mut Cluster) -> PathBuf {
     cluster.nodes[2].stop();
     let mut segments = disk::segments(&cluster.nodes[2].data());
@@ -150,7 +154,7 @@ fn a_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
     let (mut cluster, source) = stage(&scratch, 3, |node| node.configure(EAGER));
     (11..30).for_each(|mark| insert(&cluster, &source, mark));
     let (segment, bad) = (stop_third(&mut cluster), Arc::default());
-    // In a long body, and where one binlog file ends and the next begins.
+    // One block in a long record body, and one at the boundary between two binlog files.
     let blocks = [40, offset_of(&segment, 10) / BLOCK_BYTES];
     let Some(mounted) = lead_on(&mut cluster, &segment, &bad) else {
         return;
@@ -177,7 +181,7 @@ fn commits_of_the_source_do_not_wait_for_the_leaders_slow_disk() {
     let scratch = Scratch::new("slow-leader");
     let (mut cluster, source) = stage(&scratch, 3, |_| {});
     source.run(&["INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'"]);
-    // Whoever leads next connects anew, and finds the plugin.
+    // The next leader reconnects and detects the plugin.
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
     let (segment, bad) = (stop_third(&mut cluster), Arc::default());
     let Some(mounted) = lead_on(&mut cluster, &segment, &bad) else {
@@ -187,7 +191,7 @@ fn commits_of_the_source_do_not_wait_for_the_leaders_slow_disk() {
     let mut cluster = cluster;
     source.semi_sync_on();
     insert(&cluster, &source, 11);
-    // No read or write comes to this block.
+    // This block is never read or written.
     bad.lock().expect("nobody panics").insert(1 << 40);
     let mut mark = 11;
     wait::until(
@@ -208,7 +212,7 @@ fn commits_of_the_source_do_not_wait_for_the_leaders_slow_disk() {
         let log = cluster.nodes[2].log();
         log.contains("disk: a write took").then_some(())
     });
-    // What was acknowledged outlives the leader, and the source.
+    // Acknowledged commits survive the loss of both the leader and the source.
     let executed = source.executed();
     drop(source);
     cluster.nodes[2].kill();

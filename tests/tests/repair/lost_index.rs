@@ -1,4 +1,5 @@
-//! A node that starts without its index, or with one that is far behind, joins before it has read its log.
+//! Tests that a node with a missing or very stale index joins the cluster before it has finished
+//! scanning its log.
 
 use std::fs;
 
@@ -18,7 +19,8 @@ fn a_node_without_its_index_makes_a_majority_while_it_reads_its_log() {
     for volume in fs::read_dir(&index).expect("an index").flatten() {
         fs::copy(volume.path(), early.join(volume.file_name())).expect("copied");
     }
-    // A segment takes all entries that waited for it, so bytes do not say how many there will be.
+    // A segment takes all pending entries, so the number of segments cannot be predicted from the
+    // bytes written.
     while disk::segments(&data).len() < 6 {
         source.run(&["UPDATE load_.big SET id = id + 1"]);
         cluster.wait_executed(&source.executed(), seconds(60));
@@ -32,7 +34,7 @@ fn a_node_without_its_index_makes_a_majority_while_it_reads_its_log() {
         if let Some(left) = left {
             fs::rename(left, &index).expect("moved");
         }
-        // Nobody gets past this segment until it is back: to open a pipe waits for its other end.
+        // Opening a FIFO blocks, so the scan cannot get past this segment until it is restored.
         let (segment, aside) = (disk::segments(&data).remove(2), data.join("aside"));
         fs::rename(&segment, &aside).expect("moved");
         let pipe = rustix::fs::mkfifoat(rustix::fs::CWD, &segment, rustix::fs::Mode::RWXU);
@@ -47,7 +49,7 @@ fn a_node_without_its_index_makes_a_majority_while_it_reads_its_log() {
         let (text, done) = node.command(&["binlogs"], None);
         assert!(!done && text.contains("is being made anew"), "{text}");
 
-        // It is handed the lead, as the only other voter, and gives it back.
+        // As the only other voter, the node receives leadership and transfers it back.
         let term = number(node, "/term");
         wait::until("the lead has been here", seconds(60), || {
             let other = &cluster.nodes[1];

@@ -1,4 +1,5 @@
-//! Damage on a node's disk is found and repaired, while the node votes and serves the rest.
+//! Tests that corruption on a node's disk is detected and repaired while the node keeps voting and
+//! serves the intact data.
 
 mod failing_disk;
 mod lost_index;
@@ -16,10 +17,11 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use kingbus_tests::{disk, load, told};
 
-/// So that no test waits for two weeks.
+/// Scrubs every second instead of every two weeks.
 const EAGER: &str = "scrub_within = \"1s\"";
 
-/// Nodes with two segments. The first has the rows `mark-0` to `mark-9`, and a transaction in parts.
+/// Starts nodes with two segments. The first holds the rows `mark-0` to `mark-9` and a multi-part
+/// transaction.
 fn stage(scratch: &Scratch, nodes: usize, prepare: impl Fn(&mut Node)) -> (Cluster, Server) {
     let mut cluster = Cluster::prepare(scratch, nodes, false);
     for node in &mut cluster.nodes {
@@ -42,7 +44,7 @@ fn stage(scratch: &Scratch, nodes: usize, prepare: impl Fn(&mut Node)) -> (Clust
     (cluster, source)
 }
 
-/// Commits a row, in an entry of its own, and waits until all running nodes have it.
+/// Commits a row in its own Raft log entry, and waits until all running nodes have it.
 fn insert(cluster: &Cluster, source: &Server, mark: usize) {
     source.run(&[&format!(
         "INSERT INTO load_.rows_ VALUES (0, {mark}, 'mark-{mark}.')"
@@ -78,7 +80,7 @@ fn wait_repaired(node: &Node) {
         let disk = &node.status()?["disk"];
         (disk["repaired"].as_u64()? > 0 && disk["damage"][0].is_null()).then_some(())
     });
-    // Metrics are of the status that was sampled last.
+    // Metrics reflect the most recently sampled status.
     wait::until("the metrics tell of it", told::TOLD_IN, || {
         let metrics = told::metrics(node);
         let value = |name: &str| {
@@ -96,7 +98,7 @@ fn wait_repaired(node: &Node) {
     );
 }
 
-/// The segments alone have all of the source's bytes: no cache and no index helps.
+/// Asserts that the segments alone, without cache or index, hold all of the source's bytes.
 fn assert_sound(scratch: &Scratch, source: &Server, cluster: &mut Cluster) {
     for node in &mut cluster.nodes {
         node.kill();
@@ -118,7 +120,8 @@ fn three_damaged_nodes_repair_each_other_for_a_new_one() {
     }
     cluster.start_all();
     cluster.wait_serving();
-    // Nobody has scrubbed yet. The leader meets its damage when it reads all for the new node.
+    // No scrub has run yet. The leader detects its corruption when it reads the whole log for the
+    // new node.
     let (leader, address) = (cluster.leader(), cluster.join(&scratch));
     let (text, done) =
         cluster.nodes[leader].command(&["members", "add", "4", &address, "--voter"], None);
@@ -128,7 +131,7 @@ fn three_damaged_nodes_repair_each_other_for_a_new_one() {
         "it votes, and has read nothing back"
     );
     for node in &cluster.nodes[..3] {
-        // The others meet theirs when a client reads.
+        // The other nodes detect theirs when a client reads.
         wait::until("all can be read", seconds(60), || {
             node.command(&["verify"], None).1.then_some(())
         });
@@ -170,7 +173,7 @@ fn what_nobody_has_is_named_and_never_crossed() {
     cluster.nodes.iter_mut().for_each(Node::stop);
     cluster.nodes.iter().for_each(|node| spoil(node, 5));
 
-    // The node that is down may have it. The damaged ones are a majority.
+    // The node that is down may have an intact copy. The corrupt nodes form a quorum.
     cluster.nodes[..2].iter_mut().for_each(Node::start);
     insert(&cluster, &source, 11);
     let text = told::everywhere(&scratch, &cluster.nodes[0], "data-damaged");
@@ -179,7 +182,7 @@ fn what_nobody_has_is_named_and_never_crossed() {
         "{text}"
     );
 
-    // It is known after a restart, before any scrub.
+    // The corruption is still known after a restart, before any scrub.
     let node = &mut cluster.nodes[0];
     node.kill();
     let config = fs::read_to_string(node.config()).expect("it was written");
@@ -207,7 +210,7 @@ fn what_nobody_has_is_named_and_never_crossed() {
     );
     Dump::start(node.port(), 77, &format!("{uuid}:1-{}", last - 7)).read_transactions(8);
 
-    // One copy from a backup is enough for all.
+    // One copy restored from a backup repairs all nodes.
     fs::write(&segment, backup).expect("written");
     cluster.nodes[..2].iter().for_each(wait_repaired);
     assert_sound(&scratch, &source, &mut cluster);
@@ -225,8 +228,8 @@ fn a_node_alone_is_repaired_from_the_archive() {
     wait::until("it is archived", seconds(60), || {
         node.log().find("binlog.000001 is archived")
     });
-    // All binlog in the segment: the head of the file, whole transactions and parts. Every other one loses
-    // its header, too.
+    // Corrupt every binlog record in the segment: the file header, whole transactions and parts. In
+    // every second record, the record header is hit.
     let segment = disk::segments(&node.data()).remove(0);
     let before = fs::read(&segment).expect("a segment");
     let bodies = |bytes: &[u8]| {

@@ -1,4 +1,4 @@
-//! A node whose disk was replaced comes back, with its configuration as it is.
+//! Tests that a node whose disk was replaced can rejoin with its existing configuration.
 
 use std::fs;
 
@@ -56,7 +56,7 @@ fn a_new_disk_comes_back_by_one_command_and_then_by_itself() {
     replace_disk(node);
     wait_voters(&cluster, [1, 3, 2002]);
 
-    // Its vote counts.
+    // Its vote counts toward quorum.
     insert(&cluster, &source, 11);
     cluster.nodes[0].kill();
     insert(&cluster, &source, 12);

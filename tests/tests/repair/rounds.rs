@@ -1,5 +1,5 @@
-//! Each harm in each stored structure, under load, on two of three nodes at once. `ROUNDS=1000` in the
-//! environment goes on beyond one round for each pair.
+//! Tests repair of every kind of corruption in every stored structure, under load, on two of three
+//! nodes at once. Set `ROUNDS=1000` in the environment to run more than one round per combination.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -87,10 +87,10 @@ fn every_harm_in_every_structure_is_repaired_under_load() {
             .iter()
             .filter(|(_, file)| file.extension().is_some_and(|end| end == "seg"))
         {
-            // A segment without entries is not missed.
+            // A deleted segment that had no entries is not restored.
             let last =
                 fs::read(file).map_or(Some(Kind::Seal), |bytes| Some(records(&bytes).last()?.kind));
-            // Blocks that are alike can be swapped without harm: an open segment stays open then.
+            // Swapping identical blocks corrupts nothing, so an open segment stays open.
             let is_open = disk::segments(&node.data()).last() == Some(file);
             assert!(
                 is_open || last == Some(Kind::Seal),
@@ -111,7 +111,8 @@ fn every_harm_in_every_structure_is_repaired_under_load() {
     assert_sound(&scratch, &source, &mut cluster);
 }
 
-/// Waits until a whole pass of the scrub has begun and ended, and no damage is left. The node keeps its vote.
+/// Waits until a complete scrub pass has run and no corruption remains. The node must keep its vote
+/// throughout.
 pub fn wait_clean(node: &Node) {
     let passes = number(node, "/disk/scrub/passes");
     wait::until("all is read and repaired", seconds(120), || {
@@ -125,7 +126,7 @@ pub fn wait_clean(node: &Node) {
     });
 }
 
-/// The records of a segment, as far as they are sound and chained.
+/// Returns the records of a segment, up to the first that is corrupt or breaks the checksum chain.
 pub fn records(bytes: &[u8]) -> Vec<RecordHeader> {
     let (mut all, mut before, mut at) = (Vec::new(), 0, SEGMENT_HEADER_LEN as usize);
     while let Some(header) = bytes.get(at..).and_then(RecordHeader::parse)
@@ -145,7 +146,7 @@ pub fn body<'a>(bytes: &'a [u8], header: &RecordHeader) -> &'a [u8] {
         .unwrap_or_default()
 }
 
-/// A byte of such a structure.
+/// Picks a file and byte offset within a structure of this kind.
 fn place(data: &Path, structure: Structure, round: usize) -> Option<(PathBuf, u64)> {
     let below = |count: usize| {
         BuildHasherDefault::<DefaultHasher>::default().hash_one((round, count)) as usize
@@ -187,12 +188,12 @@ fn strike(path: &Path, at: u64, harm: Harm) -> std::io::Result<()> {
     let block = at / BLOCK_BYTES * BLOCK_BYTES;
     let [mut one, mut other] = [[0; BLOCK_BYTES as usize]; 2];
     match harm {
-        // The notes may have been written anew meanwhile.
+        // The `scrub` and `bookmark` files may have been rewritten in the meantime.
         Harm::Flip => disk::flip_bit(path, at.min(file.metadata()?.len() - 1)),
         Harm::Zero => file.write_all_at(&one, block)?,
         Harm::Swap => {
             let beside = block.checked_sub(BLOCK_BYTES).unwrap_or(BLOCK_BYTES);
-            // Behind the end of the file they are zeros.
+            // Bytes past the end of the file stay zero.
             let _read = (
                 file.read_at(&mut one, block)?,
                 file.read_at(&mut other, beside)?,

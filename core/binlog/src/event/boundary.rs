@@ -1,14 +1,14 @@
-//! Where transactions begin and end in a stream of events.
+//! Finds transaction boundaries in a stream of events.
 //!
-//! A transaction begins with its GTID event. What it ends with depends on what comes next, as in
-//! MySQL's own `Transaction_boundary_parser`:
+//! A transaction starts with its GTID event. The event after that determines how it ends, as in
+//! MySQL's `Transaction_boundary_parser`:
 //!
 //! ```text
 //! GTID  BEGIN     ...  XID | COMMIT | ROLLBACK           transactions, non-transactional tables
 //! GTID  XA START  ...  XA END  XA_PREPARE | XA ROLLBACK  XA, in one phase or prepared
 //! GTID  [INTVAR | RAND | USER_VAR]...  any other QUERY   DDL, XA COMMIT and XA ROLLBACK
-//! GTID  TRANSACTION_PAYLOAD                              all of it in one event
-//! GTID  INCIDENT                                         something is missing at the source
+//! GTID  TRANSACTION_PAYLOAD                              the whole transaction in one event
+//! GTID  INCIDENT                                         the source lost events
 //! ```
 
 use std::fmt;
@@ -16,34 +16,33 @@ use std::fmt;
 use super::{Checksum, EventError, GtidEvent, Header, Query, kind};
 use crate::gtid::Gtid;
 
-/// What an event does.
+/// The role of an event in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Belongs to no transaction.
     Control,
-    /// The GTID event that begins a transaction.
+    /// The GTID event that starts a transaction.
     Begin {
-        /// The transaction.
         gtid: Gtid,
-        /// When the source committed it, in microseconds since 1970; 0: not said.
+        /// Commit time on the source, in microseconds since 1970; 0 if unknown.
         commit_timestamp: u64,
     },
-    /// Belongs to the open transaction, which goes on.
+    /// Continues the open transaction.
     Inside,
     /// Belongs to the open transaction, and ends it.
     End,
 }
 
-/// An event that cannot be where it is.
+/// An event that is invalid at its position in the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BoundaryError {
     /// A transaction without a GTID: ANONYMOUS_GTID.
     Anonymous,
     /// An event of this kind outside a transaction: the source writes no GTID events.
     Outside(u8),
-    /// An event of this kind where the open transaction should go on.
+    /// An event of this kind before the end of the open transaction.
     Open(Gtid, u8),
-    /// An event that cannot be read.
+    /// An event that cannot be parsed.
     Malformed(u8, EventError),
 }
 
@@ -75,7 +74,7 @@ impl fmt::Display for BoundaryError {
 
 impl std::error::Error for BoundaryError {}
 
-/// The state between two events of a stream. After an error it is as before the event.
+/// The parser state between two events of a stream. An error leaves it unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct Boundary {
     open: Option<Open>,
@@ -89,18 +88,18 @@ struct Open {
 }
 
 impl Boundary {
-    /// Before the first event of a stream: no transaction is open.
+    /// Creates a parser with no open transaction.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The open transaction.
+    /// Returns the GTID of the open transaction.
     pub fn open(&self) -> Option<Gtid> {
         self.open.map(|open| open.gtid)
     }
 
-    /// Takes the next event: its header, and the whole event from its header on, or as much as
-    /// there is of a long one (64 KiB and 1 KiB more are always enough).
+    /// Processes the next event. `event` includes the header, and may be only a prefix of a long
+    /// event (65 KiB is always enough).
     pub fn event(
         &mut self,
         head: &Header,
@@ -124,8 +123,8 @@ impl Boundary {
     }
 }
 
-/// Whether an event that does not end the transaction shows that a QUERY will not do so just by not
-/// being BEGIN: BEGIN or XA START itself, or rows. INTVAR, RAND, USER_VAR may stand before DDL.
+/// Whether this event shows that the transaction has several statements, so that an ordinary QUERY
+/// no longer ends it: BEGIN or XA START itself, or rows. INTVAR, RAND and USER_VAR may precede DDL.
 fn begins(kind: u8) -> bool {
     matches!(
         kind,

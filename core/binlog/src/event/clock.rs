@@ -1,12 +1,12 @@
-//! An event of the store's own: the number of the last transaction before the events that follow. Only
-//! readers that ask for it get it.
+//! Builds and parses a kingbus-specific event that carries the sequence number (SCN) of the
+//! preceding transaction. Only readers that request it receive it.
 
 use kingbus_base::reader::Reader;
 
 use super::{Checksum, Header, flags, kind, split_kind};
 
-/// Says that the transaction before had this number. It has no checksum: it may come before the head of a
-/// file, which says whether events have one.
+/// Builds an event stating that the preceding transaction had this SCN. It has no checksum, because
+/// it may precede the file header that says whether events have one.
 pub fn make_clock(scn: u64) -> Vec<u8> {
     let head = Header {
         kind: kind::IGNORABLE,
@@ -16,7 +16,7 @@ pub fn make_clock(scn: u64) -> Vec<u8> {
     super::make(head, &scn.to_le_bytes(), false)
 }
 
-/// What it says; None: the event is another one.
+/// Returns the SCN in the event, or `None` for any other event.
 pub fn clock(event: &[u8]) -> Option<u64> {
     let (head, body) = split_kind(event, kind::IGNORABLE, Checksum::None).ok()?;
     let is_own = head.flags & flags::ARTIFICIAL != 0;

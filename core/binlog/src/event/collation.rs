@@ -1,9 +1,9 @@
-//! Collations by their numbers.
+//! Looks up collations by ID.
 
-/// Numbers and names of MySQL 9.7's collations (information_schema.collations).
+/// IDs and names of MySQL 9.7's collations (information_schema.collations).
 const COLLATIONS: &str = include_str!("collations.txt");
 
-/// The character set and the name of a collation.
+/// Returns the character set and the name of a collation.
 pub fn collation(number: u32) -> Option<(&'static str, &'static str)> {
     let number = number.to_string();
     let mut known = COLLATIONS.lines().filter_map(|line| line.split_once(' '));

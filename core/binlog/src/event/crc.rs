@@ -1,4 +1,4 @@
-//! CRC32 of events, also of one that comes in pieces.
+//! Verifies the CRC32 of an event, whole or incrementally.
 
 use super::{CHECKSUM_LEN, Checksum, checksum_ok};
 
@@ -10,8 +10,8 @@ pub fn matches(event: &[u8]) -> bool {
     crc32fast::hash(covered) == u32::from_le_bytes(*stored)
 }
 
-/// What a made-up event ends with. A source is not consistent in that: where a file without
-/// checksums follows one with them, or the other way round, ROTATE may have it or not.
+/// Detects whether an artificial event has a checksum. Sources are inconsistent: between a file
+/// with checksums and one without, ROTATE may or may not have one.
 pub fn of_made_up(event: &[u8]) -> Checksum {
     if checksum_ok(event) {
         Checksum::Crc32
@@ -20,7 +20,7 @@ pub fn of_made_up(event: &[u8]) -> Checksum {
     }
 }
 
-/// The CRC32 of an event in pieces.
+/// Computes the CRC32 of an event incrementally.
 #[derive(Debug)]
 pub struct Crc {
     hasher: crc32fast::Hasher,
@@ -29,7 +29,7 @@ pub struct Crc {
 }
 
 impl Crc {
-    /// For an event of this length, header and checksum included.
+    /// `len` is the length of the event, including header and checksum.
     pub fn new(len: usize) -> Crc {
         assert!(len > CHECKSUM_LEN, "an event has a header");
         Crc {
@@ -50,7 +50,7 @@ impl Crc {
         );
     }
 
-    /// Whether the event, of which all bytes are here, has the CRC32 it should have.
+    /// Whether the CRC32 matches. All bytes of the event must have been passed to `update`.
     pub fn finish(self) -> bool {
         assert_eq!(
             self.stored.len(),

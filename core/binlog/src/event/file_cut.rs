@@ -1,18 +1,19 @@
-//! The bytes of one binlog file, out of a dump that begins with it.
+//! Extracts the bytes of one binlog file from a dump that starts with that file.
 
 use super::{Checksum, HEADER_LEN, Header, MAGIC, Rotate, flags, kind};
 
-/// Leaves out what a source makes up for its replicas, and finds the end of the file.
+/// Drops the artificial events that a source generates for replicas, and detects the end of the
+/// file.
 #[derive(Debug)]
 pub struct FileCut {
     name: String,
     has_begun: bool,
-    /// What is still to come of an event that was cut, and whether it belongs to the file.
+    /// The remaining length of a split event, and whether it belongs to the file.
     rest: (usize, bool),
 }
 
 impl FileCut {
-    /// For the file of this name.
+    /// Creates an extractor for the named file.
     pub fn new(name: &str) -> FileCut {
         FileCut {
             name: name.to_owned(),
@@ -21,8 +22,8 @@ impl FileCut {
         }
     }
 
-    /// Puts what belongs to the file behind `out`. True: the file ended before here. Events may be cut, but
-    /// not inside a header; those that are made up must have a checksum.
+    /// Appends the bytes that belong to the file to `out`. Returns true once the file has ended.
+    /// Events may be split, but not inside a header; artificial events must have a checksum.
     pub fn take(&mut self, mut events: &[u8], out: &mut Vec<u8>) -> bool {
         while !events.is_empty() {
             if self.rest.0 == 0 {

@@ -1,22 +1,23 @@
-//! What tells a binlog file from another one of the same name.
+//! Distinguishes binlog files that have the same name.
 
 use serde::{Deserialize, Serialize};
 
 use super::without_created;
 
-/// A checksum of a file's head: of FORMAT_DESCRIPTION, which has the time when the file was begun, and of
-/// PREVIOUS_GTIDS. A source that lost its last files gives their names again, to files with other heads.
+/// A checksum of a file's header events: FORMAT_DESCRIPTION, which contains the creation time of
+/// the file, and PREVIOUS_GTIDS. A source that lost its last files reuses their names for files
+/// with different headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileMark(u32);
 
 impl FileMark {
-    /// Of FORMAT_DESCRIPTION alone, whether it comes as it is in the file or as a source sends it to a
-    /// replica that goes on.
+    /// Computes the checksum of FORMAT_DESCRIPTION alone. It is the same for the event as stored in
+    /// the file and as sent to a resuming replica.
     pub fn of_format(event: &[u8]) -> FileMark {
         FileMark(crc32c::crc32c(&without_created(event)))
     }
 
-    /// With PREVIOUS_GTIDS, which follows.
+    /// Extends the checksum with the PREVIOUS_GTIDS event that follows.
     pub fn and_previous(self, event: &[u8]) -> FileMark {
         FileMark(crc32c::crc32c_append(self.0, event))
     }

@@ -1,4 +1,4 @@
-//! FORMAT_DESCRIPTION: what the events of a file look like.
+//! Parses and rewrites FORMAT_DESCRIPTION, which describes the format of a file's events.
 
 use kingbus_base::reader::Reader;
 
@@ -6,27 +6,27 @@ use super::{
     CHECKSUM_LEN, Checksum, EventError, HEADER_LEN, Header, checksum_of, flags, kind, split,
 };
 
-/// Length of the server's version in the event, filled up with NULs.
+/// Length of the NUL-padded server version field.
 const VERSION_LEN: usize = 50;
-/// Where `created` is.
+/// Offset of `created`.
 const CREATED_AT: usize = HEADER_LEN + 2 + VERSION_LEN;
 
 /// A FORMAT_DESCRIPTION event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormatDescription {
-    /// As the server calls itself: `9.7.4-2`.
+    /// The version string, such as `9.7.4-2`.
     pub server_version: String,
     /// When the server was started, in seconds since 1970, if this is its first file; else 0.
     pub created: u32,
-    /// What the events of the file end with. (This event itself always has its CRC32.)
+    /// The checksum of the file's events. This event itself always has a CRC32.
     pub checksum: Checksum,
     /// The length of the fixed part of each kind of event, from kind 1.
     pub header_lengths: Vec<u8>,
 }
 
 impl FormatDescription {
-    /// Reads the event. Sources before MySQL 5.6.1 are refused: their events say nothing of
-    /// checksums.
+    /// Parses the event. Rejects sources before MySQL 5.6.1, whose events have no checksum
+    /// information.
     pub fn parse(event: &[u8]) -> Result<FormatDescription, EventError> {
         let (head, body) = split(event, Checksum::Crc32)?;
         if head.kind != kind::FORMAT_DESCRIPTION {
@@ -63,8 +63,8 @@ impl FormatDescription {
     }
 }
 
-/// Whether a version is before 5.6.1. One that does not begin with three numbers is not: the
-/// event's own fields are checked anyway, and new schemes of versions must not stop us.
+/// Whether a version is before 5.6.1. False if it does not start with three numbers: the event's
+/// fields are validated anyway, and new versioning schemes must not be rejected.
 fn has_no_checksums(version: &str) -> bool {
     let mut numbers = version.splitn(3, '.').map(|part| {
         let end = part.find(|c: char| !c.is_ascii_digit());
@@ -76,17 +76,17 @@ fn has_no_checksums(version: &str) -> bool {
     }
 }
 
-/// The event with `created` set to 0, as a source sends it to a replica that goes on where it
-/// stopped: a `created` tells a restart of the source, on which replicas drop temporary tables.
-/// The flag IN_USE is cleared, as sources do, and the CRC32 made anew.
+/// Returns the event with `created` set to 0, as a source sends it to a resuming replica. A nonzero
+/// `created` signals a source restart, which makes replicas drop temporary tables. Also clears
+/// IN_USE, as sources do, and recomputes the CRC32.
 ///
-/// What is no FORMAT_DESCRIPTION event comes back as it is.
+/// Any other event is returned unchanged.
 pub fn without_created(event: &[u8]) -> Vec<u8> {
     altered(event, |head| head)
 }
 
-/// The same for a client that begins in the middle of a file: the event does not say either where the next
-/// one is, so that the client stays where it is.
+/// Like [`without_created`], for a client that starts in the middle of a file: also zeroes the next
+/// position, so that the client's position does not change.
 pub fn in_the_middle(event: &[u8]) -> Vec<u8> {
     altered(event, |head| Header {
         next_position: 0,
@@ -110,8 +110,8 @@ fn altered(event: &[u8], alter: impl FnOnce(Header) -> Header) -> Vec<u8> {
     with_checksum(out)
 }
 
-/// The event with its CRC32 made anew. A source that sends events without checksums sets `created` to 0 and
-/// leaves the CRC32 as it was.
+/// Recomputes the event's CRC32. A source that sends events without checksums sets `created` to 0
+/// without updating the CRC32.
 pub fn with_checksum(mut event: Vec<u8>) -> Vec<u8> {
     if let Some(end) = event.len().checked_sub(CHECKSUM_LEN) {
         let crc = checksum_of(&event[..end]);
@@ -125,7 +125,7 @@ mod tests {
     use super::super::{checksum_ok, make};
     use super::*;
 
-    /// The event as a 9.7.4 source has it in its file.
+    /// Builds the event as a 9.7.4 source writes it to its file.
     fn real(timestamp: u32, server_id: u32, created: u32) -> Vec<u8> {
         const LENGTHS: [u8; 42] = [
             0, 13, 0, 8, 0, 0, 0, 0, 4, 0, 4, 0, 0, 0, 99, 0, 4, 26, 8, 0, 0, 0, 0, 0, 0, 2, 0, 0,

@@ -1,20 +1,20 @@
-//! GTID events (plain, anonymous, tagged), which begin each transaction, and PREVIOUS_GTIDS.
+//! Parses GTID events (plain, anonymous, tagged), which start each transaction, and PREVIOUS_GTIDS.
 
 use kingbus_base::reader::Reader;
 
 use super::{Checksum, EventError, kind, split, split_kind};
 use crate::gtid::{GNO_MAX, Gtid, GtidSet, Tag, Tsid, Uuid};
 
-/// The top bit of a field that says that another field follows.
+/// The top bit of a field, set if another field follows.
 const MORE_56: u64 = 1 << 55;
 const MORE_32: u32 = 1 << 31;
 /// The only type of logical timestamps there is.
 const LOGICAL_TIMESTAMPS: u8 = 2;
 
-/// A GTID event. What a source does not say is 0.
+/// A GTID event. Fields that the source omits are 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GtidEvent {
-    /// The transaction; `None`: it is anonymous.
+    /// `None` for an anonymous transaction.
     pub gtid: Option<Gtid>,
     /// Bit 0: the transaction may have changed non-transactional tables.
     pub flags: u8,
@@ -24,7 +24,8 @@ pub struct GtidEvent {
     pub sequence_number: u64,
     /// When it was committed on this source, in microseconds since 1970.
     pub commit_timestamp: u64,
-    /// When it was committed where it comes from; equal to `commit_timestamp` if that is here.
+    /// When it was committed on the originating server; equal to `commit_timestamp` if that is this
+    /// source.
     pub original_commit_timestamp: u64,
     /// Length of the transaction, from this event on, in bytes, checksums included.
     pub transaction_length: u64,
@@ -33,7 +34,7 @@ pub struct GtidEvent {
 }
 
 impl GtidEvent {
-    /// Reads an event of kind 33, 34 or 42.
+    /// Parses an event of kind 33, 34 or 42.
     pub fn parse(event: &[u8], checksum: Checksum) -> Result<GtidEvent, EventError> {
         let (head, body) = split(event, checksum)?;
         match head.kind {
@@ -47,8 +48,8 @@ impl GtidEvent {
     }
 }
 
-/// `Gtid_event` of MySQL's `control_events.cpp`. 5.6 ends behind the number; each version since
-/// has put something at the end.
+/// Parses `Gtid_event` of MySQL's `control_events.cpp`. In 5.6 it ends after the transaction
+/// number; each later version appends fields.
 fn parse_plain(body: &[u8], anonymous: bool) -> Result<GtidEvent, EventError> {
     let mut r = Reader::new(body);
     let (flags, uuid, gno) =
@@ -68,7 +69,7 @@ fn parse_plain(body: &[u8], anonymous: bool) -> Result<GtidEvent, EventError> {
     Ok(event)
 }
 
-/// The fields since 5.7, as many as there are.
+/// Reads the fields added in 5.7 and later, as far as they are present.
 fn read_since_5_7(r: &mut Reader<'_>, event: &mut GtidEvent) -> Option<()> {
     event.last_committed = r.u64()?;
     event.sequence_number = r.u64()?;
@@ -84,9 +85,9 @@ fn read_since_5_7(r: &mut Reader<'_>, event: &mut GtidEvent) -> Option<()> {
     Some(())
 }
 
-/// GTID_TAGGED: a message of MySQL's serialization library. Version, size, the last field that may
-/// not be ignored; then the fields in ascending order, each its number and value; fields that are
-/// not needed are left out. `None`: the event is too short.
+/// Parses GTID_TAGGED, a message in MySQL's serialization format: version, size and the last
+/// non-ignorable field, then the fields in ascending order, each as ID and value. Optional fields
+/// may be omitted. Returns `None` if the event is too short.
 fn parse_tagged(body: &[u8]) -> Option<Result<GtidEvent, EventError>> {
     const FIELD_KNOWN_MAX: u64 = 9;
     let mut r = Reader::new(body);
@@ -130,8 +131,8 @@ fn parse_tagged(body: &[u8]) -> Option<Result<GtidEvent, EventError>> {
             7 => event.original_commit_timestamp = r.varint()?,
             8 => event.transaction_length = r.varint()?,
             9 => event.server_version = r.varint()? as u32,
-            // The original version, the ticket of a commit group, and what is to come: not needed,
-            // and the size of unknown ones is not known.
+            // The original server version, the commit group ticket and future fields are not
+            // needed, and unknown fields cannot be skipped because their size is unknown.
             _ => break,
         }
     }
@@ -149,7 +150,7 @@ fn parse_tagged(body: &[u8]) -> Option<Result<GtidEvent, EventError>> {
     )
 }
 
-/// Sixteen integers of one byte or two.
+/// Reads a UUID stored as sixteen varints of one or two bytes.
 fn serialized_uuid(r: &mut Reader<'_>) -> Option<Uuid> {
     let mut uuid = [0; 16];
     for byte in &mut uuid {
@@ -166,7 +167,7 @@ fn numbered(tsid: Tsid, gno: u64) -> Result<Gtid, EventError> {
     }
 }
 
-/// The set in a PREVIOUS_GTIDS event: all the GTIDs of the files before.
+/// Parses the set in a PREVIOUS_GTIDS event: the GTIDs of all earlier files.
 pub fn parse_previous_gtids(event: &[u8], checksum: Checksum) -> Result<GtidSet, EventError> {
     let (_, body) = split_kind(event, kind::PREVIOUS_GTIDS, checksum)?;
     Ok(GtidSet::decode(body)?)
@@ -189,7 +190,7 @@ mod tests {
         GtidEvent::parse(&event(kind, body), Checksum::Crc32)
     }
 
-    /// Of a real 9.7.4: the second transaction with tag `blue`.
+    /// From a real 9.7.4 server: the second transaction with tag `blue`.
     const TAGGED: &str = "0274000000022d020503ece10295032022c503e502110304f1030000000204080608626c\
                           756508080a140c7f1ce535a2b96006106d041283120b";
 
@@ -215,7 +216,7 @@ mod tests {
 
     #[test]
     fn fields_to_come_are_passed_over_unless_they_are_needed() {
-        // Size 58 becomes 60: varints 0x74, 0x78. Field 13 (0x1a) is one not known here.
+        // Size 58 becomes 60: varints 0x74, 0x78. Field 13 (0x1a) is unknown to the parser.
         let longer = format!("0278{}1a08", &TAGGED[4..]);
         assert!(parse(kind::GTID_TAGGED, &longer).is_ok());
         let needed = longer.replacen("027800", "02781a", 1);

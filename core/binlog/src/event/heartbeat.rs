@@ -1,4 +1,4 @@
-//! Heartbeats: what a source sends when it has nothing else to send, and in place of what it skips.
+//! Parses and builds heartbeats, which a source sends when idle and in place of skipped events.
 
 use kingbus_base::reader::{Reader, put_lenenc};
 
@@ -14,14 +14,14 @@ const FIELD_POSITION: u64 = 2;
 /// A heartbeat of either version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The file the source is at.
+    /// The source's current file.
     pub file: String,
-    /// The position in it; version 1 knows it modulo 2^32 only.
+    /// The position in that file; modulo 2^32 in version 1.
     pub position: u64,
 }
 
 impl Heartbeat {
-    /// Reads the event, kind 27 or 41.
+    /// Parses an event of kind 27 or 41.
     pub fn parse(event: &[u8], checksum: Checksum) -> Result<Heartbeat, EventError> {
         let (head, body) = split(event, checksum)?;
         match head.kind {
@@ -48,7 +48,7 @@ fn parse_v2(body: &[u8]) -> Result<Heartbeat, EventError> {
         match code {
             FIELD_FILE => file = Some(file_name(value)?),
             FIELD_POSITION => position = Reader::new(value).lenenc(),
-            // A field of a version to come: the form is made for being passed over.
+            // The format is designed so that unknown fields can be skipped.
             _ => {}
         }
     }
@@ -61,13 +61,13 @@ fn parse_v2(body: &[u8]) -> Result<Heartbeat, EventError> {
     }
 }
 
-/// HEARTBEAT, for replicas before 8.0.26.
+/// Builds a HEARTBEAT, for replicas before 8.0.26.
 pub fn make_heartbeat(server_id: u32, file: &str, position: u64, checksum: bool) -> Vec<u8> {
     let head = header(kind::HEARTBEAT, server_id, position);
     make(head, file.as_bytes(), checksum)
 }
 
-/// HEARTBEAT_V2, for replicas that ask for it with the dump flag 0x0002.
+/// Builds a HEARTBEAT_V2, for replicas that request it with the dump flag 0x0002.
 pub fn make_heartbeat_v2(server_id: u32, file: &str, position: u64, checksum: bool) -> Vec<u8> {
     let head = header(kind::HEARTBEAT_V2, server_id, position);
     let mut encoded = Vec::new();
@@ -89,7 +89,7 @@ fn header(kind: u8, server_id: u32, position: u64) -> Header {
     Header {
         kind,
         server_id,
-        // The field has 32 bits; what is above is cut off, as sources do.
+        // Truncate to 32 bits, as sources do.
         next_position: position as u32,
         ..Header::default()
     }

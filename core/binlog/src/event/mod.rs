@@ -1,7 +1,8 @@
-//! Binlog events: total parsers of those that the store has to understand, and makers of those that
-//! a source makes up for its replicas. All others pass through as bytes.
+//! Parses the binlog events that kingbus must understand, without panicking on any input, and
+//! builds the artificial events that a source generates for replicas. All other events pass through
+//! as bytes.
 //!
-//! "Event" is always the whole event: header, body and, where there is one, the CRC32 at its end.
+//! "Event" always means the whole event: header, body and the trailing CRC32, if any.
 
 pub mod boundary;
 mod clock;
@@ -33,16 +34,15 @@ pub use payload::{PayloadCompression, PayloadHeader};
 pub use query::{Query, query_statement};
 pub use rotate::{Rotate, file_name, make_rotate, rotate_to};
 
-/// What a binlog file begins with.
+/// The first bytes of every binlog file.
 pub const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
 
 /// Length of an event's checksum.
 pub const CHECKSUM_LEN: usize = 4;
 
-/// What events of a file end with.
+/// The checksum algorithm of a file's events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Checksum {
-    /// Nothing.
     None,
     /// CRC32 of the rest, 4 bytes.
     #[default]
@@ -50,7 +50,7 @@ pub enum Checksum {
 }
 
 impl Checksum {
-    /// How many bytes that is.
+    /// Returns the length of the checksum in bytes.
     pub fn trailer_len(self) -> usize {
         match self {
             Checksum::None => 0,
@@ -59,12 +59,12 @@ impl Checksum {
     }
 }
 
-/// What is wrong with an event.
+/// An error from parsing an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventError {
-    /// It ends before its fields do, or the header's length is not its length.
+    /// The event ends before its fields do, or its length does not match the header.
     Truncated,
-    /// It is of another kind than the one asked for.
+    /// The event is not of the expected kind.
     Kind(u8),
     /// The binlog is of a version other than 4.
     BinlogVersion(u16),
@@ -101,8 +101,8 @@ impl From<GtidError> for EventError {
 
 /// Whether the last 4 bytes are the CRC32 of the rest.
 ///
-/// In the format description of a file that is being written, the flag [`flags::IN_USE`] is set
-/// after the checksum was made; it does not count.
+/// In the format description of an open file, [`flags::IN_USE`] is set after the checksum is
+/// computed, so the flag is ignored.
 pub fn checksum_ok(event: &[u8]) -> bool {
     let Some((covered, stored)) = event.split_last_chunk::<CHECKSUM_LEN>() else {
         return false;
@@ -110,7 +110,7 @@ pub fn checksum_ok(event: &[u8]) -> bool {
     checksum_of(covered) == u32::from_le_bytes(*stored)
 }
 
-/// The CRC32 for an event that is `covered` without it.
+/// Computes the CRC32 of an event, given without its checksum.
 fn checksum_of(covered: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     match Header::parse(covered) {
@@ -124,7 +124,7 @@ fn checksum_of(covered: &[u8]) -> u32 {
     crc.finalize()
 }
 
-/// The header and the body, without the checksum, of a whole event.
+/// Splits a whole event into header and body, dropping the checksum.
 fn split(event: &[u8], checksum: Checksum) -> Result<(Header, &[u8]), EventError> {
     let head = Header::parse(event).ok_or(EventError::Truncated)?;
     if head.len as usize != event.len() {
@@ -135,7 +135,7 @@ fn split(event: &[u8], checksum: Checksum) -> Result<(Header, &[u8]), EventError
     Ok((head, body))
 }
 
-/// As [`split`], and of this kind.
+/// Like [`split`], but also checks the kind.
 fn split_kind(event: &[u8], kind: u8, checksum: Checksum) -> Result<(Header, &[u8]), EventError> {
     let (head, body) = split(event, checksum)?;
     if head.kind == kind {
@@ -145,7 +145,7 @@ fn split_kind(event: &[u8], kind: u8, checksum: Checksum) -> Result<(Header, &[u
     }
 }
 
-/// Puts a header before a body, and a CRC32 behind it when one is wanted.
+/// Builds an event from a header and a body, optionally with a CRC32.
 fn make(head: Header, body: &[u8], checksum: bool) -> Vec<u8> {
     let len = HEADER_LEN + body.len() + if checksum { CHECKSUM_LEN } else { 0 };
     let head = Header {
@@ -163,7 +163,7 @@ fn make(head: Header, body: &[u8], checksum: bool) -> Vec<u8> {
     event
 }
 
-/// Bytes as the recordings of real conversations give them.
+/// Decodes hex, as used in the recordings of real sessions.
 #[cfg(test)]
 fn unhex(text: &str) -> Vec<u8> {
     let byte = |i| u8::from_str_radix(&text[i..i + 2], 16).unwrap();

@@ -1,4 +1,4 @@
-//! TRANSACTION_PAYLOAD: a whole transaction but its GTID event, compressed.
+//! Parses TRANSACTION_PAYLOAD, which holds a compressed transaction without its GTID event.
 
 use kingbus_base::reader::Reader;
 
@@ -14,29 +14,28 @@ const FIELD_UNCOMPRESSED_SIZE: u64 = 3;
 /// How a payload is compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PayloadCompression {
-    /// Not at all (255).
+    /// Uncompressed (255).
     None,
-    /// With zstd (0).
+    /// zstd (0).
     Zstd,
-    /// In a way that is not known here; it is passed on all the same.
+    /// An unknown algorithm; the event is still forwarded.
     Other(u64),
 }
 
-/// What a TRANSACTION_PAYLOAD event says of what it carries.
+/// The header of a TRANSACTION_PAYLOAD event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PayloadHeader {
-    /// How it is compressed.
     pub compression: PayloadCompression,
-    /// Length of the events in it; 0: not said.
+    /// Total length of the contained events; 0 if unknown.
     pub uncompressed_size: u64,
     /// Length of the payload in the event.
     pub payload_size: u64,
-    /// Where the payload begins, from the start of the event.
+    /// Offset of the payload from the start of the event.
     pub payload_offset: usize,
 }
 
 impl PayloadHeader {
-    /// Reads the header from an event or its first bytes; a hundred are more than enough.
+    /// Parses the header from an event or a prefix of it; 100 bytes are enough.
     pub fn parse(event: &[u8], checksum: Checksum) -> Result<PayloadHeader, EventError> {
         let head = Header::parse(event).ok_or(EventError::Truncated)?;
         if head.kind != kind::TRANSACTION_PAYLOAD {

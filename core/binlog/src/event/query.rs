@@ -1,4 +1,4 @@
-//! QUERY: a statement, or BEGIN, COMMIT and their like.
+//! Parses QUERY events, which carry a statement, including BEGIN and COMMIT.
 
 use kingbus_base::reader::Reader;
 
@@ -7,20 +7,20 @@ use super::{Checksum, EventError, HEADER_LEN, Header, kind};
 /// A QUERY event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Query<'a> {
-    /// The session's number on the source.
+    /// The connection ID on the source.
     pub thread_id: u32,
-    /// The error with which the statement ended on the source, and must end elsewhere; mostly 0.
+    /// The statement's error code on the source, which a replica must reproduce; usually 0.
     pub error_code: u16,
-    /// Settings of the session, each a code and a value.
+    /// Status variables: session settings, each a code and a value.
     pub status: &'a [u8],
     /// The default database.
     pub schema: &'a [u8],
-    /// The statement, or as much of it as there is.
+    /// The statement; truncated if the event is.
     pub statement: &'a [u8],
 }
 
 impl<'a> Query<'a> {
-    /// Reads the event. `event` may be only the first bytes of it: then `statement` is cut too.
+    /// Parses the event. If `event` is only a prefix, `statement` is truncated.
     pub fn parse(event: &'a [u8], checksum: Checksum) -> Result<Query<'a>, EventError> {
         let head = Header::parse(event).ok_or(EventError::Truncated)?;
         if head.kind != kind::QUERY {
@@ -52,7 +52,7 @@ fn parse_body(body: &[u8]) -> Option<Query<'_>> {
     })
 }
 
-/// The default database and the statement of a QUERY event.
+/// Returns the default database and the statement of a QUERY event.
 pub fn query_statement(event: &[u8], checksum: Checksum) -> Result<(&[u8], &[u8]), EventError> {
     let query = Query::parse(event, checksum)?;
     Ok((query.schema, query.statement))

@@ -1,28 +1,27 @@
-//! ROTATE: the next file's name. At the end of a file it is part of it; made up, it tells a replica
-//! which file the events to come are from.
+//! Parses and builds ROTATE, which names the next file. A real one ends a file and is part of it;
+//! an artificial one tells a replica which file the following events come from.
 
 use kingbus_base::reader::Reader;
 
 use super::{Checksum, EventError, Header, flags, kind, make, split_kind};
 
-/// The longest file name. File systems have 255 bytes (NAME_MAX), and so has a chunk; its number may become
-/// longer in the store.
+/// The longest file name. File systems (NAME_MAX) and chunks allow 255 bytes, and kingbus may
+/// lengthen the numeric suffix.
 const FILE_LEN_MAX: usize = 235;
-/// A position behind this one is none: nobody has written so much.
+/// Larger positions are invalid: no file is that big.
 pub(super) const POSITION_MAX: u64 = 1 << 62;
 
 /// A ROTATE event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rotate {
-    /// Position in the file named, from which it goes on.
+    /// The position in `file` at which the stream continues.
     pub position: u64,
-    /// The file.
     pub file: String,
 }
 
 impl Rotate {
-    /// Reads the event. A made-up one may have no checksum while the file's events have theirs;
-    /// the caller must know.
+    /// Parses the event. An artificial ROTATE may have no checksum even if the file's events do;
+    /// the caller must know which.
     pub fn parse(event: &[u8], checksum: Checksum) -> Result<Rotate, EventError> {
         let (_, body) = split_kind(event, kind::ROTATE, checksum)?;
         let mut r = Reader::new(body);
@@ -35,7 +34,7 @@ impl Rotate {
     }
 }
 
-/// A binlog file's name: not empty, bounded, without NULs and control characters.
+/// Validates a binlog file name: not empty, bounded in length, without NULs or control characters.
 pub fn file_name(bytes: &[u8]) -> Result<String, EventError> {
     let bad = EventError::Field("file name");
     if bytes.is_empty() || bytes.len() > FILE_LEN_MAX || bytes.iter().any(u8::is_ascii_control) {
@@ -44,7 +43,7 @@ pub fn file_name(bytes: &[u8]) -> Result<String, EventError> {
     String::from_utf8(bytes.to_vec()).map_err(|_| bad)
 }
 
-/// The event that a source makes up before the events of a file.
+/// Builds the artificial ROTATE that a source sends before the events of a file.
 pub fn make_rotate(server_id: u32, file: &str, position: u64, checksum: bool) -> Vec<u8> {
     let head = Header {
         kind: kind::ROTATE,
@@ -57,8 +56,8 @@ pub fn make_rotate(server_id: u32, file: &str, position: u64, checksum: bool) ->
     make(head, &body, checksum)
 }
 
-/// A ROTATE of a file, with another name for the next one: its length and its end move with the name's
-/// length, all else stays.
+/// Replaces the file name in a real ROTATE. Its length and end position are adjusted; everything
+/// else is unchanged.
 pub fn rotate_to(event: &[u8], file: &str, checksum: Checksum) -> Vec<u8> {
     let (head, body) = split_kind(event, kind::ROTATE, checksum).expect("the caller has read it");
     let mut renamed = body[..8].to_vec();

@@ -1,11 +1,11 @@
-//! The binary form of GTID sets: in COM_BINLOG_DUMP_GTID and in PREVIOUS_GTIDS events.
+//! Encodes and decodes GTID sets in the binary format of COM_BINLOG_DUMP_GTID and PREVIOUS_GTIDS.
 //!
 //! ```text
-//! plain:   axes u64, per axis: uuid 16, intervals u64, per interval: first u64, last + 1 u64
-//! tagged:  01, axes u48, 01, per axis: uuid 16, tag length varint, tag, intervals u64, ...
+//! plain:   TSIDs u64, per TSID: uuid 16, intervals u64, per interval: first u64, last + 1 u64
+//! tagged:  01, TSIDs u48, 01, per TSID: uuid 16, tag length varint, tag, intervals u64, ...
 //! ```
-//! MySQL writes the tagged form as soon as there is a tag in the set (`Gtid_set::encode`); in
-//! PREVIOUS_GTIDS events 9.7 also writes it for some sets without tags, the empty one among them.
+//! MySQL writes the tagged format if the set has any tag (`Gtid_set::encode`). In PREVIOUS_GTIDS
+//! events, 9.7 also uses it for some sets without tags, including the empty set.
 
 use kingbus_base::reader::Reader;
 
@@ -13,12 +13,12 @@ use super::intervals::Interval;
 use super::set::Gathering;
 use super::{GNO_MAX, GtidError, GtidSet, Tag, Tsid, Uuid};
 
-/// The last byte of the head: which form follows.
+/// The last byte of the header selects the format.
 const PLAIN: u8 = 0;
 const TAGGED: u8 = 1;
 
 impl GtidSet {
-    /// The binary form: plain when no tag is in it, else tagged.
+    /// Encodes the set in the tagged format if it has any tag, otherwise in the plain format.
     pub fn encode(&self) -> Vec<u8> {
         let tagged = self.axes().any(|(tsid, _)| !tsid.tag.is_none());
         let axes = self.axes().len() as u64;
@@ -47,8 +47,8 @@ impl GtidSet {
         out
     }
 
-    /// Reads either binary form. Memory used is at most a small multiple of `bytes`, whatever
-    /// the counts in them say.
+    /// Decodes either format. Memory use is at most a small multiple of `bytes`, regardless of the
+    /// counts in the input.
     pub fn decode(bytes: &[u8]) -> Result<GtidSet, GtidError> {
         let mut r = Reader::new(bytes);
         let head = r.array::<8>().ok_or(GtidError::Truncated)?;

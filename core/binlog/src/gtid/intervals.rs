@@ -1,4 +1,4 @@
-//! A set of numbers as sorted intervals.
+//! Represents a set of numbers as sorted intervals.
 
 /// `first..=last`, never empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,7 +7,7 @@ pub(super) struct Interval {
     pub(super) last: u64,
 }
 
-/// Numbers below `u64::MAX`.
+/// A set of numbers below `u64::MAX`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Intervals {
     /// Ascending, with at least one number missing between neighbours.
@@ -15,7 +15,7 @@ pub(super) struct Intervals {
 }
 
 impl Intervals {
-    /// Of intervals in any order, which may overlap.
+    /// Builds a set from unsorted, possibly overlapping intervals.
     pub(super) fn from_unsorted(mut list: Vec<Interval>) -> Self {
         list.sort_unstable_by_key(|i| i.first);
         list.dedup_by(|next, kept| {
@@ -58,14 +58,13 @@ impl Intervals {
         })
     }
 
-    /// How many numbers, saturating.
+    /// Returns the number of elements, saturating.
     pub(super) fn count(&self) -> u64 {
         let lens = self.list.iter().map(|i| i.last - i.first + 1);
         lens.fold(0, u64::saturating_add)
     }
 
-    /// Adds `first..=last`. At the end of the list this is the work of a push, elsewhere that of
-    /// an insert.
+    /// Adds `first..=last`. Costs a push at the end of the list and an insert elsewhere.
     pub(super) fn add(&mut self, first: u64, last: u64) {
         match self.list.last_mut() {
             Some(end) if end.last + 1 < first => self.list.push(Interval { first, last }),
@@ -94,7 +93,7 @@ impl Intervals {
     }
 
     pub(super) fn union(&mut self, other: &Intervals) {
-        /// Up to so many, insert one by one; more are merged in one pass.
+        /// Up to this many intervals are inserted one by one; more are merged in one pass.
         const FEW: usize = 4;
         if other.list.len() <= FEW {
             for i in &other.list {
@@ -157,7 +156,7 @@ impl Intervals {
 
     fn first_ending_at_or_after(&self, n: u64) -> usize {
         match self.list.last() {
-            // The newest interval is what nearly all questions are about.
+            // Nearly all lookups hit the newest interval.
             Some(end) if end.first <= n && n <= end.last => self.list.len() - 1,
             _ => self.list.partition_point(|i| i.last < n),
         }

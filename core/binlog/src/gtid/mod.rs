@@ -1,4 +1,5 @@
-//! GTIDs and sets of them, with tags (MySQL 8.3 and later), in MySQL's text and binary forms.
+//! Implements GTIDs and GTID sets, including tags (MySQL 8.3 and later), in MySQL's text and binary
+//! formats.
 
 mod binary;
 mod intervals;
@@ -11,35 +12,33 @@ use std::fmt;
 pub use names::{Tag, Tsid, Uuid};
 pub use set::GtidSet;
 
-/// The largest number a transaction can have: MySQL keeps 2^63 - 1 as the end of all.
+/// The largest transaction number. MySQL reserves 2^63 - 1 as the exclusive upper bound.
 pub const GNO_MAX: u64 = i64::MAX as u64 - 1;
 
-/// One transaction's name.
+/// A global transaction identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Gtid {
-    /// Where it comes from.
     pub tsid: Tsid,
-    /// Its number there, `1..=GNO_MAX`.
+    /// The transaction number, `1..=GNO_MAX`.
     pub gno: u64,
 }
 
-/// What is wrong with a GTID or a set of them.
+/// An error from parsing a GTID or a GTID set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GtidError {
-    /// Text that is not as MySQL writes it.
+    /// Malformed text.
     Text {
-        /// Where, in bytes from the start.
+        /// Byte offset of the error.
         at: usize,
-        /// What should be there.
         expected: &'static str,
     },
-    /// The binary form ends too soon.
+    /// The binary encoding is too short.
     Truncated,
-    /// The binary form goes on behind its end.
+    /// The binary encoding has trailing bytes.
     Trailing,
-    /// The binary form is of a format that is not known.
+    /// The binary encoding has an unknown format.
     Format(u8),
-    /// The binary form has a tag that is none.
+    /// The binary encoding has an invalid tag.
     Tag,
     /// The binary form has an interval that is empty, out of order or out of bounds.
     Interval,

@@ -1,4 +1,4 @@
-//! Where a transaction comes from: the source's UUID and, since MySQL 8.3, a tag.
+//! Defines the transaction source identifier (TSID): a server UUID and, since MySQL 8.3, a tag.
 
 use std::fmt;
 
@@ -13,12 +13,13 @@ pub struct Uuid(pub [u8; 16]);
 /// Sorts as MySQL sorts: untagged first, then by bytes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tag {
-    /// Filled up with NULs, which no tag has: so the derived order is the order of the strings.
+    /// Padded with NULs, which no tag contains, so the derived order is the string order.
     bytes: [u8; Tag::LEN_MAX],
     len: u8,
 }
 
-/// UUID and tag: the axis along which transactions are numbered.
+/// A transaction source identifier: UUID and tag. Each TSID has its own sequence of transaction
+/// numbers.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -33,7 +34,7 @@ impl Uuid {
     /// Length of the text form.
     pub const TEXT_LEN: usize = 36;
 
-    /// The UUID at the front of `text`, 8-4-4-4-12 digits in either case.
+    /// Parses the UUID at the start of `text`: 8-4-4-4-12 hex digits in either case.
     pub(super) fn from_text(text: &[u8]) -> Option<Uuid> {
         let text = text.get(..Self::TEXT_LEN)?;
         let mut digits = text.iter().enumerate().filter_map(|(i, &c)| match i {
@@ -72,7 +73,7 @@ impl Tag {
         len: 0,
     };
 
-    /// The tag of these bytes, which must be in lower case; none are "untagged".
+    /// Creates a tag from lower-case bytes; empty means untagged.
     pub fn new(bytes: &[u8]) -> Option<Tag> {
         let starts_well = bytes.first().is_none_or(|&c| starts_tag(c));
         if !starts_well || !bytes.iter().all(|&c| in_tag(c)) {
@@ -89,7 +90,6 @@ impl Tag {
         self.len == 0
     }
 
-    /// The characters.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.bytes[..usize::from(self.len)]).expect("tags are ASCII")
     }
@@ -118,7 +118,7 @@ pub(super) fn in_tag(c: u8) -> bool {
 }
 
 impl Tsid {
-    /// The axis of a source's untagged transactions.
+    /// Returns the TSID of a source's untagged transactions.
     pub fn untagged(uuid: Uuid) -> Tsid {
         Tsid {
             uuid,

@@ -1,4 +1,4 @@
-//! Sets of GTIDs.
+//! Implements GTID sets and their set operations.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,35 +19,34 @@ impl GtidSet {
         Self::default()
     }
 
-    /// The set of one.
+    /// Creates a set with one GTID.
     pub fn of(gtid: Gtid) -> Self {
         let mut set = Self::new();
         set.add(gtid);
         set
     }
 
-    /// Whether nothing is in it.
     pub fn is_empty(&self) -> bool {
         self.axes.is_empty()
     }
 
-    /// How many GTIDs are in it; at most `u64::MAX` is said.
+    /// Returns the number of GTIDs, saturating at `u64::MAX`.
     pub fn count(&self) -> u64 {
         let counts = self.axes.values().map(Intervals::count);
         counts.fold(0, u64::saturating_add)
     }
 
-    /// How many intervals it is made of: what its size in memory and on the wire goes by.
+    /// Returns the number of intervals, which determines the size in memory and on the wire.
     pub fn intervals(&self) -> usize {
         self.axes.values().map(|i| i.as_slice().len()).sum()
     }
 
-    /// The UUIDs and tags it has numbers of, sorted.
+    /// Returns the TSIDs in the set, sorted.
     pub fn tsids(&self) -> impl Iterator<Item = Tsid> + '_ {
         self.axes.keys().copied()
     }
 
-    /// Its intervals, sorted: the axis, the first number and the last.
+    /// Returns the intervals, sorted, as TSID, first number and last number.
     pub fn ranges(&self) -> impl Iterator<Item = (Tsid, u64, u64)> + '_ {
         self.axes.iter().flat_map(|(&tsid, intervals)| {
             let list = intervals.as_slice().iter();
@@ -55,7 +54,7 @@ impl GtidSet {
         })
     }
 
-    /// Its interval, if it is a single one.
+    /// Returns the interval if the set has exactly one.
     pub fn as_range(&self) -> Option<(Tsid, u64, u64)> {
         let (&tsid, intervals) = self.axes.first_key_value()?;
         match intervals.as_slice() {
@@ -64,7 +63,7 @@ impl GtidSet {
         }
     }
 
-    /// What is in it of one server.
+    /// Returns the subset that originated on one server.
     pub fn of_uuid(&self, uuid: Uuid) -> GtidSet {
         let axes = self.axes.iter().filter(|(tsid, _)| tsid.uuid == uuid);
         GtidSet {
@@ -72,13 +71,12 @@ impl GtidSet {
         }
     }
 
-    /// Whether a GTID is in it.
     pub fn contains(&self, gtid: &Gtid) -> bool {
         let intervals = self.axes.get(&gtid.tsid);
         intervals.is_some_and(|i| i.contains(gtid.gno))
     }
 
-    /// Whether all of `other` is in it.
+    /// Whether `other` is a subset.
     pub fn contains_set(&self, other: &GtidSet) -> bool {
         other.axes.iter().all(|(tsid, theirs)| {
             let ours = self.axes.get(tsid);
@@ -94,7 +92,7 @@ impl GtidSet {
         })
     }
 
-    /// Adds one; says whether it is new.
+    /// Adds a GTID and returns whether it is new.
     pub fn add(&mut self, gtid: Gtid) -> bool {
         let Gtid { tsid, gno } = gtid;
         assert!((1..=GNO_MAX).contains(&gno), "no GTID has this number");
@@ -127,7 +125,7 @@ impl GtidSet {
         }
     }
 
-    /// Takes away all that is in `other`.
+    /// Removes all GTIDs that are in `other`.
     pub fn subtract(&mut self, other: &GtidSet) {
         for (&tsid, theirs) in &other.axes {
             if let Entry::Occupied(mut ours) = self.axes.entry(tsid) {
@@ -141,7 +139,7 @@ impl GtidSet {
         }
     }
 
-    /// What is in it but not in `other`.
+    /// Returns the GTIDs that are not in `other`.
     pub fn minus(&self, other: &GtidSet) -> GtidSet {
         let axes = self.axes.iter().map(|(&tsid, ours)| {
             let left = match other.axes.get(&tsid) {
@@ -153,7 +151,7 @@ impl GtidSet {
         GtidSet::of_not_empty(axes)
     }
 
-    /// What is in both.
+    /// Returns the GTIDs that are in both sets.
     pub fn intersection(&self, other: &GtidSet) -> GtidSet {
         let both = self.axes.iter().filter_map(|(&tsid, ours)| {
             let theirs = other.axes.get(&tsid)?;
@@ -168,14 +166,14 @@ impl GtidSet {
         }
     }
 
-    /// The axes with their intervals.
+    /// Iterates over the TSIDs and their intervals.
     pub(super) fn axes(&self) -> impl ExactSizeIterator<Item = (&Tsid, &[Interval])> {
         self.axes.iter().map(|(tsid, i)| (tsid, i.as_slice()))
     }
 }
 
-/// Gathers intervals in the order in which they are read, and sorts them once: foreign input in
-/// an unlucky order costs no more than in the best.
+/// Collects intervals in input order and sorts them once, so that untrusted input cannot cause
+/// quadratic work by its order.
 #[derive(Default)]
 pub(super) struct Gathering {
     axes: BTreeMap<Tsid, Vec<Interval>>,

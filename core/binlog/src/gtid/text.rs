@@ -1,6 +1,7 @@
-//! The text forms: `uuid:1-3:5:tag:7,uuid:1`. White space may stand between any two parts, letters
-//! may be in upper case, commas may be doubled, as MySQL allows (`Gtid_set::add_gtid_text`).
-//! Unlike there, a UUID or tag without a number is an error: it can only be a slip.
+//! Parses and formats GTIDs as text: `uuid:1-3:5:tag:7,uuid:1`. As in MySQL
+//! (`Gtid_set::add_gtid_text`), white space between parts, upper case and repeated commas are
+//! allowed. Unlike in MySQL, a UUID or tag without a number is an error, since it can only be a
+//! typo.
 
 use std::fmt;
 use std::str::FromStr;
@@ -74,7 +75,7 @@ impl FromStr for Tag {
     }
 }
 
-/// Where in a text we are: never at white space.
+/// A cursor in the text. It never rests on white space.
 struct Scan<'a> {
     text: &'a [u8],
     at: usize,
@@ -99,7 +100,7 @@ impl<'a> Scan<'a> {
             }
             let first = self.gno()?;
             let last = if self.take(b'-') { self.gno()? } else { first };
-            // MySQL takes `5-3` for an empty interval.
+            // MySQL treats `5-3` as an empty interval.
             if first <= last {
                 set.push(tsid, Interval { first, last });
             }
@@ -115,7 +116,7 @@ impl<'a> Scan<'a> {
         Ok(uuid)
     }
 
-    /// A tag, when the next character can begin one.
+    /// Parses a tag if the next character can start one.
     fn tag(&mut self) -> Result<Option<Tag>, GtidError> {
         let lower = |c: &u8| c.to_ascii_lowercase();
         if !self.rest().first().map(lower).is_some_and(starts_tag) {
@@ -259,7 +260,7 @@ macro_rules! serde_as_text {
 
 serde_as_text!(Uuid, Tag, Gtid);
 
-/// Text for people (JSON), MySQL's binary form for storage.
+/// Uses text for human-readable formats (JSON) and MySQL's binary format for storage.
 impl Serialize for GtidSet {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {

@@ -1,4 +1,4 @@
-//! A change of the members, as the log has it.
+//! Encodes and decodes the log entry for a membership change.
 
 use kingbus_base::version::{Unreadable, Version};
 use protobuf::Message as _;
@@ -8,12 +8,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::Members;
 use crate::state::stored::{self, first, second};
 
-/// A change of the configuration, as an entry of the log.
+/// A Raft configuration change, as stored in a log entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reconfiguration {
-    /// What it makes of the membership.
+    /// The resulting membership.
     pub members: Members,
-    /// What it is for Raft.
+    /// The change as Raft sees it.
     pub change: ConfChangeV2,
 }
 
@@ -33,8 +33,9 @@ impl<'de> Deserialize<'de> for Reconfiguration {
 }
 
 impl Reconfiguration {
-    /// The body of an entry of Raft's type `EntryConfChangeV2`: Raft's own encoding, whose context is a
-    /// version byte and the members (postcard). It has the first version's form if that can say it.
+    /// Encodes the body of an `EntryConfChangeV2` entry: Raft's own encoding, with a version byte
+    /// and the members (postcard) as its context. Uses the first version's format whenever that can
+    /// represent the members.
     pub fn encode(&self) -> Vec<u8> {
         let mut change = self.change.clone();
         let context = match self.members.future_voters().next() {
@@ -47,7 +48,7 @@ impl Reconfiguration {
             .expect("a change of the configuration is always encodable")
     }
 
-    /// Reads what [`encode`](Self::encode) made.
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(body: &[u8], knows: Version) -> Result<Reconfiguration, Unreadable> {
         let malformed = || Unreadable::from("a malformed change of the members");
         let mut change = ConfChangeV2::parse_from_bytes(body).map_err(|_| malformed())?;

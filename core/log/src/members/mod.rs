@@ -1,7 +1,8 @@
-//! Who belongs to the cluster: voters, learners, and the outgoing voters while a joint change runs.
+//! Defines cluster membership: voters, learners, and the outgoing voters during a joint consensus
+//! change.
 //!
-//! A change of the configuration carries in full what it makes of the membership, so that the fold over
-//! the log is an assignment. What Raft makes of the same entry is held against it.
+//! Each configuration change carries the complete resulting membership, so applying it is a plain
+//! assignment. The configuration that Raft derives from the same entry is checked against it.
 
 mod entry;
 
@@ -16,36 +17,37 @@ use serde::{Deserialize, Serialize};
 
 pub use self::entry::Reconfiguration;
 
-/// Voters at most.
+/// Maximum number of voters.
 pub const VOTERS_MAX: usize = 7;
 
-/// Members at most, with learners and with those that leave in a running change.
+/// Maximum number of members, including learners and members being removed.
 pub const MEMBERS_MAX: usize = 16;
 
-/// Longest address of a member, in bytes.
+/// Maximum length of a member's address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
-/// One node of the cluster.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its number.
+    /// Node ID.
     pub id: NodeId,
-    /// Where other nodes reach it; the shell's business.
+    /// Address at which other nodes reach it. Only the shell interprets it.
     pub address: String,
-    /// What it is when no change runs.
+    /// Its role once any change in progress has completed.
     pub role: Role,
-    /// Whether a change runs before which it was a voter: until the end of the change a majority of these
-    /// is needed too.
+    /// Whether it was a voter before the change in progress. Until the change completes, a quorum
+    /// of the outgoing voters is also required.
     pub outgoing: bool,
-    /// The only disk with which it counts. A voter has one, but in the configuration file that begins a
-    /// cluster; a learner that never voted has none.
+    /// The only disk ID under which the member is accepted. Every voter has one, except in the
+    /// configuration file that bootstraps a cluster. A learner that has never been a voter has
+    /// none.
     pub disk: Option<DiskId>,
-    /// Whether it is a learner that the leader promotes when it has caught up. Since version 2.
+    /// Whether it is a learner that the leader promotes once it has caught up. Since version 2.
     pub becomes_voter: bool,
 }
 
 impl Member {
-    /// A voter, while no change runs.
+    /// Creates a voter that is not part of a change in progress.
     pub fn voter(id: NodeId, address: impl Into<String>) -> Member {
         Member {
             id,
@@ -58,19 +60,19 @@ impl Member {
     }
 }
 
-/// What a member is.
+/// The role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// It counts for majorities.
+    /// Counts toward quorum.
     Voter,
-    /// It gets the log and serves replicas, and counts for nothing.
+    /// Receives the log and serves replicas, but does not count toward quorum.
     Learner,
-    /// It is no member any more as soon as the running change ends.
+    /// Is removed when the change in progress completes.
     Leaving,
 }
 
 impl Role {
-    /// For people.
+    /// Returns the role's display name.
     pub fn name(self) -> &'static str {
         match self {
             Role::Voter => "voter",
@@ -80,36 +82,37 @@ impl Role {
     }
 }
 
-/// All members. Empty: the log has said nothing of them.
+/// The cluster membership. Empty if the log has no membership entry yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// By number, ascending.
+    /// Sorted by node ID.
     all: Vec<Member>,
-    /// A disk that the log named when it first named any: no other log has the same.
+    /// One of the first disk IDs recorded in the log. It identifies the cluster, since no other log
+    /// has the same one.
     founder: Option<DiskId>,
 }
 
-/// What an operator wants of one node.
+/// A requested membership change for one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
-    /// It joins as a learner.
+    /// Add the node as a learner.
     Add {
-        /// The node.
+        /// Node ID.
         id: NodeId,
-        /// Where other nodes reach it.
+        /// Address at which other nodes reach it.
         address: String,
     },
-    /// The learner becomes a voter.
+    /// Promote the learner to voter.
     Promote(NodeId),
-    /// The voter becomes a learner, or the learner that was to become a voter stays one.
+    /// Demote the voter to learner, or cancel a learner's pending promotion.
     Demote(NodeId),
-    /// It leaves.
+    /// Remove the node.
     Remove(NodeId),
-    /// It joins as a learner, and the leader promotes it when it has caught up.
+    /// Add the node as a learner, which the leader promotes once it has caught up.
     AddVoter {
-        /// The node.
+        /// Node ID.
         id: NodeId,
-        /// Where other nodes reach it.
+        /// Address at which other nodes reach it.
         address: String,
     },
 }
@@ -129,7 +132,7 @@ impl fmt::Display for MemberChange {
 }
 
 impl MemberChange {
-    /// The node it is about.
+    /// Returns the ID of the affected node.
     pub fn id(&self) -> NodeId {
         match self {
             MemberChange::Add { id, .. }
@@ -140,7 +143,7 @@ impl MemberChange {
         }
     }
 
-    /// The address of the node, if it joins.
+    /// Returns the node's address if the node is being added.
     pub fn new_address(&self) -> Option<&str> {
         match self {
             MemberChange::Add { address, .. } | MemberChange::AddVoter { address, .. } => {
@@ -151,26 +154,26 @@ impl MemberChange {
     }
 }
 
-/// Why a membership cannot be changed like this.
+/// The reason why a membership change is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembersError {
-    /// Another change has not ended.
+    /// Another change is in progress.
     Running,
-    /// No change is named.
+    /// The list of changes is empty.
     Nothing,
-    /// A node is named twice.
+    /// A node is listed twice.
     Twice(NodeId),
-    /// 0 is no number of a node.
+    /// 0 is not a valid node ID.
     Zero,
-    /// This node is a member already.
+    /// The node is already a member.
     Known(NodeId),
-    /// Another member has this address, or it is empty or too long.
+    /// The address is used by another member, empty or too long.
     Address(String),
-    /// This node is no member.
+    /// The node is not a member.
     Unknown(NodeId),
-    /// This node is a voter already.
+    /// The node is already a voter.
     Voter(NodeId),
-    /// This node is a learner already.
+    /// The node is already a learner.
     Learner(NodeId),
     /// No voter would be left.
     NoVoter,
@@ -216,7 +219,7 @@ impl fmt::Display for MembersError {
 }
 
 impl Members {
-    /// These members, in any order.
+    /// Creates a membership from members in any order.
     pub fn new(mut members: Vec<Member>) -> Members {
         members.sort_by_key(|member| member.id);
         Members {
@@ -225,50 +228,51 @@ impl Members {
         }
     }
 
-    /// These members, by number, in a log with this founder.
+    /// Creates a membership with the given founder. `all` must be sorted by node ID.
     pub fn founded_by(founder: Option<DiskId>, all: Vec<Member>) -> Members {
         Members { all, founder }
     }
 
-    /// Whether nothing is known of any member.
+    /// Whether there are no known members.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// By number, ascending.
+    /// Iterates over the members in order of node ID.
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
         self.all.iter()
     }
 
-    /// The member of this number.
+    /// Returns the member with this node ID.
     pub fn get(&self, id: NodeId) -> Option<&Member> {
         self.all.iter().find(|member| member.id == id)
     }
 
-    /// Whether a change of voters runs: majorities of the old and of the new ones are needed.
+    /// Whether a joint change is in progress, which requires a quorum of both the old and the new
+    /// voters.
     pub fn is_joint(&self) -> bool {
         self.all.iter().any(|member| member.outgoing)
     }
 
-    /// Whether it is a voter and remains one.
+    /// Whether the node is a voter and remains one after any change in progress.
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.get(id)
             .is_some_and(|member| member.role == Role::Voter)
     }
 
-    /// The voters, without those that only the running change keeps.
+    /// Returns the voters, excluding those that are only outgoing.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
         let voters = self.all.iter().filter(|member| member.role == Role::Voter);
         voters.map(|member| member.id)
     }
 
-    /// The learners that are promoted when they have caught up.
+    /// Returns the learners that will be promoted once they have caught up.
     pub fn future_voters(&self) -> impl Iterator<Item = NodeId> {
         let future = self.all.iter().filter(|member| member.becomes_voter);
         future.map(|member| member.id)
     }
 
-    /// The same, of which these learners are promoted when they have caught up.
+    /// Marks exactly these learners for promotion once they have caught up.
     pub fn with_future_voters(mut self, ids: &[NodeId]) -> Members {
         for member in &mut self.all {
             member.becomes_voter = member.role == Role::Learner && ids.contains(&member.id);
@@ -276,14 +280,14 @@ impl Members {
         self
     }
 
-    /// The voters before the running change.
+    /// Returns the voters from before the change in progress.
     pub fn outgoing(&self) -> impl Iterator<Item = NodeId> {
         let outgoing = self.all.iter().filter(|member| member.outgoing);
         outgoing.map(|member| member.id)
     }
 
-    /// Whether these nodes are a majority of the voters, in a joint change of the old and of the new
-    /// ones.
+    /// Whether these nodes form a quorum. During a joint change, they must be a quorum of both the
+    /// old and the new voters.
     pub fn is_quorum(&self, nodes: &[NodeId]) -> bool {
         let majority = |voters: Vec<NodeId>| {
             let among = voters.iter().filter(|id| nodes.contains(id)).count();
@@ -292,8 +296,8 @@ impl Members {
         majority(self.voters().collect()) && majority(self.outgoing().collect())
     }
 
-    /// The entry that makes these changes in one step. Voters change by a joint configuration, also a
-    /// single one, so that there is one way.
+    /// Builds the entry that makes these changes in one step. Any change of voters uses joint
+    /// consensus, even for a single voter, so that there is only one code path.
     pub fn change(&self, changes: &[MemberChange]) -> Result<Reconfiguration, MembersError> {
         if self.is_joint() {
             return Err(MembersError::Running);
@@ -331,11 +335,11 @@ impl Members {
         })
     }
 
-    /// The entry that ends a joint change.
+    /// Builds the entry that leaves the joint configuration.
     pub fn leave(&self) -> Reconfiguration {
         let members = self.after_change();
         if planted(Bug::OutgoingIgnored) {
-            // For Raft there is nothing to leave.
+            // Raft never entered a joint configuration.
             return members.found();
         }
         Reconfiguration {
@@ -344,7 +348,7 @@ impl Members {
         }
     }
 
-    /// What is left when the running change has ended.
+    /// Returns the membership after the change in progress has completed.
     pub fn after_change(&self) -> Members {
         let staying = self
             .all
@@ -360,7 +364,7 @@ impl Members {
         }
     }
 
-    /// The same with the address of a member that had none.
+    /// Returns a copy with the address set for a member that had none.
     pub fn reached_at(&self, id: NodeId, address: &str) -> Option<Members> {
         let at = self.all.iter().position(|member| member.id == id)?;
         if address.is_empty() || !self.all[at].address.is_empty() {
@@ -371,7 +375,8 @@ impl Members {
         Some(members)
     }
 
-    /// The entry that says for the first time who the members are, changing nothing.
+    /// Builds an entry that records this membership without changing Raft's configuration, as for
+    /// the initial members.
     pub fn found(&self) -> Reconfiguration {
         let voter = self.voters().next().expect("a leader is a voter");
         let mut change = ConfChangeV2::default();
@@ -426,7 +431,7 @@ impl Members {
         Ok(())
     }
 
-    /// Marks who voted before, and keeps those that leave until the change ends.
+    /// Marks the previous voters as outgoing, and keeps removed ones until the change completes.
     fn keep_outgoing(&mut self, before: &Members) {
         for id in before.voters() {
             let at = self.all.partition_point(|member| member.id < id);
@@ -448,12 +453,13 @@ impl Members {
         }
     }
 
-    /// What tells the log from all others, once it has named a disk.
+    /// Returns the disk ID that distinguishes this log from all others, once the log has recorded
+    /// one.
     pub fn founder(&self) -> Option<DiskId> {
         self.founder
     }
 
-    /// The same, with the disks of voters that had none, and with a founder.
+    /// Returns a copy with the missing disk IDs of voters filled in, and with a founder.
     pub fn with_disks(&self, disk: impl Fn(NodeId) -> Option<DiskId>) -> Members {
         let members = self.iter().map(|member| Member {
             disk: member.disk.or_else(|| match member.role {
@@ -467,7 +473,7 @@ impl Members {
         Members { all, founder }
     }
 
-    /// The same in Raft's words.
+    /// Converts the membership to Raft's `ConfState`.
     pub fn conf_state(&self) -> ConfState {
         let mut conf = ConfState::default();
         for member in &self.all {
@@ -507,7 +513,7 @@ fn single(change: &MemberChange) -> ConfChangeSingle {
     single
 }
 
-/// Whether both say the same, in whatever order.
+/// Whether two configurations are equal, ignoring order.
 pub fn same_conf(a: &ConfState, b: &ConfState) -> bool {
     let sorted = |list: &[u64]| {
         let mut list = list.to_vec();

@@ -1,5 +1,6 @@
-//! The state that the committed entries make, the same on every node: executed set, coordinates,
-//! catalog. A pure fold over the log, live and at recovery.
+//! Defines the replicated state that results from applying committed entries: the executed GTID
+//! set, the binlog position and the catalog. It is a pure fold over the log, identical on every
+//! node, both at run time and during recovery.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{DiskId, Epoch, Index, Span};
@@ -16,24 +17,25 @@ use crate::chunk::Part;
 use crate::members::Members;
 use crate::state::meta::LastTransaction;
 
-/// Entries between two checkpoints of the index at most: whoever looks for a place walks over them.
+/// Maximum number of entries between two index checkpoints. A search for a position scans them
+/// linearly.
 pub const CHECKPOINT_ROWS_MAX: u64 = 1_024;
 
 /// State after entry `index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// The last entry counted.
+    /// The last applied entry.
     pub index: Index,
-    /// All GTIDs the store has or had, `purged` included.
+    /// All GTIDs that the cluster has received, including `purged`.
     pub executed: GtidSet,
-    /// GTIDs the store has no more, or never had.
+    /// GTIDs that the cluster has purged or never stored.
     pub purged: GtidSet,
-    /// The highest epoch of a chunk.
+    /// The highest epoch of any accepted chunk.
     pub epoch: Epoch,
-    /// The highest epoch of a chunk that did not count. Nothing later of that connection counts either:
-    /// it would leave a gap.
+    /// The highest epoch of a rejected chunk. Later chunks from that connection are also rejected,
+    /// because they would leave a gap.
     pub refused: Epoch,
-    /// The transaction whose last part is still to come.
+    /// The transaction whose last part has not arrived yet.
     pub open: Option<Open>,
     /// The binlog file at the end of the stream.
     pub file: Option<BinlogFile>,
@@ -41,49 +43,49 @@ pub struct Applied {
     pub file_source: Option<Uuid>,
     /// Position in that file at the end of the stream.
     pub position: u64,
-    /// The last transaction, if it is short and the source's own.
+    /// The last transaction, if it fits in one chunk and originated on the source.
     pub last: Option<LastTransaction>,
-    /// The catalog.
     pub catalog: Catalog,
-    /// Who belongs to the cluster; empty while the log has said nothing of it.
+    /// The cluster membership. Empty until the log has a membership entry.
     pub members: Members,
-    /// Bytes of entries since the last checkpoint, and for each entry its share of the most there may be.
+    /// Bytes of entries since the last checkpoint, plus a fixed charge per entry that limits the
+    /// number of entries between checkpoints.
     pub since_checkpoint: u64,
     /// Bytes of all entries so far, purged ones included.
     pub log_bytes: u64,
-    /// What the log begins with, once something was purged.
+    /// The state at the start of the log, once something has been purged.
     pub base: Option<Box<Base>>,
-    /// Name of the first binlog file that is there.
+    /// Name of the first retained binlog file.
     pub first_file: Option<String>,
-    /// The version of what is written from here on.
+    /// The cluster version, which determines the format of later entries.
     pub speaks: Version,
-    /// GTIDs that the source had and never sent, of all times.
+    /// All GTIDs that a source had but never sent.
     pub skipped: GtidSet,
-    /// The binlog files, by number, with which another source began.
+    /// Ordinals of the binlog files at which the source changed.
     pub generations: Vec<u64>,
-    /// The founders that the log had before, one for each time that a node went on without the others.
+    /// The log's previous founders, one for each time that a new cluster was forced.
     pub ancestors: Vec<DiskId>,
-    /// Where the history of the source's tables is.
+    /// The location of the schema history.
     pub schemas: Option<KeptSchemas>,
 }
 
-/// A transaction of which some parts were applied.
+/// A transaction of which only some parts have been applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
-    /// The connection that brought it.
+    /// The connection that delivered it.
     pub epoch: Epoch,
     /// The entry with its first part.
     pub first: Index,
     /// Its GTID.
     pub gtids: GtidSet,
-    /// Where it begins in the source's file.
+    /// Its start position in the source's file.
     pub start: u64,
-    /// Where its next part begins in the source's file.
+    /// The start position of its next part in the source's file.
     pub position: u64,
 }
 
 impl Applied {
-    /// Counts one committed entry, and returns what it changes in the index.
+    /// Applies one committed entry and returns the resulting index operations.
     pub fn apply(&mut self, meta: &mut Meta) -> Vec<IndexOp> {
         assert_eq!(
             meta.row.index,
@@ -145,7 +147,7 @@ impl Applied {
         ops
     }
 
-    /// Whether this entry, the next one, begins a binlog file.
+    /// Whether this entry, which must be the next one, starts a binlog file.
     pub fn begins_file(&self, meta: &Meta) -> bool {
         match &meta.row.content {
             Content::Chunk(chunk) => chunk.begins_file && self.accepts(chunk),
@@ -153,12 +155,13 @@ impl Applied {
         }
     }
 
-    /// The first entry that is not purged. After a snapshot it may still have to come.
+    /// Returns the first entry that has not been purged. After a snapshot, it may not have arrived
+    /// yet.
     pub fn first(&self) -> Index {
         self.base.as_ref().map_or(Index(1), |base| base.first())
     }
 
-    /// The last entry up to which every transaction is complete or abandoned for good.
+    /// Returns the last entry up to which every transaction is complete or permanently abandoned.
     pub fn visible(&self) -> Index {
         match &self.open {
             Some(open) if !planted(Bug::ServedPastVisible) => Index(open.first.0 - 1),
@@ -166,13 +169,14 @@ impl Applied {
         }
     }
 
-    /// Position behind the last complete transaction, in the file at the end of the stream.
+    /// Returns the position after the last complete transaction in the current binlog file.
     pub fn complete_position(&self) -> u64 {
         self.open.as_ref().map_or(self.position, |open| open.start)
     }
 
-    /// Whether a checkpoint is due after one more entry: `bytes` after the last one, or many short entries.
-    /// The answer is yes once.
+    /// Whether a checkpoint is due after one more entry, either because `bytes` have been written
+    /// since the last one or because there were many small entries. Returning true resets the
+    /// counter.
     pub fn take_checkpoint_due(&mut self, bytes: u64) -> bool {
         self.since_checkpoint += bytes.div_ceil(CHECKPOINT_ROWS_MAX);
         let due = self.since_checkpoint >= bytes;
@@ -182,7 +186,8 @@ impl Applied {
         due
     }
 
-    /// A copy of all that [`accepts`](Self::accepts) looks at. It counts chunks, and no commands.
+    /// Returns a copy of the fields that [`accepts`](Self::accepts) uses. Chunks can be applied to
+    /// it, but commands cannot.
     pub fn for_chunks(&self) -> Applied {
         Applied {
             index: self.index,
@@ -200,8 +205,9 @@ impl Applied {
         }
     }
 
-    /// A chunk counts unless it comes from a connection that was given up or had a chunk that did not
-    /// count, repeats a GTID, belongs to another file than the stream is in, or continues nothing.
+    /// Whether a chunk becomes part of the stream. It is rejected if its connection was superseded
+    /// or already had a chunk rejected, if it repeats a GTID, if it belongs to a file other than
+    /// the current one, or if it continues a transaction that is not open.
     pub fn accepts(&self, chunk: &ChunkRow) -> bool {
         let ordinal = self.file.as_ref().map_or(0, |file| file.ordinal);
         let in_file = chunk.file_ordinal == ordinal + u64::from(chunk.begins_file);
@@ -258,7 +264,7 @@ impl Applied {
         match (part, last) {
             (Part::Whole, None) | (Part::First | Part::Middle, _) => {}
             (Part::Whole, last) => self.last = last.filter(is_own),
-            // Too much to be sent twice.
+            // Too large to request a second time.
             (Part::Last, _) => self.last = None,
         }
     }
@@ -271,7 +277,8 @@ impl Applied {
         self.members = members.clone();
     }
 
-    /// Replicas are told of the checksums that the last file has; the source changes them with a new file.
+    /// Reports the latest file's checksum setting to replicas. The source changes that setting only
+    /// with a new file.
     fn checksum_is(&mut self, checksum: bool) {
         if let Some(identity) = &mut self.catalog.identity {
             let name = if checksum { "CRC32" } else { "NONE" };
@@ -286,13 +293,13 @@ impl Applied {
                 let named = definition.as_ref().map(|source| source.server());
                 self.catalog.succession.source_is(before.as_ref(), named);
                 self.catalog.paused &= planted(Bug::PauseForgotten);
-                // An operator vouches for a source that was refused. It goes on like one that is new.
+                // The operator has overridden the refusal, so the source is treated as a new one.
                 if self.catalog.refusal.take().is_some() {
                     self.file_source = None;
                 }
             }
             Command::Begin { purged } => {
-                // As long as nothing is stored.
+                // The starting point can move only while nothing is stored.
                 if self.file.is_none() {
                     self.catalog.begun = true;
                     self.purged = purged.clone();
@@ -318,7 +325,7 @@ impl Applied {
             Command::Keep { limits, .. } => self.catalog.limits = *limits,
             Command::Refuse(refusal) => self.catalog.refusal = Some(refusal.clone()),
             Command::Skip(gtids) => {
-                // What the store has it keeps.
+                // Transactions that are already stored are kept.
                 let lacking = gtids.minus(&self.executed);
                 for set in [&mut self.skipped, &mut self.purged, &mut self.executed] {
                     set.union(&lacking);
@@ -327,7 +334,7 @@ impl Applied {
         }
     }
 
-    /// Everything before `base` is purged, unless more is already.
+    /// Marks everything before `base` as purged, unless the log has already been purged further.
     pub fn purge(&mut self, base: &Base) {
         if base.first() > self.first() && base.first() <= self.index {
             self.purged = base.applied.purged.clone();
@@ -342,7 +349,7 @@ impl Applied {
 mod tests {
     use super::*;
 
-    /// After how many entries of this length a checkpoint is due, each time.
+    /// Returns the number of entries of size `len` between successive checkpoints.
     fn entries_between_checkpoints(len: u64, bytes: u64) -> Vec<u64> {
         let mut applied = Applied::default();
         let due = (1..=10_000).filter(|_| {

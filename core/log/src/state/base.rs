@@ -1,5 +1,5 @@
-//! What a purged log begins with: the state after the last entry that is gone. It is the same on every
-//! node, rides in the entry that purges, and is all a Raft snapshot carries.
+//! Defines the base of a purged log: the state after the last purged entry. It is identical on
+//! every node, is carried in the purge entry, and is the entire content of a Raft snapshot.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, SegmentId, Span, Term};
@@ -10,20 +10,21 @@ use super::applied::Applied;
 use super::index::{BinlogFile, Checkpoint};
 use super::stored::{self, first, second};
 
-/// The state before the first entry of a log. Every GTID executed up to there is purged.
+/// The state before the first entry of a log. Every GTID executed up to that point is purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
-    /// The state after entry `applied.index`; its places in segments mean nothing.
+    /// The state after entry `applied.index`. Its segment locations are meaningless.
     pub applied: Applied,
     /// That entry's term.
     pub term: Term,
 }
 
-/// What stands before a base of version 1 in a snapshot.
+/// The prefix byte of a version 1 base in a snapshot.
 const FIRST: u8 = 2;
 
 impl Base {
-    /// The data of a snapshot: a byte for the version that the log spoke, then postcard.
+    /// Encodes the data of a snapshot: one byte for the cluster version at that point, then
+    /// postcard.
     pub fn encode(&self) -> Vec<u8> {
         match self.applied.speaks {
             Version::FIRST => stored::encode(&[FIRST], &first::Base::from(self)),
@@ -31,7 +32,7 @@ impl Base {
         }
     }
 
-    /// Reads what [`encode`](Self::encode) made, by a program that knows so many versions.
+    /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
     pub fn decode(bytes: &[u8], knows: Version) -> Result<Base, Unreadable> {
         match stored::version("a snapshot", bytes, FIRST, knows)? {
             (Version::FIRST, body) => stored::decode::<first::Base>(body).map(Into::into),
@@ -39,7 +40,7 @@ impl Base {
         }
     }
 
-    /// The base of a log that begins with `file`, from the state directly before it.
+    /// Builds the base of a log that starts with `file`, from the state immediately before it.
     pub fn new(before: Checkpoint, file: &BinlogFile) -> Base {
         let term = before.term();
         let mut applied = before.applied;
@@ -48,7 +49,8 @@ impl Base {
             file.first,
             "a log begins with a binlog file"
         );
-        // A transaction that is open here was given up: a file begins outside of any.
+        // A transaction that is still open here was abandoned, since a file never starts inside a
+        // transaction.
         applied.open = None;
         applied.since_checkpoint = 0;
         applied.base = None;
@@ -66,12 +68,12 @@ impl Base {
         Base { applied, term }
     }
 
-    /// The first entry of the log.
+    /// Returns the first entry of the log.
     pub fn first(&self) -> Index {
         self.applied.index.next()
     }
 
-    /// The state as a log that begins here has it.
+    /// Returns the applied state of a log that starts at this base.
     pub fn state(&self) -> Applied {
         let mut applied = self.applied.clone();
         applied.base = Some(Box::new(self.clone()));

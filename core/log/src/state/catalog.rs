@@ -1,4 +1,5 @@
-//! The catalog: what the cluster agreed on besides binlog.
+//! Defines the catalog, which is the replicated state other than binlog, and the commands that
+//! change it.
 
 use kingbus_api::facts::SourceVariables;
 use kingbus_api::limits::Limits;
@@ -17,40 +18,40 @@ use super::stored::{self, first, second};
 use super::succession::{Succession, SuccessionChange};
 use crate::chunk::BODY_BYTES_MAX;
 
-/// Where a store without a single transaction begins.
+/// Where a cluster that has no transactions yet starts replicating.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Start {
-    /// With the oldest binlog the source still has.
+    /// From the oldest binlog that the source still has.
     Earliest,
-    /// With what the source commits from now on.
+    /// From the source's next commit.
     Now,
     /// After these GTIDs.
     After(GtidSet),
 }
 
-/// A source to follow.
+/// The connection settings for a source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceDefinition {
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// Account with REPLICATION SLAVE.
+    /// An account with the REPLICATION SLAVE privilege.
     pub user: String,
-    /// Its password.
+    /// The account's encrypted password.
     pub password: Sealed,
-    /// Where to begin, used once.
+    /// Where to start replicating. Used only once.
     pub start: Start,
-    /// Whether to be a semi-synchronous replica, where the source allows it.
+    /// Whether to use semi-sync if the source supports it.
     pub semi_sync: bool,
-    /// What the connection is to be compressed by.
+    /// Compression settings for the connection.
     pub compression: Wanted,
-    /// How it is to be encrypted.
+    /// TLS settings for the connection.
     pub encryption: Encryption,
 }
 
 impl SourceDefinition {
-    /// The first version that has all of it.
+    /// Returns the lowest cluster version that can store this definition.
     pub fn version(&self) -> Version {
         let is_first =
             self.compression == Wanted::default() && self.encryption == Encryption::of_first();
@@ -61,7 +62,7 @@ impl SourceDefinition {
     }
 }
 
-/// What replicas are told of the source, kept on every node.
+/// The source's properties that are presented to replicas. Stored on every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The source's version string.
@@ -70,106 +71,103 @@ pub struct Identity {
     pub binlog_checksum: String,
     /// The source's UUID.
     pub server_uuid: Uuid,
-    /// How it writes its binlog.
+    /// The source's binlog settings.
     pub variables: SourceVariables,
 }
 
-/// A source that lost transactions of its own, and will give their numbers to others. It is not followed
-/// before an operator names a source again.
+/// Records that a source has lost its own transactions and will reuse their GTIDs. Replication
+/// stays stopped until an operator configures a source again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     /// The source's UUID.
     pub source: Uuid,
-    /// What the store has from it, and it has no more, as far as is known.
+    /// GTIDs that the cluster received from the source and that the source is known to have lost.
     pub lost: GtidSet,
 }
 
-/// An entry of the log that changes the catalog.
+/// A log entry that changes the catalog. `by` and `number` identify the admin request to answer:
+/// the ID of the node that received it, and its number on that node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Follow this source, or none. `by` and `number` name the request for its answer.
+    /// Replicate from this source, or from none.
     SetSource {
-        /// The node that was asked.
+        /// ID of the requesting node.
         by: u64,
-        /// The request on that node.
+        /// Request number on that node.
         number: u64,
-        /// The source.
         definition: Option<SourceDefinition>,
     },
-    /// The store begins: what `purged` names will never be in it.
+    /// Set the starting point of the stored binlog. The GTIDs in `purged` will never be stored.
     Begin {
-        /// GTIDs before the store's first transaction.
+        /// GTIDs before the first stored transaction.
         purged: GtidSet,
     },
-    /// The source's present version and checksum algorithm.
+    /// Record the source's current version and checksum algorithm.
     Identify(Identity),
-    /// Everything before this base is purged.
+    /// Purge everything before this base.
     Purge {
-        /// The node that was asked; 0: it was nobody's request.
+        /// ID of the requesting node, or 0 for an automatic purge.
         by: u64,
-        /// The request on that node.
+        /// Request number on that node.
         number: u64,
-        /// The state before the first entry that stays.
+        /// The state before the first retained entry.
         base: Box<Base>,
     },
-    /// From now on the cluster speaks this version.
+    /// Raise the cluster version.
     Speak(Version),
-    /// The source is not followed any more.
+    /// Refuse the source and stop replicating from it.
     Refuse(Refusal),
-    /// The source has these GTIDs and will never send them: they were put into its `gtid_purged`.
+    /// Skip GTIDs that the source will never send because they were added to its `gtid_purged`.
     Skip(GtidSet),
     /// Change an account.
     Account {
-        /// The node that was asked.
+        /// ID of the requesting node.
         by: u64,
-        /// The request on that node.
+        /// Request number on that node.
         number: u64,
-        /// The change.
         change: AccountChange,
     },
-    /// Follow the source that is named, or pause.
+    /// Resume or pause replication from the configured source.
     Follow {
-        /// The node that was asked.
+        /// ID of the requesting node.
         by: u64,
-        /// The request on that node.
+        /// Request number on that node.
         number: u64,
-        /// Whether to.
+        /// True to resume, false to pause.
         follow: bool,
     },
-    /// Keep so much binlog; None: as each leader is configured.
+    /// Set the cluster-wide retention limits.
     Keep {
-        /// The node that was asked.
+        /// ID of the requesting node.
         by: u64,
-        /// The request on that node.
+        /// Request number on that node.
         number: u64,
-        /// What is purged by itself.
+        /// With `None`, each leader uses its own configuration.
         limits: Option<Limits>,
     },
-    /// Change who can take the source's place, or have somebody do so.
+    /// Change the failover candidates or policy, or advance a switch.
     Succeed {
-        /// The node that was asked; 0: it was nobody's request.
+        /// ID of the requesting node, or 0 for an automatic change.
         by: u64,
-        /// The request on that node.
+        /// Request number on that node.
         number: u64,
-        /// The change.
         change: SuccessionChange,
     },
-    /// A program says how far it is, or is gone.
+    /// Record a consumer's position, or remove the consumer.
     Consume {
-        /// The node that was asked.
+        /// ID of the requesting node.
         by: u64,
-        /// The request on that node.
+        /// Request number on that node.
         number: u64,
-        /// The change.
         change: ConsumerChange,
     },
-    /// The history of the source's tables is this one.
+    /// Replace the schema history.
     Schemas {
-        /// The node that was asked.
+        /// ID of the requesting node.
         by: u64,
-        /// Its number for the request.
+        /// Request number on that node.
         number: u64,
-        /// None: none is kept.
+        /// `None` removes the schema history.
         new: Option<NewSchemas>,
     },
 }
@@ -177,32 +175,32 @@ pub enum Command {
 /// The catalog after all commands so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
-    /// The source that is followed.
+    /// The configured source.
     pub source: Option<SourceDefinition>,
-    /// What replicas are told of it.
+    /// The source's properties that are presented to replicas.
     pub identity: Option<Identity>,
     /// Whether `Begin` was applied.
     pub begun: bool,
-    /// Why no source is followed until one is named.
+    /// Why replication is stopped until a source is configured again.
     pub refusal: Option<Refusal>,
-    /// Whether an operator paused the following of the source.
+    /// Whether an operator has paused replication.
     pub paused: bool,
-    /// Who may log in besides the accounts of the configuration.
+    /// Accounts in addition to those in the configuration file.
     pub accounts: Accounts,
-    /// How much binlog is kept. None: each leader does as it is configured.
+    /// The cluster-wide retention limits. With `None`, each leader uses its own configuration.
     pub limits: Option<Limits>,
-    /// Who can take the source's place.
+    /// The failover candidates, policy and current switch.
     pub succession: Succession,
-    /// Who reads changes of rows.
+    /// The registered row change consumers.
     pub consumers: Consumers,
 }
 
-/// What the body of a command begins with.
+/// The first byte of a command's body.
 pub(super) const KIND: u8 = 2;
 
 impl Command {
-    /// The body of an entry: kind 2, the version, then the command (postcard), in the oldest version that has
-    /// all of it.
+    /// Encodes the body of an entry: kind 2, the version, then the command (postcard). Uses the
+    /// oldest version that can represent the command.
     pub fn encode(&self) -> Vec<u8> {
         let of_first = |command: first::Command| stored::encode(&[KIND, 1], &command);
         let of_second = |command: second::Command| stored::encode(&[KIND, 2], &command);
@@ -282,12 +280,12 @@ impl Command {
         }
     }
 
-    /// Whether an entry of the log can hold it: what is longer could be written, and not be read again.
+    /// Whether the command fits in a log entry. A larger one could be written but not read back.
     pub fn fits(&self) -> bool {
         self.encode().len() <= BODY_BYTES_MAX
     }
 
-    /// Reads what [`encode`](Self::encode) made, by a program that knows so many versions.
+    /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
     pub fn decode(body: &[u8], knows: Version) -> Result<Command, Unreadable> {
         let [KIND, body @ ..] = body else {
             return Err("no command".into());

@@ -6,23 +6,24 @@ use kingbus_binlog::scn::Scn;
 use super::applied::Applied;
 
 impl Applied {
-    /// How many transactions came. What a source had and never sent is in the set, and never came.
+    /// Returns the number of transactions received. Skipped GTIDs are in the executed set, but were
+    /// never received.
     pub fn transactions(&self) -> u64 {
         self.executed.count() - self.skipped.count()
     }
 
-    /// How many of them are purged.
+    /// Returns how many of the received transactions have been purged.
     pub fn purged_transactions(&self) -> u64 {
         self.purged.count() - self.skipped.count()
     }
 
-    /// How many sources were followed before the one of this binlog file.
+    /// Returns the number of sources before the one that this binlog file came from.
     pub fn generation(&self, file_ordinal: u64) -> u64 {
         self.generations
             .partition_point(|began| *began <= file_ordinal) as u64
     }
 
-    /// The number of the last transaction.
+    /// Returns the SCN of the last transaction.
     pub fn scn(&self) -> Scn {
         let file = self.file.as_ref().map_or(0, |file| file.ordinal);
         let number = match planted(Bug::ClockForgetsPurged) {
@@ -32,7 +33,8 @@ impl Applied {
         Scn::new(self.generation(file), number)
     }
 
-    /// The number of the first transaction that is not purged, or that would be.
+    /// Returns the SCN of the first retained transaction, or of the next transaction if none is
+    /// retained.
     pub fn first_scn(&self) -> Scn {
         let before = self
             .base

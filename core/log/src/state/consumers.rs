@@ -1,5 +1,5 @@
-//! Programs that read changes of rows and have told how far they are. Every node knows it, and binlog is kept
-//! for them as for a replica.
+//! Tracks row change consumers and their positions. The positions are replicated to every node, and
+//! pin binlog in the same way as a replica does.
 
 use std::collections::BTreeMap;
 
@@ -7,53 +7,53 @@ use kingbus_base::types::Index;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
-/// Consumers at once.
+/// Maximum number of consumers.
 pub const CONSUMERS_MAX: usize = 256;
 
-/// The consumer by which the log knows how far the archive is.
+/// Name of the consumer that records the archive's position.
 pub const ARCHIVE: &str = "archive";
 
-/// Longest name.
+/// Maximum length of a consumer name.
 pub const CONSUMER_NAME_BYTES_MAX: usize = 64;
 
-/// How far a program is.
+/// A consumer and its position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumer {
-    /// What it is called.
+    /// The consumer's name.
     pub name: String,
-    /// The last transaction that it has.
+    /// The last transaction that it has consumed.
     pub scn: Scn,
-    /// The entry of the log in which that transaction begins.
+    /// The log entry in which that transaction starts.
     pub entry: Index,
-    /// When it said so, in seconds since 1970.
+    /// When it reported this position, in Unix seconds.
     pub said_s: u64,
 }
 
-/// A change of them.
+/// A change to the consumers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerChange {
-    /// It is there now.
+    /// Register the consumer or update its position.
     Is(Consumer),
-    /// Nothing is kept for it any more.
+    /// Remove the consumer, so that it no longer pins binlog.
     Remove(String),
 }
 
-/// All of them, by name.
+/// All consumers, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumers(BTreeMap<String, Consumer>);
 
 impl Consumers {
-    /// By name, ascending.
+    /// Iterates over the consumers in order of name.
     pub fn iter(&self) -> impl Iterator<Item = &Consumer> {
         self.0.values()
     }
 
-    /// The one with this name.
+    /// Returns the consumer with this name.
     pub fn get(&self, name: &str) -> Option<&Consumer> {
         self.0.get(name)
     }
 
-    /// Whether one more with this name can be.
+    /// Whether a consumer with this name exists or can be added.
     pub fn has_place_for(&self, name: &str) -> bool {
         self.0.len() < CONSUMERS_MAX || self.0.contains_key(name)
     }

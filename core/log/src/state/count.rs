@@ -1,5 +1,5 @@
-//! Entries are counted: the state moves on, and the index gets what it must know, checkpoints included.
-//! The same at recovery and live.
+//! Applies entries to the state and produces their index operations, including checkpoints. The
+//! same code runs during recovery and at run time.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, SegmentId, Span, Term};
@@ -9,7 +9,7 @@ use super::index::{Checkpoint, IndexOp};
 use super::meta::Meta;
 use crate::members::Members;
 
-/// What the log says besides the state, for checkpoints.
+/// The information that a checkpoint needs in addition to the state.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
     /// First index of each term.
@@ -18,8 +18,8 @@ pub struct Place<'a> {
     pub checkpoint_bytes: u64,
 }
 
-/// Counts the next entry. Directly before each binlog file there is a checkpoint, whatever the distance:
-/// the log can be purged up to there.
+/// Applies the next entry. A checkpoint is always written immediately before a binlog file,
+/// regardless of the interval, so that the log can be purged up to that file.
 pub fn count(applied: &mut Applied, meta: &mut Meta, place: Place<'_>) -> Vec<IndexOp> {
     let span = meta.row.span;
     let mut ops = Vec::with_capacity(2);
@@ -27,7 +27,8 @@ pub fn count(applied: &mut Applied, meta: &mut Meta, place: Place<'_>) -> Vec<In
         ops.push(place.checkpoint(applied, span));
     }
     ops.extend(applied.apply(meta));
-    // A store without binlog may still begin elsewhere, and searches need executed sets that only grow.
+    // Without binlog, the starting point can still move, and searches require executed sets that
+    // only grow.
     if applied.take_checkpoint_due(place.checkpoint_bytes) && applied.file.is_some() {
         ops.push(place.checkpoint(applied, span));
     }
@@ -35,7 +36,8 @@ pub fn count(applied: &mut Applied, meta: &mut Meta, place: Place<'_>) -> Vec<In
 }
 
 impl Place<'_> {
-    /// The checkpoint behind the last applied entry. `span` is of that entry, or of the next one.
+    /// Builds the checkpoint after the last applied entry. `span` belongs to that entry or the next
+    /// one.
     pub fn checkpoint(&self, applied: &Applied, span: Span) -> IndexOp {
         let mut applied = applied.clone();
         if planted(Bug::CheckpointForgetsOpen) {

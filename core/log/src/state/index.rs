@@ -1,9 +1,9 @@
-//! The index: what the log's entries are and where they lie. Held by the shell, never waited for, rebuilt
-//! by [`crate::Recovery`] from the segments, the first of which begins with the state before it
-//! (`base.rs`).
+//! Defines the records of the index, which describe the log's entries and their locations. The
+//! shell stores the index, and writes to it are never awaited. [`crate::Recovery`] rebuilds it from
+//! the segments, the first of which starts with the preceding state (the `Base`).
 //!
-//! Rows and files are stored as they are here: one that needs another field becomes a type of its own in
-//! `stored`.
+//! Rows and files are stored exactly as defined here. To add a field, give the type a versioned
+//! format in `stored`.
 
 use kingbus_base::types::{Epoch, Index, SegmentId, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
@@ -15,21 +15,20 @@ use super::applied::Applied;
 use super::stored::{self, first, second};
 use crate::chunk::Part;
 
-/// One applied entry.
+/// The index record of one applied entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// Its place in the log.
+    /// The entry's log index.
     pub index: Index,
-    /// Its term.
+    /// The entry's term.
     pub term: Term,
-    /// Its body.
+    /// The location of the entry's body.
     pub span: Span,
-    /// What it carries.
     pub content: Content,
 }
 
 impl Row {
-    /// Its binlog, if that is part of the stream.
+    /// Returns the entry's chunk if it is part of the stream.
     pub fn chunk(&self) -> Option<&ChunkRow> {
         match &self.content {
             Content::Chunk(chunk) if !chunk.void => Some(chunk),
@@ -38,68 +37,70 @@ impl Row {
     }
 }
 
-/// What an entry carries.
+/// The type of an entry's content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
-    /// Nothing: the first entry of a leader.
+    /// A new leader's empty entry.
     Empty,
     /// A catalog command.
     Command,
-    /// A change of the members.
+    /// A membership change.
     Members,
-    /// Binlog.
+    /// A binlog chunk.
     Chunk(ChunkRow),
 }
 
-/// What the index says of a chunk.
+/// The index record of a chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkRow {
     /// Whole transactions, or a part of one.
     pub part: Part,
-    /// Not part of the stream: its GTIDs were in the log before, or it continues nothing.
+    /// Whether the chunk was rejected and is not part of the stream, for example because it repeats
+    /// GTIDs or continues no open transaction.
     pub void: bool,
-    /// Begins with the header of a binlog file.
+    /// Whether it starts with the header of a binlog file.
     pub begins_file: bool,
-    /// The connection that brought it.
+    /// The connection that delivered it.
     pub epoch: Epoch,
-    /// The binlog file.
+    /// Ordinal of its binlog file.
     pub file_ordinal: u64,
     /// Position of its first byte in that file.
     pub start_position: u64,
     /// One past its last byte.
     pub end_position: u64,
-    /// Range of the events in the entry's body.
+    /// Offset of the events in the entry's body.
     pub events_from: u32,
     /// One past the last byte of the events.
     pub events_to: u32,
-    /// The GTIDs in it; of a part: the transaction's.
+    /// The GTIDs in the chunk. For a partial transaction, that transaction's GTID.
     pub gtids: GtidSet,
-    /// First and last commit, microseconds since 1970, 0 where unknown.
+    /// First and last commit time in Unix microseconds, or 0 if unknown.
     pub commits: (u64, u64),
-    /// Its last event is the ROTATE at the end of a file.
+    /// Whether its last event is the ROTATE that ends a file.
     pub rotates: bool,
 }
 
-/// A binlog file of the source, as far as the store has it.
+/// The index record of one of the source's binlog files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BinlogFile {
-    /// Grows by one with each file.
+    /// Increases by one with each file.
     pub ordinal: u64,
-    /// Its name in the store.
+    /// The file's name in the cluster.
     pub name: String,
-    /// How far the number in it is above the one that the source gave.
+    /// The amount added to the source's file number to form that name.
     pub raise: u64,
-    /// The entry that begins it; its first events are the format description and PREVIOUS_GTIDS.
+    /// The entry that starts the file. Its first events are the format description and
+    /// PREVIOUS_GTIDS.
     pub first: Index,
-    /// That entry's body.
+    /// The location of that entry's body.
     pub span: Span,
-    /// Where the events begin in it.
+    /// Offset of the events in that body.
     pub events_from: u32,
     /// Length of the format description event, in bytes.
     pub format_len: u32,
     /// Length of the file's header: format description and PREVIOUS_GTIDS, in bytes.
     pub header_len: u32,
-    /// What tells it from another one of the same name.
+    /// Distinguishes the file from others with the same name.
     pub mark: FileMark,
     /// Whether its events carry a CRC32.
     pub checksum: bool,
@@ -108,7 +109,8 @@ pub struct BinlogFile {
 }
 
 impl BinlogFile {
-    /// Format description and PREVIOUS_GTIDS, in the body of the entry that begins the file.
+    /// Returns the format description and PREVIOUS_GTIDS events from the body of the file's first
+    /// entry.
     pub fn header_in<'a>(&self, body: &'a [u8]) -> (&'a [u8], &'a [u8]) {
         let from = self.events_from as usize;
         let header = &body[from..from + self.header_len as usize];
@@ -116,21 +118,21 @@ impl BinlogFile {
     }
 }
 
-/// The state after an entry, from which the log can be read on.
+/// The state after an entry, from which reading the log can resume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// State after entry `applied.index`.
     pub applied: Applied,
-    /// Where the records of later entries begin at the earliest.
+    /// The earliest segment that can contain records of later entries.
     pub segment: SegmentId,
     /// Offset in that segment.
     pub offset: u64,
-    /// First index of each term in the log up to there, ascending.
+    /// First index of each term up to the checkpoint, ascending.
     pub terms: Vec<(Index, Term)>,
 }
 
 impl Checkpoint {
-    /// Term of the entry it is after; 0 before the first.
+    /// Returns the term of the checkpoint's entry, or 0 before the first entry.
     pub fn term(&self) -> Term {
         let terms = self.terms.iter().rev();
         let mut upto = terms.filter(|(first, _)| *first <= self.applied.index);
@@ -138,22 +140,22 @@ impl Checkpoint {
     }
 }
 
-/// One change of the index.
+/// A write to the index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum IndexOp {
-    /// Put by `row.index`.
+    /// Insert with key `row.index`.
     Row(Row),
-    /// Put by `file.first`.
+    /// Insert with key `file.first`.
     File(BinlogFile),
-    /// Put by `checkpoint.applied.index`.
+    /// Insert with key `checkpoint.applied.index`.
     Checkpoint(Box<Checkpoint>),
-    /// Delete what is of entries before this one: rows, files, and the checkpoints before the one
-    /// directly before it.
+    /// Delete the rows, files and checkpoints before this entry, except the checkpoint immediately
+    /// before it.
     Forget(Index),
 }
 
 impl IndexOp {
-    /// About how much memory it takes. What has no small bound in it is its sets of GTIDs.
+    /// Estimates the memory usage. Only the GTID sets can be large.
     pub fn bytes(&self) -> usize {
         let of = |set: &GtidSet| set.intervals() * INTERVAL_BYTES;
         let held = match self {
@@ -179,21 +181,21 @@ impl IndexOp {
     }
 }
 
-/// Memory of an interval in a set of GTIDs, where each has a server's UUID of its own.
+/// Memory used by one interval of a GTID set, if every interval has its own server UUID.
 const INTERVAL_BYTES: usize = 256;
 
-/// What stands before a row or a file, and before a checkpoint of version 1.
+/// The prefix byte of a row, a file, or a version 1 checkpoint.
 const FIRST: u8 = 2;
 
 macro_rules! stored_as_it_is {
     ($name:ident, $what:literal) => {
         impl $name {
-            /// For the index: a byte for the version, then postcard.
+            /// Encodes the record for the index: a version byte, then postcard.
             pub fn encode(&self) -> Vec<u8> {
                 stored::encode(&[FIRST], self)
             }
 
-            /// Reads what [`encode`](Self::encode) made.
+            /// Decodes the output of [`encode`](Self::encode).
             pub fn decode(bytes: &[u8]) -> Result<$name, Unreadable> {
                 let (_, body) = stored::version($what, bytes, FIRST, Version::FIRST)?;
                 stored::decode(body)
@@ -206,7 +208,8 @@ stored_as_it_is!(Row, "a row of the index");
 stored_as_it_is!(BinlogFile, "a file of the index");
 
 impl Checkpoint {
-    /// For the index: a byte for the version that the log spoke, then postcard.
+    /// Encodes the checkpoint for the index: one byte for the cluster version at that point, then
+    /// postcard.
     pub fn encode(&self) -> Vec<u8> {
         match self.applied.speaks {
             Version::FIRST => stored::encode(&[FIRST], &first::Checkpoint::from(self)),
@@ -214,7 +217,7 @@ impl Checkpoint {
         }
     }
 
-    /// Reads what [`encode`](Self::encode) made.
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, Unreadable> {
         match stored::version("a checkpoint of the index", bytes, FIRST, Version::LAST)? {
             (Version::FIRST, body) => stored::decode::<first::Checkpoint>(body).map(Into::into),

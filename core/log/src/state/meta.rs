@@ -1,4 +1,5 @@
-//! What a node keeps in memory of an entry: everything but its payload.
+//! Extracts the metadata that a node keeps in memory for an entry, which is everything except the
+//! payload.
 
 use kingbus_base::types::{Index, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
@@ -12,11 +13,10 @@ use super::index::{ChunkRow, Content, Row};
 use crate::chunk::{self, Chunk, Transaction};
 use crate::members::Reconfiguration;
 
-/// The last transaction of a store, by which a source shows that it still has the history that it had. One
-/// that lost its end may give the number to another transaction, but not in the same microsecond.
+/// The last stored transaction, which a source resends to prove that its history is unchanged. A
+/// source that lost its binlog tail may reuse the GTID, but not the commit time in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastTransaction {
-    /// Its GTID.
     pub gtid: Gtid,
     /// When the source committed it: microseconds since 1970.
     pub committed_us: u64,
@@ -25,34 +25,34 @@ pub struct LastTransaction {
 /// An entry without its payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
-    /// What the index will say of it.
+    /// The entry's future index row.
     pub row: Row,
-    /// What it changes when it is applied, besides the executed set.
+    /// The entry's effect on the state, apart from the executed set.
     pub change: Change,
-    /// Its last transaction, where the source said when it was committed.
+    /// The entry's last transaction, if the source recorded its commit time.
     pub last: Option<LastTransaction>,
 }
 
-/// What an entry changes.
+/// An entry's effect on the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// Nothing more.
+    /// No further effect.
     None,
-    /// The catalog.
+    /// Changes the catalog.
     Command(Box<Command>),
-    /// The members.
+    /// Changes the membership.
     Members(Box<Reconfiguration>),
-    /// It begins a binlog file.
+    /// Starts a binlog file.
     File {
         /// The file's name.
         name: String,
-        /// How far the number in it is above the source's.
+        /// The amount added to the source's file number.
         raise: u64,
         /// Length of the format description event.
         format_len: u32,
         /// Length of format description and PREVIOUS_GTIDS.
         header_len: u32,
-        /// What tells it from another one of the same name.
+        /// Distinguishes the file from others with the same name.
         mark: FileMark,
         /// Whether its events carry a CRC32.
         checksum: bool,
@@ -60,12 +60,12 @@ pub enum Change {
 }
 
 impl Meta {
-    /// Whether a program that knows so many versions understands an entry.
+    /// Checks that a binary whose highest supported version is `knows` can decode an entry.
     pub fn check(entry: &Entry, knows: Version) -> Result<(), Unreadable> {
         read_entry(entry, knows).map(|_| ())
     }
 
-    /// Reads an entry. The error is that of [`check`](Self::check).
+    /// Decodes an entry's metadata. Fails in the same cases as [`check`](Self::check).
     pub fn of(entry: &Entry, span: Span, knows: Version) -> Result<Meta, Unreadable> {
         let (content, change, last) = read_entry(entry, knows)?;
         let (index, term) = (Index(entry.index), Term(entry.term));
@@ -82,7 +82,7 @@ impl Meta {
     }
 }
 
-/// What the index says of an entry, what it changes, and its last transaction.
+/// An entry's index content, its effect on the state, and its last transaction.
 type Read = (Content, Change, Option<LastTransaction>);
 
 fn read_entry(entry: &Entry, knows: Version) -> Result<Read, Unreadable> {
@@ -103,7 +103,7 @@ fn read_body(body: &[u8], knows: Version) -> Result<Read, Unreadable> {
     if *kind == catalog::KIND {
         let mut command = Command::decode(body, knows)?;
         if let Command::Schemas { new: Some(new), .. } = &mut command {
-            // It is payload, and is read from the log.
+            // The history is payload, and is read from the log when needed.
             new.history = Vec::new();
         }
         return Ok((Content::Command, Change::Command(Box::new(command)), None));
@@ -134,7 +134,7 @@ fn read_body(body: &[u8], knows: Version) -> Result<Read, Unreadable> {
     Ok((Content::Chunk(chunk_row(&chunk, events)), change, last))
 }
 
-/// Whether a ROTATE is the last of the events behind the last transaction.
+/// Whether the events after the last transaction end with a ROTATE.
 fn rotates(chunk: &Chunk, events: &[u8]) -> bool {
     let last = chunk.transactions.last();
     let mut at = last.map_or(0, |last| (last.offset + last.len) as usize);
@@ -146,7 +146,8 @@ fn rotates(chunk: &Chunk, events: &[u8]) -> bool {
     kind == Some(event::kind::ROTATE)
 }
 
-/// Lengths of the format description, and of it with PREVIOUS_GTIDS, at the head of a file's first chunk.
+/// Returns the length of the format description event at the start of a file's first chunk, without
+/// and with PREVIOUS_GTIDS.
 fn file_header(chunk: &Chunk, events: &[u8]) -> Option<(u32, u32)> {
     if !chunk.begins_file {
         return None;
@@ -182,7 +183,7 @@ fn chunk_row(chunk: &Chunk, events: &[u8]) -> ChunkRow {
     }
 }
 
-/// The GTIDs of a chunk's transactions: nearly always one run, or a few.
+/// Collects the GTIDs of a chunk's transactions, which almost always form one range or a few.
 fn gtids(transactions: &[Transaction]) -> GtidSet {
     let follows = |a: &Transaction, b: &Transaction| {
         a.gtid.tsid == b.gtid.tsid && a.gtid.gno + 1 == b.gtid.gno

@@ -1,5 +1,5 @@
-//! The state that committed entries make, the same on every node: what an entry says, what it changes, and
-//! what the index keeps of it.
+//! Implements the replicated state machine, which is identical on every node: the content of
+//! entries, their effect on the state, and their index records.
 
 pub mod applied;
 pub mod base;

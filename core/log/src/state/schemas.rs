@@ -1,45 +1,47 @@
-//! Where the log has the history of the source's tables ([`History`](kingbus_rows::schema::History)). It is too long
-//! for the state, of which each checkpoint has a copy. So an entry holds it, and the state names that entry.
+//! Records where the log stores the schema history ([`History`](kingbus_rows::schema::History)).
+//! The history is too large for the state, which is copied into every checkpoint, so it is stored
+//! in an entry that the state refers to.
 //!
-//! Statements that came later are in the binlog behind it. It is written anew in each binlog file, so that
-//! the files before can be purged.
+//! Later DDL statements are in the binlog after that entry. The history is rewritten in each binlog
+//! file, so that earlier files can be purged.
 
 use kingbus_base::types::{Index, Span};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::SourceDefinition;
 
-/// A history for the log.
+/// A schema history to write to the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSchemas {
-    /// It has followed the binlog up to this entry at least.
+    /// The history reflects the binlog at least up to this entry.
     pub needs: Index,
-    /// It only counts while this entry has the last one: an operator may have come in between.
+    /// The update takes effect only if this entry still holds the current history, since an
+    /// operator may have replaced it in the meantime.
     pub replaces: Option<Index>,
-    /// Its stored form.
+    /// The encoded history.
     pub history: Vec<u8>,
 }
 
-/// The last one.
+/// The location of the current schema history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptSchemas {
-    /// The entry that has it.
+    /// The entry that contains it.
     pub entry: Index,
-    /// That entry's body, unless it is purged.
+    /// That entry's body, unless it has been purged.
     pub span: Span,
-    /// Binlog is kept from this entry on.
+    /// Binlog is retained from this entry on.
     pub needs: Index,
 }
 
-/// What a shell is told of it.
+/// The state of the schema history, as reported to the shell.
 #[derive(Clone, Debug, Serialize)]
 pub struct Schemas {
-    /// None: no history is kept.
+    /// `None` if no history is stored.
     pub kept: Option<KeptSchemas>,
-    /// Its entry, or binlog behind it, was purged all the same.
+    /// Its entry, or binlog after it, was purged despite being pinned.
     pub is_lost: bool,
-    /// This node leads, and is to write it anew.
+    /// This node is the leader and should rewrite the history.
     pub is_due: bool,
-    /// Where the tables can be read.
+    /// The source from which table definitions can be read.
     pub source: Option<SourceDefinition>,
 }

@@ -1,5 +1,5 @@
-//! The search for the place up to which a replica has everything. The disk searches, in one go: a question
-//! for each step would be a way between threads and back for each.
+//! Finds the last checkpoint up to which a replica has everything. The search runs on the disk's
+//! side in one request, since a request per step would cost a round trip between threads each time.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::Index;
@@ -7,11 +7,11 @@ use kingbus_binlog::gtid::GtidSet;
 
 use super::index::Checkpoint;
 
-/// The last checkpoint of the entries `from..to` whose executed set lies in `has`. Executed sets only grow
-/// with the log, so all checkpoints before it lie in `has` too, and it takes about as many steps as the
-/// number of entries has bits.
+/// Returns the last checkpoint in `from..to` whose executed set is a subset of `has`. Executed sets
+/// only grow along the log, so all earlier checkpoints are subsets too, and a binary search takes a
+/// logarithmic number of steps.
 ///
-/// `at_or_before` gives the last checkpoint at or before an entry, whether the search wants it or not.
+/// `at_or_before` returns the last checkpoint at or before an entry, whether or not it matches.
 pub fn last_within<E>(
     has: &GtidSet,
     from: Index,
@@ -67,7 +67,8 @@ mod tests {
         set
     }
 
-    /// A log: what each entry brings, and whether there is a checkpoint after it.
+    /// Builds the checkpoints of a log, given each entry's GTIDs and whether a checkpoint follows
+    /// it.
     fn checkpoints(log: &[(Vec<(u8, u64)>, bool)]) -> Checkpoints {
         let mut executed = GtidSet::new();
         let mut checkpoints = Checkpoints::new();
@@ -91,7 +92,7 @@ mod tests {
         checkpoints
     }
 
-    /// Where the search ends, and how many steps it takes.
+    /// Returns the result of the search and the number of steps it took.
     fn searched(
         checkpoints: &Checkpoints,
         has: &GtidSet,
@@ -114,7 +115,8 @@ mod tests {
         has.map(|(index, _)| *index).next_back()
     }
 
-    /// An entry brings some transactions of three sources, in any order, and has a checkpoint or not.
+    /// Generates a log in which each entry has some transactions from three sources, in any order,
+    /// and may have a checkpoint.
     fn log() -> impl Strategy<Value = Vec<(Vec<(u8, u64)>, bool)>> {
         let gtids = prop::collection::vec((1u8..4, 1u64..60), 0..4);
         prop::collection::vec((gtids, any::<bool>()), 0..80)
@@ -130,7 +132,7 @@ mod tests {
             (from, to) in (0u64..90, 0u64..90),
         ) {
             let checkpoints = checkpoints(&log);
-            // A replica has what comes first, but for some holes, and transactions of its own.
+            // The replica has a prefix of the log with a few gaps, plus transactions of its own.
             let brought = log.iter().take(upto).flat_map(|(gtids, _)| gtids.clone());
             let kept: Vec<(u8, u64)> = brought.filter(|gtid| !holes.contains(gtid)).collect();
             let mut has = set(&kept);
@@ -159,7 +161,8 @@ mod tests {
             has.union(&before);
             let (from, to) = (Index(place as u64 + 1), Index(log.len() as u64 + 1));
             let (found, _) = searched(&checkpoints, &has, from, to);
-            // Beyond the place, it is the last one up to which only comes what the replica had.
+            // The result is the last checkpoint after the position that adds only GTIDs that the
+            // replica already had.
             let ahead = checkpoints.range(from..to);
             let mut only_had = ahead.filter(|(_, checkpoint)| {
                 let comes = checkpoint.applied.executed.minus(&before);

@@ -1,4 +1,4 @@
-//! Who can take the source's place: what the cluster has agreed on.
+//! Defines the replicated failover state: the candidates, the policy and the switch in progress.
 
 use std::fmt;
 
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{SourceDefinition, Start};
 
-/// Servers in the list at most.
+/// Maximum number of failover candidates.
 pub const CANDIDATES_MAX: usize = 16;
 
-/// A server, as an operator names it.
+/// A server address, as specified by an operator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Server {
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
     /// TCP port.
     pub port: u16,
 }
 
 impl Server {
-    /// Whether it is the name of SRV records, such as `_mysql._tcp.example.com` (RFC 2782), and stands for
-    /// the servers that they name.
+    /// Whether the host is an SRV name, such as `_mysql._tcp.example.com` (RFC 2782), which stands
+    /// for the servers in its records.
     pub fn is_service(&self) -> bool {
         self.host.starts_with('_')
     }
 }
 
-/// What SRV records name: servers, each with its priority.
+/// The targets of SRV records, each with its priority.
 pub type Targets = Vec<(Server, u16)>;
 
 impl fmt::Display for Server {
@@ -40,7 +40,7 @@ impl fmt::Display for Server {
 }
 
 impl SourceDefinition {
-    /// The server that it names.
+    /// Returns the server's address.
     pub fn server(&self) -> Server {
         Server {
             host: self.host.clone(),
@@ -49,76 +49,78 @@ impl SourceDefinition {
     }
 }
 
-/// A server that can take the source's place.
+/// A server that can replace the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
-    /// How it is followed then.
+    /// The connection settings to use once it is the source.
     pub definition: SourceDefinition,
-    /// The lowest is taken first.
+    /// Lower values are preferred.
     pub priority: u32,
-    /// The SRV records that name it, unless an operator did.
+    /// The SRV name that listed it, or `None` if an operator added it.
     pub named_by: Option<Server>,
 }
 
-/// When the source is replaced by itself.
+/// The automatic failover policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// After so many milliseconds without it. None: only an operator replaces it.
+    /// Fail over after the source has been unavailable for this many milliseconds. Null disables
+    /// automatic failover.
     pub after_ms: Option<u64>,
-    /// Whether a candidate that is read-only is made writable. Otherwise somebody else has to do that.
+    /// Whether kingbus makes a read-only candidate writable. Otherwise, an operator or another tool
+    /// must do so.
     pub promotes: bool,
 }
 
-/// The store goes over to another source.
+/// A failover or switchover in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {
-    /// The next source.
+    /// The new source.
     pub to: Server,
-    /// Whether it may be made writable.
+    /// Whether the new source may be made writable.
     pub promotes: bool,
-    /// Whether the present source is followed no more, and nothing more is acknowledged to it. Until then
-    /// it is made read-only, and what it has still comes.
+    /// Whether the cluster has detached from the old source and no longer acknowledges to it. Until
+    /// then, the old source is made read-only and its remaining binlog is ingested.
     pub left: bool,
-    /// Whether that was needed: it is made writable again if the store stays with it.
+    /// Whether the old source had to be fenced. If so, it is made writable again when the switch is
+    /// aborted.
     pub retires: bool,
-    /// The store stays with the present source after all, which is still to be made writable again.
+    /// Whether the switch was aborted and the old source still has to be made writable again.
     pub stays: bool,
 }
 
-/// The candidates, and what becomes of them.
+/// The failover candidates, the policy and the switch in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
-    /// In no order.
+    /// In no particular order.
     pub candidates: Vec<Candidate>,
-    /// When one of them is taken.
     pub policy: Policy,
-    /// Whom the store is going over to.
+    /// The switch in progress, if any.
     pub switch: Option<Switch>,
 }
 
-/// A change of it.
+/// A change to the failover state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SuccessionChange {
-    /// This server becomes a candidate, or is followed in another way.
+    /// Add a candidate, or update its settings.
     Add(Box<Candidate>),
-    /// It is no candidate any more.
+    /// Remove a candidate.
     Remove(Server),
-    /// This counts from now on.
+    /// Set the policy.
     Policy(Policy),
-    /// The store goes over to another source, or gives that up.
+    /// Start, advance or abort a switch.
     Switch(Option<Switch>),
-    /// The SRV records of this name say this now.
+    /// Update the targets of an SRV name.
     Named(Server, Targets),
 }
 
 impl Succession {
-    /// The candidate with this name.
+    /// Returns the candidate with this address.
     pub fn candidate(&self, server: &Server) -> Option<&Candidate> {
         let mut all = self.candidates.iter();
         all.find(|candidate| candidate.definition.server() == *server)
     }
 
-    /// Whether the source is followed no more, since another one takes its place.
+    /// Whether the cluster has detached from the source because it is being replaced.
     pub fn is_left(&self) -> bool {
         let left = self.switch.as_ref().is_some_and(|switch| switch.left);
         left && !planted(Bug::LeftSourceFollowed)
@@ -139,8 +141,8 @@ impl Succession {
         }
     }
 
-    /// The servers of a service are these, with its account. A server that is a candidate by another's word
-    /// stays as it is.
+    /// Replaces the candidates of an SRV name with `targets`, which inherit its account. A server
+    /// that is already a candidate for another reason is left unchanged.
     fn named(&mut self, service: &Server, targets: &Targets) {
         let Some(of) = self.candidate(service).cloned() else {
             return;
@@ -161,7 +163,7 @@ impl Succession {
                 });
             }
         }
-        // The same answer makes the same list.
+        // Sort so that the same DNS response always produces the same list.
         self.candidates
             .sort_by_key(|one| (one.priority, one.definition.server()));
     }
@@ -173,8 +175,9 @@ impl Succession {
         self.candidates.retain(others);
     }
 
-    /// A source is named, which ends a switch. The one before stays a candidate, the last of all unless it
-    /// was one: it may come back. If it is named again itself, it is to take writes as before.
+    /// Ends a switch because a source was configured. The previous source remains a candidate,
+    /// since it may come back; it gets the least preferred priority unless it was a candidate
+    /// already. If the previous source itself is configured again, it must be made writable again.
     pub(super) fn source_is(&mut self, before: Option<&SourceDefinition>, named: Option<Server>) {
         let Some(switch) = self.switch.take() else {
             return;

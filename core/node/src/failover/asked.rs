@@ -1,4 +1,4 @@
-//! What operators want of the candidates.
+//! Handles admin requests for a switchover and for changes to the failover candidates.
 
 use kingbus_base::types::Tick;
 use kingbus_base::version::Version;
@@ -10,7 +10,7 @@ use super::choice::Standing;
 use crate::Node;
 
 impl Node {
-    /// An operator wants another source to take over: this one, or the best.
+    /// Handles a request for a switchover to `to`, or to the best candidate if `to` is `None`.
     pub(crate) fn switch_asked(&mut self, token: u64, to: Option<Server>) {
         let wanted = match self.may_switch(to) {
             Ok(to) => to,
@@ -80,7 +80,7 @@ impl Node {
         }
     }
 
-    /// Changes who can take the source's place, for an operator.
+    /// Handles a request to change the failover candidates or policy.
     pub(crate) fn change_succession(&mut self, token: u64, change: SuccessionChange) {
         if self.applied.speaks < Version::SECOND {
             let text = "a node of the cluster runs an older version, which knows no candidates: upgrade it";

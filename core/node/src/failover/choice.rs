@@ -1,4 +1,4 @@
-//! Which candidate takes over.
+//! Evaluates the failover candidates and chooses the new source.
 
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Tick;
@@ -9,35 +9,36 @@ use serde::Serialize;
 
 use crate::Node;
 
-/// What a server said of itself.
+/// The last known state of a server.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Seen {
-    /// When it was asked last with success.
+    /// Time of the last successful probe.
     pub(super) at: Tick,
     pub(super) facts: Option<Box<SourceFacts>>,
-    /// Why it did not answer the last time.
+    /// The error, if the last probe failed.
     pub(super) error: Option<String>,
 }
 
-/// How far a server is from being the source.
+/// How ready a server is to become the source.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It has all that the store has, and takes writes.
+    /// It has every transaction that the cluster has, and is writable.
     Writable,
-    /// It has all, and takes none.
+    /// It has every transaction, and is read-only.
     ReadOnly,
-    /// It lacks these.
+    /// It is missing these GTIDs.
     Lacks(GtidSet),
-    /// It lacks some, and has these that the store lacks: it went another way.
+    /// It is missing some GTIDs, and has these errant ones that the cluster does not have.
     Diverged(GtidSet),
-    /// It lacks these of its own. It would not take them back, and may give their GTIDs to others.
+    /// It is missing these GTIDs of its own. It would not replicate them back, and may reuse them
+    /// for other transactions.
     Lost(GtidSet),
-    /// It does not answer: why.
+    /// It is not responding, for this reason.
     Unknown(String),
 }
 
 impl Node {
-    /// How a server stands, if it has said so since then.
+    /// Returns a server's readiness, based only on a probe that succeeded at or after `since`.
     pub(super) fn standing(&self, server: &Server, since: Tick) -> Standing {
         let Some(seen) = self.failover.seen.get(server) else {
             return Standing::Unknown("it was not asked yet".to_owned());
@@ -62,7 +63,7 @@ impl Node {
         }
     }
 
-    /// The same for people.
+    /// Describes a server's readiness for operators.
     pub(super) fn standing_text(&self, server: &Server) -> String {
         let is_answered = self
             .failover
@@ -89,8 +90,9 @@ impl Node {
         }
     }
 
-    /// Who can take over: first whoever somebody has made writable, then whoever has everything, then whoever
-    /// lacks least; of those, the one with the lowest priority.
+    /// Chooses the new source. Prefers a server that has already been made writable, then one that
+    /// has every transaction, then the one missing the fewest. The lowest priority value breaks
+    /// ties.
     pub(super) fn best_candidate(&self, promotes: bool) -> Option<Server> {
         let catalog = &self.applied.catalog;
         let source = catalog.source.as_ref().map(SourceDefinition::server);

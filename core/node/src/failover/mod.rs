@@ -1,20 +1,20 @@
-//! Another source takes the place of the one that is followed: by itself when that one is gone, or because an
-//! operator says so.
+//! Replaces the source, either automatically when it fails (failover) or on request (switchover).
 //!
 //! ```text
-//! watched    the leader asks the candidates now and then how they are
-//!    │       the source is gone, lost its end, or lets nobody write; or an operator wants another one
+//! monitoring  the leader probes the candidates periodically
+//!    │        the source is unreachable, has lost transactions or is read-only; or a switchover is requested
 //!    v
-//! leaving    Switch { left: false }   the source is made read-only, if it is there; what it has still comes
+//! draining    Switch { left: false }   the source is made read-only, if reachable; its remaining binlog is ingested
 //!    v
-//! left       Switch { left: true }    nothing more is acknowledged to it
-//!    │       the next one gets from the store what it lacks, and is made writable
+//! detached    Switch { left: true }    nothing more is acknowledged to the old source
+//!    │        the new source catches up from the cluster and is made writable
 //!    v
-//! followed   SetSource
+//! replicating SetSource
 //! ```
 //!
-//! Each step is an entry of the log, so the next leader goes on where this one stopped. What takes too long
-//! is given up: `Switch { stays: true }` follows the source again, until it takes writes as before.
+//! Each step is a log entry, so a new leader resumes where the previous one stopped. A switch that
+//! takes too long is aborted: `Switch { stays: true }` resumes replication from the old source, and
+//! stays set until that source is writable again.
 
 mod asked;
 mod choice;
@@ -35,74 +35,76 @@ use super::Node;
 use super::ingest::State;
 use super::port::{Effect, Order, Outcome, SourceEffect};
 
-/// Candidates are asked so often how they are.
+/// Interval at which candidates are probed.
 const LOOK_MS: u64 = 5_000;
 
-/// The same while the source is not there, or another one takes its place.
+/// Probe interval while the source has a problem or a switch is in progress.
 const LOOK_SOON_MS: u64 = 250;
 
-/// A question that was not answered is asked again after this time; a shell gives it up earlier.
+/// An unanswered probe is repeated after this time. The shell's own timeout is shorter.
 const LOOK_MS_MAX: u64 = 15_000;
 
-/// Kinds of orders: a server has one of each at a time.
+/// Number of action kinds. A server has at most one action of each kind in flight.
 pub(super) const ORDERS_MAX: usize = 7;
 
-/// What takes longer is given up.
+/// A switch that takes longer than this is aborted.
 const SWITCH_MS_MAX: u64 = 60_000;
 
-/// Pause after that before the source is replaced by itself.
+/// Delay after an aborted switch before automatic failover is attempted again.
 const AGAIN_MS: u64 = 30_000;
 
 /// The leader's view of the candidates.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Failover {
     seen: BTreeMap<Server, Seen>,
-    /// Orders that were not answered, by number: at most one of a kind for each server.
+    /// Actions in flight, by number. At most one of each kind per server.
     orders: BTreeMap<u64, (Server, Order, Tick)>,
     last: u64,
     looked: Tick,
-    /// What is wrong with the source, and since when.
+    /// The source's current problem and when it started.
     trouble: Option<(Trouble, Tick)>,
-    /// When this leader found that the store goes over to another source.
+    /// When this leader first saw that a switch is in progress.
     since: Option<Tick>,
-    /// When everything that the source brought was counted.
+    /// When everything received from the old source had been applied.
     settled: Option<Tick>,
-    /// Whether the operators' hook has let it begin.
+    /// Whether the operator's pre-switch hook has allowed the switch.
     begun: bool,
-    /// Whether the next source replicates from the store. Told again, it would throw its relay log away.
+    /// Whether the new source is already replicating from the cluster. Repeating that action would
+    /// discard its relay log.
     catches_up: bool,
-    /// Why the last try was given up, and when.
+    /// Why and when the last attempt was aborted.
     failed: Option<(String, Tick)>,
-    /// What this leader proposed last, with its entry.
+    /// This leader's most recent proposal and its log index.
     proposed: Option<(Index, SuccessionChange)>,
 }
 
-/// Why a source is replaced.
+/// The reason for a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 enum Trouble {
-    /// No node gets a connection to it.
+    /// No node can connect to the source.
     Gone,
-    /// It lost transactions of its own.
+    /// The source has lost its own transactions.
     Refused,
-    /// It lets nobody write.
+    /// The source is read-only.
     ReadOnly,
 }
 
 impl Failover {
-    /// How many servers and orders there are.
+    /// Returns the number of tracked servers plus the number of actions in flight.
     pub(super) fn known(&self) -> usize {
         self.seen.len() + self.orders.len()
     }
 }
 
 impl Node {
-    /// Looks how the candidates are, and whether one of them is to take over.
+    /// Probes the candidates, and starts or advances a switch if one is needed.
     pub(super) fn failover_tick(&mut self) {
         let leads = self.leads_with_all_applied() && self.disk.damaged.is_none();
         let succession = &self.applied.catalog.succession;
         let has_any = !succession.candidates.is_empty() || succession.switch.is_some();
         if !leads || !has_any || self.applied.speaks < Version::SECOND {
-            // An order may still be answered, and must not be taken for one of the next lead.
+            // Keep the counter: a late result must not be mistaken for that of an action from the
+            // next term as leader.
             let last = if planted(Bug::OrdersNumberedAnew) {
                 0
             } else {
@@ -176,11 +178,11 @@ impl Node {
         }
     }
 
-    /// Tells a server to do something, unless it was told so and has not answered.
+    /// Issues an action for a server, unless the same action is already in flight.
     fn order(&mut self, definition: SourceDefinition, order: Order) {
         let (now, failover) = (self.now, &mut self.failover);
         failover.orders.retain(|_, (_, order, at)| {
-            // An order that is given again would run beside the first one.
+            // A reissued action would run concurrently with the first, so only probes expire early.
             let only_asks = matches!(order, Order::Look | Order::Resolve);
             at.after_ms(if only_asks {
                 LOOK_MS_MAX
@@ -203,7 +205,7 @@ impl Node {
         }));
     }
 
-    /// A server has done what it was told to, or not.
+    /// Handles the result of an action.
     pub(super) fn obeyed(&mut self, number: u64, result: Result<Outcome, String>) {
         let Some((server, order, _)) = self.failover.orders.remove(&number) else {
             return;
@@ -245,7 +247,7 @@ impl Node {
                 self.failover.failed = Some((text, self.now));
             }
             (Order::Stay, Ok(_)) => self.propose_switch(None),
-            // The next look says what has become of it.
+            // Probe right away to see the effect.
             (Order::Retire | Order::Promote { .. }, Ok(_)) => self.failover.looked = Tick(0),
             (Order::CatchUp, Ok(_)) => self.failover.catches_up = true,
             (Order::CatchUp, Err(text)) => {
@@ -257,7 +259,8 @@ impl Node {
         }
     }
 
-    /// Has the log say what SRV records name, if that is news. The list stays as it is during a switch.
+    /// Proposes the targets of a service's SRV records if they have changed. The candidate list is
+    /// frozen during a switch.
     fn resolved(&mut self, service: Server, mut targets: Targets) {
         self.failover.seen.insert(service.clone(), Seen::default());
         targets.sort_by_key(|(server, priority)| (*priority, server.clone()));
@@ -271,7 +274,7 @@ impl Node {
         }
     }
 
-    /// Who takes over by itself now.
+    /// Returns the switch to start, if automatic failover is due.
     fn successor(&self) -> Option<Switch> {
         let policy = self.applied.catalog.succession.policy;
         let (trouble, since) = self.failover.trouble?;
@@ -281,11 +284,11 @@ impl Node {
         if !is_due || failed_lately {
             return None;
         }
-        // What the store lacks nobody else may have, and it would be lost.
+        // Transactions that the cluster is missing may exist nowhere else, and would be lost.
         if trouble == Trouble::Gone && !self.had_all_of_source() {
             return None;
         }
-        // Who is read-only and alive is so on purpose: somebody is about to name another one.
+        // A live source is read-only on purpose: someone is about to promote another server.
         let promotes = policy.promotes && trouble != Trouble::ReadOnly;
         let to = self.best_candidate(promotes)?;
         Some(Switch {
@@ -302,7 +305,8 @@ impl Node {
     }
 
     fn propose_succession(&mut self, change: SuccessionChange) {
-        // Each tick comes to the same until it is applied, also if it is not taken now.
+        // Every tick reaches the same decision until it is applied, so a rejected proposal is
+        // retried.
         let is_under_way =
             |(entry, last): &(Index, _)| *entry > self.applied.index && *last == change;
         if !self.failover.proposed.as_ref().is_some_and(is_under_way)
@@ -316,7 +320,7 @@ impl Node {
         }
     }
 
-    /// Takes the next step to another source.
+    /// Performs the next step of a switch.
     fn go_over(&mut self, switch: &Switch) {
         let since = *self.failover.since.get_or_insert(self.now);
         if switch.stays {
@@ -335,7 +339,7 @@ impl Node {
             );
             return self.give_up(&text);
         }
-        // What was proposed last is on its way.
+        // The last proposal has not been applied yet.
         if !self.settled() {
             return;
         }
@@ -373,7 +377,8 @@ impl Node {
         }
     }
 
-    /// Whether the source has brought all that it ever will. One that is there is made read-only for that.
+    /// Whether the old source has delivered everything it ever will. A reachable source is made
+    /// read-only to ensure this.
     fn may_leave(&mut self, switch: &Switch) -> bool {
         let Some(source) = self.applied.catalog.source.clone() else {
             return true;
@@ -397,7 +402,8 @@ impl Node {
                 if switch.retires {
                     self.order(source, Order::Retire);
                 } else {
-                    // The next leader must know that it is to be made writable again if this fails.
+                    // Record this first: the next leader must know to make the source writable
+                    // again if the switch fails.
                     self.propose_switch(Some(Switch {
                         retires: true,
                         ..switch.clone()
@@ -427,7 +433,8 @@ impl Node {
         }
     }
 
-    /// The source is followed again, and is writable if it was.
+    /// Aborts the switch. Replication from the old source resumes, and it is made writable again if
+    /// it was fenced.
     fn give_up(&mut self, why: &str) {
         let succession = &self.applied.catalog.succession;
         let Some(switch) = succession.switch.clone() else {
@@ -443,7 +450,7 @@ impl Node {
         }));
     }
 
-    /// Has the source take writes again, which was told to take none.
+    /// Makes the fenced source writable again.
     fn stay(&mut self, since: Tick) {
         match self.applied.catalog.source.clone() {
             Some(source) if since.after_ms(SWITCH_MS_MAX) > self.now => {

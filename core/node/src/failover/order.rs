@@ -1,47 +1,46 @@
-//! What the leader has servers do that can be the source, or were.
+//! Defines the actions that the leader executes on the source and on failover candidates.
 
 use kingbus_api::facts::SourceFacts;
 use kingbus_log::state::succession::{Server, Targets};
 use serde::{Deserialize, Serialize};
 
-/// What came of an order.
+/// The result of a successful action.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It was carried out.
+    /// The action completed.
     Done,
-    /// The server says this of itself.
+    /// The state that the server reported.
     Facts(Box<SourceFacts>),
-    /// The SRV records name these servers.
+    /// The targets of the SRV records.
     Targets(Targets),
 }
 
-/// What a server is told that can be the source, or was.
+/// An action on a failover candidate or a former source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Say how it is.
+    /// Query the server's state.
     Look,
-    /// It is the name of SRV records: ask for them.
+    /// Resolve the host name as SRV records.
     Resolve,
-    /// Let nobody write.
+    /// Make the server read-only.
     Retire,
-    /// Take writes again, since it stays the source.
+    /// Make the server writable again, because it remains the source.
     Stay,
-    /// Get what it lacks from this store.
+    /// Make the server replicate its missing transactions from this cluster.
     CatchUp,
-    /// Take writes, and replicate from nobody.
+    /// Stop replication on the server and make it writable.
     Promote {
-        /// Whether its commits are to wait for acknowledgements, as those of the source before.
+        /// Whether to enable semi-sync, as on the previous source.
         semi_sync: bool,
     },
-    /// It is about to take the place of `from`: the operators' own command may want to do something first, or
-    /// to forbid it.
+    /// Run the operator's hook before the server replaces `from`. The hook can veto the switch.
     Begins {
-        /// The source so far.
+        /// The current source.
         from: Option<Server>,
     },
-    /// It has taken that place.
+    /// Run the operator's hook after the server has replaced `from`.
     Ends {
-        /// The source before.
+        /// The previous source.
         from: Option<Server>,
     },
 }

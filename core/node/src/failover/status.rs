@@ -1,4 +1,4 @@
-//! What operators are told of the candidates.
+//! Reports the status of failover and of the candidates.
 
 use kingbus_api::status::{CandidateStatus, SuccessionStatus};
 use kingbus_base::types::Tick;
@@ -10,7 +10,7 @@ use super::choice::Standing;
 use crate::Node;
 
 impl Node {
-    /// The candidates, as the leader sees them.
+    /// Returns the failover status as the leader sees it.
     pub(crate) fn succession_status(&self) -> SuccessionStatus {
         let catalog = &self.applied.catalog;
         let succession = &catalog.succession;
@@ -60,7 +60,7 @@ impl Node {
         }
     }
 
-    /// Why no other source takes the place of this one, where one should.
+    /// Explains why a failover that is due is not happening.
     pub(crate) fn lacks_successor(&self) -> Option<String> {
         let (trouble, since) = self.failover.trouble?;
         let succession = &self.applied.catalog.succession;
@@ -77,7 +77,7 @@ impl Node {
         Some(format!("no other source takes over: {text}"))
     }
 
-    /// Candidates that went another way than the store: each with what the store lacks of it.
+    /// Returns the candidates that have diverged from the cluster, each with its errant GTIDs.
     pub(crate) fn diverged_candidates(&self) -> impl Iterator<Item = (Server, String)> {
         let candidates = self.applied.catalog.succession.candidates.iter();
         candidates.filter_map(|candidate| {

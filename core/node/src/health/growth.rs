@@ -1,18 +1,18 @@
-//! How fast the log grows, to tell how long a disk will last.
+//! Tracks the log's growth rate to estimate when the disk will be full.
 
 use std::collections::VecDeque;
 
 use kingbus_base::types::{TICK_MS, Tick};
 use serde::Serialize;
 
-/// Time between two samples.
+/// Sampling interval.
 const SAMPLE_MS: u64 = 10 * 60 * 1000;
-/// A day of them.
+/// One day of samples.
 const SAMPLES_MAX: usize = 145;
-/// What was seen for a shorter time tells nothing.
+/// Minimum observation time for an estimate.
 const SEEN_MS_MIN: u64 = 60_000;
 
-/// The length of the log, now and then within the last day.
+/// Samples of the log size over the last day.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Growth(VecDeque<(Tick, u64)>);
 
@@ -28,7 +28,8 @@ impl Growth {
         self.0.push_back((now, log_bytes));
     }
 
-    /// Seconds until so many more bytes have come. None: it is not known, or they do not come.
+    /// Estimates the seconds until the log has grown by `more_bytes`. Returns `None` if the rate is
+    /// unknown or the log is not growing.
     pub(super) fn lasts_s(&self, now: Tick, log_bytes: u64, more_bytes: u64) -> Option<u64> {
         let (at, before) = self.0.front()?;
         let seen_ms = (now.0 - at.0) * TICK_MS;
@@ -53,7 +54,7 @@ mod tests {
         assert_eq!(growth.lasts_s(Tick(5), 100, 1_000), None);
         assert_eq!(growth.lasts_s(at(10), 0, 1_000), None);
         for minute in 1..=3 * 24 * 60_u64 {
-            // A megabyte a minute on the first day, then ten.
+            // 1 MiB per minute on the first day, then 10 MiB.
             let bytes = minute.min(24 * 60) + 10 * minute.saturating_sub(24 * 60);
             growth.note(at(minute), bytes << 20);
         }

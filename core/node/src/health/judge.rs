@@ -1,4 +1,4 @@
-//! What is wrong with this node, and what it says of itself.
+//! Evaluates this node's alerts and builds its health report.
 
 use kingbus_api::finding::{Finding, Kind};
 use kingbus_api::report::Report;
@@ -8,18 +8,19 @@ use kingbus_base::types::Tick;
 use crate::Node;
 use crate::admin::OUTSIDE;
 
-/// What passes sooner is not told: an election, a new connection to the source.
+/// Conditions that clear sooner than this, such as an election or a reconnect to the source, raise
+/// no alert.
 const HOLDS_MS: u64 = 2_000;
 
-/// Replicas that are told of, and findings about replicas.
+/// Maximum number of replicas in a report, and of alerts about replicas.
 const REPLICAS_REPORTED_MAX: usize = 256;
 const REPLICAS_FOUND_MAX: usize = 8;
 
-/// Characters of a GTID set in a finding.
+/// Maximum length of a GTID set in an alert.
 const SET_CHARS_MAX: usize = 200;
 
 impl Node {
-    /// Notes since when something is wrong.
+    /// Evaluates the alert conditions and records when each one started.
     pub(super) fn judge_health(&mut self) {
         let now = self.now;
         let mut before = std::mem::take(&mut self.health.found);
@@ -31,7 +32,7 @@ impl Node {
         self.health.found = found.collect();
     }
 
-    /// What has been wrong with this node for a while.
+    /// Returns this node's alerts whose condition has lasted long enough to be reported.
     pub(super) fn own_findings(&self) -> Vec<Finding> {
         let found = self.health.found.iter();
         let holds =
@@ -49,7 +50,8 @@ impl Node {
         findings.collect()
     }
 
-    /// What is wrong just now: of which kind, with which replica if it is one, and in words.
+    /// Returns the current alert conditions: the kind, the replica or candidate concerned (if any),
+    /// and the text.
     fn wrong(&self) -> Vec<(Kind, String, String)> {
         let mut all = Vec::new();
         let mut add = |kind, text: String| all.push((kind, String::new(), text));
@@ -119,7 +121,8 @@ impl Node {
         all
     }
 
-    /// The damage of which no copy is left, or the rest.
+    /// Describes the corrupt ranges that have no intact copy if `is_lost`, and the other ones
+    /// otherwise.
     fn damage(&self, is_lost: bool) -> Option<String> {
         let mut all = self.upkeep.flaws.status();
         all.retain(|damage| damage.lost == is_lost);
@@ -145,7 +148,7 @@ impl Node {
             _ => return vec![(Kind::NoSource, "the cluster follows no source".to_owned())],
         };
         let error = status.error.as_deref().unwrap_or("it does not answer yet");
-        // What a connection says of itself begins with the place.
+        // Connection errors already start with the source's address.
         let own = error
             .strip_prefix(&place)
             .and_then(|rest| rest.strip_prefix(": "));
@@ -184,7 +187,7 @@ impl Node {
         found.collect()
     }
 
-    /// Replicas that were sent everything and have more.
+    /// Returns alerts for replicas that have been sent everything and have errant GTIDs.
     fn replicas_ahead(&self) -> Vec<(Kind, String, String)> {
         let ahead = self.replicas_with_more().take(REPLICAS_FOUND_MAX);
         let found = ahead.map(|(client, gtids)| {
@@ -196,7 +199,7 @@ impl Node {
         found.collect()
     }
 
-    /// What the others are told.
+    /// Builds the health report that is sent to the other nodes.
     pub(super) fn report(&self) -> Report {
         let (now, log_bytes) = (self.now, self.applied.log_bytes);
         let damaged = self.disk.damaged.is_some();
@@ -232,7 +235,7 @@ impl Node {
     }
 }
 
-/// A GTID set that fits into a finding.
+/// Truncates a GTID set to fit into an alert.
 fn shortened(mut gtids: String) -> String {
     if gtids.len() > SET_CHARS_MAX {
         gtids.truncate(SET_CHARS_MAX);

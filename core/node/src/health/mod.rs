@@ -1,13 +1,13 @@
-//! How the whole cluster is, as each node knows it.
+//! Exchanges health reports, so that every node knows the health of the whole cluster.
 //!
 //! ```text
-//! each second   node 1 ──Report──> nodes 2, 3       what it has, and what is wrong with it
+//! every second  node 1 ──Report──> nodes 2, 3       its progress and its alerts
 //!               node 1 <──Report── nodes 2, 3
-//! asked         Status: all reports, and all findings, the most urgent first
+//! on request    Status: all reports and all alerts, most severe first
 //! ```
 //!
-//! A node finds out for itself what is wrong with it, and tells the others. Only that it says nothing they
-//! have to find.
+//! Each node detects its own problems and reports them. The only problem that the others have to
+//! detect is that it is unreachable.
 
 mod growth;
 mod judge;
@@ -29,25 +29,26 @@ use super::Node;
 use super::admin::OUTSIDE;
 use super::words::Word;
 
-/// Time between two reports, and between two looks at what is wrong.
+/// Interval between health reports, and between evaluations of the alerts.
 const REPORT_TICKS: u64 = 1_000 / TICK_MS;
 
-/// A member of which nothing was heard for so long cannot be reached.
+/// A member that has not reported for this long is considered unreachable.
 const SILENT_MS_MAX: u64 = 4_000;
 
-/// What this node knows of itself and of the others.
+/// This node's view of its own health and that of the other members.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Health {
-    /// When members were heard of last, or became members, and what they said.
+    /// Each member's last report and when it arrived, or when the member was added if it has not
+    /// reported yet.
     heard: BTreeMap<NodeId, (Tick, Option<Report>)>,
-    /// What is wrong with this node: since when, and in words.
+    /// This node's alert conditions, each with its start time and text.
     found: BTreeMap<(Kind, String), (Tick, String)>,
     growth: Growth,
     pub(super) pulses: Pulses,
 }
 
 impl Node {
-    /// Looks what is wrong, and tells the others.
+    /// Evaluates the alerts and sends a health report to the other members.
     pub(super) fn health_tick(&mut self) {
         if !self.now.0.is_multiple_of(REPORT_TICKS) {
             return;
@@ -55,14 +56,14 @@ impl Node {
         self.compare_with_source();
         self.judge_health();
         self.health.growth.note(self.now, self.applied.log_bytes);
-        // Before that there are no reports.
+        // The first cluster version has no health reports.
         if self.applied.speaks < Version::SECOND {
             return self.health.heard.clear();
         }
         let own = self.config.id;
         let members = self.members().iter().map(|member| member.id);
         let members: Vec<NodeId> = members.collect();
-        // Whoever is outside is told nothing.
+        // A non-member receives no reports.
         if self.role() == OUTSIDE {
             return self.health.heard.clear();
         }
@@ -80,7 +81,7 @@ impl Node {
         self.promote_caught_up();
     }
 
-    /// A member says how it is.
+    /// Handles a member's health report.
     pub(super) fn hear_report(&mut self, from: NodeId, report: Report, pulse: &Pulse) {
         if let Some(heard) = self.health.heard.get_mut(&from) {
             let is_short = report.disk != "ok";
@@ -90,26 +91,26 @@ impl Node {
         }
     }
 
-    /// Whether a member, or this node, said lately how it is.
+    /// Whether `id` is this node or a member that has reported recently.
     pub(super) fn is_heard(&self, id: NodeId) -> bool {
         let heard = self.health.heard.get(&id);
         let lately = |at: Tick| self.ms_since(at) <= SILENT_MS_MAX;
         id == self.config.id || heard.is_some_and(|(at, report)| report.is_some() && lately(*at))
     }
 
-    /// What a member said last.
+    /// Returns a member's latest report.
     pub(super) fn report_of(&self, id: NodeId) -> Option<&Report> {
         self.health.heard.get(&id)?.1.as_ref()
     }
 
-    /// What the others said lately, and when.
+    /// Returns the recent reports of the other members, with their arrival times.
     pub(super) fn reports_of_others(&self) -> impl Iterator<Item = (Tick, &Report)> {
         let heard = self.health.heard.values();
         let lately = heard.filter(|(at, _)| self.ms_since(*at) <= SILENT_MS_MAX);
         lately.filter_map(|(at, report)| Some((*at, report.as_ref()?)))
     }
 
-    /// Whether another member has said lately that it serves.
+    /// Whether another member has recently reported that it is serving.
     pub(super) fn is_serving(&self, member: NodeId) -> bool {
         self.health.heard.get(&member).is_some_and(|(at, report)| {
             self.ms_since(*at) <= SILENT_MS_MAX
@@ -117,7 +118,7 @@ impl Node {
         })
     }
 
-    /// All members, this node among them.
+    /// Returns the reports of all members, including this node.
     pub(super) fn node_reports(&self) -> Vec<NodeReport> {
         let reports = self.members().iter().map(|member| {
             let (silent_ms, report) = match member.id == self.config.id {
@@ -127,7 +128,7 @@ impl Node {
                     None => (0, None),
                 },
             };
-            // What is wrong is told of all nodes together.
+            // Alerts are listed once for the whole cluster, not per node.
             let report = report.map(|report| Report {
                 findings: Vec::new(),
                 ..report
@@ -143,7 +144,7 @@ impl Node {
         reports.collect()
     }
 
-    /// All that is wrong with the cluster, the most urgent first.
+    /// Returns all alerts in the cluster, most severe first.
     pub(super) fn findings(&self) -> Vec<FindingStatus> {
         let mut all = self.own_findings();
         for (id, (at, report)) in &self.health.heard {
@@ -163,12 +164,12 @@ impl Node {
         }
         all.extend(self.doubled());
         all.sort_by_key(|finding| (finding.kind.urgency(), finding.kind, finding.node));
-        // A cluster without a leader is told by each of its nodes.
+        // Every node reports a missing leader; list it only once.
         all.dedup_by(|a, b| a.kind == Kind::NoLeader && b.kind == Kind::NoLeader);
         all.into_iter().map(FindingStatus::from).collect()
     }
 
-    /// How full the memory for members is.
+    /// Returns the number of members whose reports are tracked.
     pub(super) fn reports_heard(&self) -> usize {
         self.health.heard.len()
     }

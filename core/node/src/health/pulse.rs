@@ -1,9 +1,9 @@
-//! What nodes learn from when their reports come: how far they are from each other, and whether one of them
-//! runs twice.
+//! Uses the timing of health reports to measure round-trip times and to detect two processes
+//! running with the same node ID.
 //!
 //! ```text
-//! node 1 ── sent at 100 ──────────────> node 2     each by its own clock
-//! node 1 <── 100, and 40 since then ─── node 2     at 150: there and back took 10
+//! node 1 ── sent at 100 ──────────────> node 2     each node uses its own clock
+//! node 1 <── echo 100, held for 40 ──── node 2     arrives at 150: the round trip took 10
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,36 +15,37 @@ use serde::{Deserialize, Serialize};
 use crate::Node;
 use crate::config::ELECTION_TICKS;
 
-/// Of so many messages there and back, the quickest counts: the others waited for something.
+/// The round-trip time is the minimum of this many samples; the slower ones include queueing delay.
 const WAYS_MAX: usize = 10;
 
-/// Candidates stand for election so many ways apart from each other, so that one of them has the votes
-/// before the next one stands.
+/// Election timeouts are spread over this many round trips, so that one candidate can collect its
+/// votes before the next one starts an election.
 const WAYS_APART: u64 = 5;
 
-/// Longest time that is added to a time-out for that.
+/// Upper limit on that spread.
 pub(crate) const SPREAD_TICKS_MAX: usize = 10 * ELECTION_TICKS;
 
-/// A process that was started again is followed by late messages of the one before it. Two that run take
-/// turns more often than that, and for longer.
+/// After a restart, late messages from the old process can still arrive. Two live processes
+/// alternate more often than that, and for longer.
 const TURNS_MIN: u32 = 4;
 const TURNS_TICKS_MIN: u64 = 5_000 / TICK_MS;
 
-/// Without another turn for so long, one of the two is gone.
+/// If the processes have not alternated for this long, one of them has stopped.
 const TURN_TICKS_MAX: u64 = 10_000 / TICK_MS;
 
-/// What goes with a report, and is for nodes alone.
+/// Timing data that accompanies a health report. It is not shown to operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pulse {
-    /// What the process drew at random when it began.
+    /// The random value that the process drew at startup.
     run: u32,
-    /// When this was sent, by the sender's clock.
+    /// Send time, by the sender's clock.
     sent: Tick,
-    /// What came last from each other node, and for how many ticks it was here when this was sent.
+    /// For each other node: the process and send time of its last report, and how many ticks ago
+    /// that report arrived.
     echoes: Vec<(NodeId, u32, Tick, u64)>,
 }
 
-/// What is known of the other nodes by that.
+/// Round-trip times and duplicate detection state for each of the other nodes.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Pulses(BTreeMap<NodeId, Heard>);
 
@@ -53,15 +54,15 @@ struct Heard {
     run: u32,
     sent: Tick,
     at: Tick,
-    /// How long messages took there and back lately.
+    /// Recent round-trip times, in ticks.
     ways: VecDeque<u64>,
     turns: Turns,
 }
 
-/// Two processes that say in turn to be one node.
+/// Tracks two processes that alternately report under the same node ID.
 #[derive(Debug, Default, Serialize)]
 struct Turns {
-    /// The process that was heard of before the present one.
+    /// The process seen before the current one.
     before: Option<u32>,
     count: u32,
     first: Tick,
@@ -69,7 +70,7 @@ struct Turns {
 }
 
 impl Turns {
-    /// A process is heard of after another one.
+    /// Records that a report from process `is` followed one from process `was`.
     fn take(&mut self, was: u32, is: u32, now: Tick) {
         if self.last.0 + TURN_TICKS_MAX < now.0 {
             self.count = 0;
@@ -92,22 +93,22 @@ impl Turns {
 }
 
 impl Pulses {
-    /// Forgets who is no member.
+    /// Drops the state of nodes that are no longer members.
     pub(super) fn keep(&mut self, members: &[NodeId]) {
         self.0.retain(|id, _| members.contains(id));
     }
 
-    /// How many nodes are known.
+    /// Returns the number of tracked nodes.
     pub(crate) fn known(&self) -> usize {
         self.0.len()
     }
 
-    /// How many ticks a message to a node and back takes.
+    /// Returns the round-trip time to a node, in ticks.
     fn way(&self, id: NodeId) -> Option<u64> {
         self.0.get(&id)?.ways.iter().min().copied()
     }
 
-    /// What the process `run` sends now.
+    /// Builds the timing data that process `run` sends now.
     fn pulse(&self, run: u32, now: Tick) -> Pulse {
         let heard = self.0.iter();
         let echoes = heard.map(|(id, heard)| (*id, heard.run, heard.sent, now.0 - heard.at.0));
@@ -118,13 +119,14 @@ impl Pulses {
         }
     }
 
-    /// Hears a pulse, as a node and its process.
+    /// Records the timing data from a peer. `own` identifies this node and its process.
     fn hear(&mut self, own: (NodeId, u32), now: Tick, from: NodeId, pulse: &Pulse) {
         let mut echoes = pulse.echoes.iter();
         let echo = echoes.find(|(id, run, ..)| (*id, *run) == own);
         let way = echo.and_then(|(.., sent, held)| {
             let passed = now.0.checked_sub(sent.0)?;
-            // The two clocks tick at different moments: a way shorter than a tick may seem to be negative.
+            // The two clocks tick at different moments, so a round trip shorter than a tick can
+            // appear negative.
             (*held <= passed + 1).then(|| passed.saturating_sub(*held))
         });
         let heard = self.0.entry(from).or_insert_with(|| Heard {
@@ -146,29 +148,31 @@ impl Pulses {
 }
 
 impl Node {
-    /// To be sent now.
+    /// Returns the timing data to send now.
     pub(super) fn pulse(&self) -> Pulse {
         self.health.pulses.pulse(self.config.opening, self.now)
     }
 
-    /// A member's pulse.
+    /// Records a member's timing data.
     pub(super) fn hear_pulse(&mut self, from: NodeId, pulse: &Pulse) {
         let own = (self.config.id, self.config.opening);
         self.health.pulses.hear(own, self.now, from, pulse);
     }
 
-    /// How many milliseconds a message to a node and back takes, as far as is known.
+    /// Returns the round-trip time to a node in milliseconds, if known.
     pub(super) fn round_trip_ms(&self, id: NodeId) -> Option<u64> {
         self.health.pulses.way(id).map(|ticks| ticks * TICK_MS)
     }
 
-    /// Whether a member runs twice. What one of the two promises does not bind the other, so neither counts.
+    /// Whether two processes are running as this member. The promises of one do not bind the other,
+    /// so both are ignored.
     pub(crate) fn is_doubled(&self, id: NodeId) -> bool {
         let heard = self.health.pulses.0.get(&id);
         heard.is_some_and(|heard| heard.turns.are_two(self.now))
     }
 
-    /// Members that run twice: a copy of their data is in use.
+    /// Returns an alert for each duplicate node, that is, each member whose data is also in use as
+    /// a copy.
     pub(super) fn doubled(&self) -> impl Iterator<Item = Finding> {
         let all = self.health.pulses.0.iter();
         let doubled = all.filter(|(_, heard)| heard.turns.are_two(self.now));
@@ -182,13 +186,14 @@ impl Node {
         })
     }
 
-    /// Over how many ticks the time-outs of an election are spread: over more where a majority is far.
+    /// Updates the spread of the election timeouts, which grows with the round-trip time to a
+    /// quorum.
     pub(super) fn judge_distance(&mut self) {
         let own = self.config.id;
         let voters = self.members().voters().filter(|id| *id != own);
         let mut ways: Vec<u64> = voters.filter_map(|id| self.health.pulses.way(id)).collect();
         ways.sort_unstable();
-        // With this node, so many others are a majority.
+        // This node plus this many others form a quorum.
         let needed = self.members().voters().count() / 2;
         let way = needed.checked_sub(1).and_then(|last| ways.get(last));
         let spread = way.map_or(0, |way| way * WAYS_APART) as usize;
@@ -206,7 +211,8 @@ mod tests {
     #[test]
     fn way_there_and_back_is_known_whatever_the_clocks_say() {
         let (mut first, mut second) = (Pulses::default(), Pulses::default());
-        // The second one's clock is 5,000 ticks behind; a message takes 7 ticks, and now and then more.
+        // The second node's clock is 5,000 ticks behind. A message takes 7 ticks, occasionally
+        // more.
         for beat in 60..80 {
             let now = beat * 100;
             let late = if beat % 3 == 0 { 50 } else { 7 };
@@ -216,14 +222,14 @@ mod tests {
             first.hear(ONE, Tick(now + 67), TWO.0, &pulse);
         }
         assert_eq!((first.way(TWO.0), second.way(ONE.0)), (Some(14), Some(14)));
-        // A process that was just started knows nothing of what the one before it sent.
+        // A restarted process ignores echoes of what its predecessor sent.
         let mut anew = Pulses::default();
         let pulse = second.pulse(TWO.1, Tick(4_000));
         anew.hear((ONE.0, 12), Tick(3), TWO.0, &pulse);
         assert_eq!(anew.way(TWO.0), None);
     }
 
-    /// Whether a node is taken for two, of which these processes were heard, one each second.
+    /// Whether a node is detected as a duplicate if these processes report, one per second.
     fn are_two(runs: &[u32]) -> bool {
         let mut pulses = Pulses::default();
         let mut now = Tick(0);
@@ -242,7 +248,7 @@ mod tests {
     fn two_processes_of_one_node_are_told_from_restarts() {
         assert!(are_two(&[1, 2, 1, 2, 1, 2, 1, 2, 1]));
         assert!(!are_two(&[1, 2, 3, 4, 5, 6, 7, 8, 9]));
-        // Late messages of the process before.
+        // Late messages from the previous process.
         assert!(!are_two(&[1, 1, 2, 1, 2, 1, 2, 2, 2]));
         let again = [1, 2, 1, 2, 1, 2, 1, 2, 1].into_iter();
         let one_is_gone: Vec<u32> = again.chain([1; 12]).collect();

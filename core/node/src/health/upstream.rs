@@ -1,7 +1,8 @@
-//! How far the store is behind its source, and whether the source waits for it.
+//! Measures the cluster's lag behind the source, and detects when the source does not wait for
+//! semi-sync acknowledgements.
 //!
-//! No clock is compared: the source is asked now and then what it has, and the store is behind until it has
-//! that, too.
+//! No clocks are compared. The source is periodically asked for its executed GTIDs, and the cluster
+//! is lagging until it has all of them.
 
 use kingbus_api::finding::Kind;
 use kingbus_api::status::SuccessionStatus;
@@ -9,17 +10,18 @@ use kingbus_base::types::Tick;
 
 use crate::Node;
 
-/// What takes longer to get here is told.
+/// Lag above this raises an alert.
 const BEHIND_MS_MAX: u64 = 30_000;
 
-/// A store that is behind for so long is not current.
+/// A cluster that lags for this long is no longer considered caught up.
 const CURRENT_MS_MAX: u64 = 5_000;
 
-/// A source that the store has caught up with for so long should wait for it.
+/// Once the cluster has been caught up for this long, the source is expected to wait for
+/// acknowledgements.
 const SETTLED_MS: u64 = 10_000;
 
 impl Node {
-    /// Looks whether the store has what the source had when it was asked.
+    /// Checks whether the cluster now has the GTIDs that the source had when it was last queried.
     pub(crate) fn compare_with_source(&mut self) {
         let Some((asked, has)) = &self.ingest.behind else {
             return;
@@ -32,7 +34,8 @@ impl Node {
         }
     }
 
-    /// A transaction comes from the source: it should wait for us, unless we are catching up.
+    /// Called when a transaction arrives. Records whether the source failed to wait for us although
+    /// we are caught up.
     pub(crate) fn note_waiting(&mut self) {
         let settled = |since: Tick| since.after_ms(SETTLED_MS) <= self.now;
         let ingest = &mut self.ingest;
@@ -44,7 +47,7 @@ impl Node {
         }
     }
 
-    /// For how long the store lacks something that the source has; None: not known.
+    /// Returns the lag behind the source in milliseconds, or `None` if unknown.
     pub(crate) fn behind_source(&self) -> Option<u64> {
         match &self.ingest.behind {
             Some((asked, _)) => Some(self.ms_since(*asked)),
@@ -52,7 +55,7 @@ impl Node {
         }
     }
 
-    /// What another leader said last of the source that is to be replaced.
+    /// Returns the failover status most recently reported by another leader.
     fn told_of_source(&self) -> Option<&SuccessionStatus> {
         let others = self.health.heard.values();
         let said = others.filter_map(|(at, report)| Some((*at, report.as_ref()?.source.as_ref()?)));
@@ -60,14 +63,14 @@ impl Node {
         last.and_then(|(_, source)| source.succession.as_ref())
     }
 
-    /// Whether the commits of the source could wait for the store, when it was followed last.
+    /// Whether the source supported semi-sync when the cluster last replicated from it.
     pub(crate) fn had_semi_sync_source(&self) -> bool {
         let told = || Some(self.told_of_source()?.had_semi_sync);
         self.ingest.was_semi_sync.or_else(told).unwrap_or(false)
     }
 
-    /// Whether the store had all that the source had when it was heard of last, by this node or another
-    /// leader.
+    /// Whether the cluster was caught up with the source when this node or another leader last had
+    /// contact with it.
     pub(crate) fn had_all_of_source(&self) -> bool {
         let now = self.behind_source().map(|_| self.ingest.current.is_some());
         let told = || Some(self.told_of_source()?.had_all);
@@ -75,7 +78,7 @@ impl Node {
         known.unwrap_or(false)
     }
 
-    /// What is wrong with a source that streams.
+    /// Returns the alert conditions of a source that is streaming.
     pub(super) fn wrong_with_stream(&self, place: &str) -> Vec<(Kind, String)> {
         let mut all = Vec::new();
         if self.behind_source().is_some_and(|ms| ms > BEHIND_MS_MAX) {

@@ -1,8 +1,9 @@
-//! After most voters are lost for good: one node goes on alone with what it has, as another cluster.
+//! Forces a new single-node cluster from one node's data after quorum is permanently lost.
 //!
-//! While the node is stopped, its log gets an entry that makes it the only member, with another founder. The
-//! record of that entry says that it is committed, and so is all before it. After a crash the log has either
-//! that record or its old members. The lost nodes know the old founder, and stay apart if they come back.
+//! While the node is stopped, an entry is appended to its log that makes it the only member, with a
+//! new founder. That entry's record marks it and everything before it as committed. After a crash,
+//! the log has either that record or its old membership. The lost nodes still have the old founder,
+//! so they stay separate if they come back.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{DiskId, Index, SegmentId};
@@ -15,12 +16,12 @@ use raft::eraftpb::{Entry, EntryType};
 use crate::Config;
 use crate::port::DiskEffect;
 
-/// The others may go on, too, and come to the next terms. No entry of theirs is to have a term of this
-/// node's.
+/// The other nodes may keep running and reach later terms. The gap ensures that none of their
+/// entries shares a term with one of this node's.
 const TERMS_APART: u64 = 1 << 20;
 
-/// What makes a stopped node the only member of a new cluster. Each write must be durable before the next
-/// effect is carried out. `founder` is drawn at random.
+/// Returns the disk effects that make a stopped node the only member of a new cluster. Each write
+/// must be durable before the next effect is executed. `founder` must be random.
 pub fn go_on_alone(config: &Config, recovered: &Recovered, founder: DiskId) -> Vec<DiskEffect> {
     let applied = &recovered.applied;
     let last = match planted(Bug::RecoveryDropsTail) {
@@ -38,7 +39,7 @@ pub fn go_on_alone(config: &Config, recovered: &Recovered, founder: DiskId) -> V
         data: data.into(),
         ..Entry::default()
     };
-    // The first version has no place for the founders of before.
+    // The first cluster version cannot store previous founders.
     let speak = Command::Speak(Version::SECOND).encode();
     let members = only_member(config, recovered, founder).found().encode();
     let entries = [

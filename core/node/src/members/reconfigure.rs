@@ -1,8 +1,9 @@
-//! Changing who belongs to the cluster: what operators ask for, what the leader proposes, what an applied
-//! change means for this node.
+//! Performs membership changes: validates requests, proposes them on the leader, and applies them
+//! on this node.
 //!
-//! Whoever leads proposes the end of a joint change, also a leader that did not begin it. A leader that
-//! does not stay a voter hands over first, so that who ends the change is there to tell the others.
+//! The current leader proposes leaving a joint configuration, even if another leader entered it. A
+//! leader that will not remain a voter transfers leadership first, so that the node that completes
+//! the change is still there to notify the others.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, NodeId, Tick};
@@ -17,24 +18,24 @@ use crate::config::{PROMOTED_BEHIND_MAX, PROMOTED_BEHIND_SEGMENT_PARTS, REQUEST_
 use crate::port::Effect;
 use crate::raft::peer::Envelope;
 
-/// Who belongs to the cluster, as this node deals with it.
+/// This node's state for membership changes.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Reconfiguring {
-    /// Whether the shell is still to be told of the members.
+    /// Whether the shell still has to be notified of the membership.
     untold: bool,
-    /// The entry of the last change that was applied.
+    /// Index of the last applied membership change.
     since: Index,
-    /// A leader said that this node is no member, and none was heard of since.
+    /// A leader reported that this node is not a member, and no leader has contacted it since.
     pub(crate) gone: bool,
-    /// The request for the change that runs.
+    /// The request for the change in progress.
     asked: Option<Asked>,
 }
 
-/// An operator's request.
+/// An admin request for a membership change.
 #[derive(Debug, Serialize)]
 struct Asked {
     token: u64,
-    /// What the members are when it is done.
+    /// The membership once the change has completed.
     wanted: Members,
     deadline: Tick,
 }
@@ -49,7 +50,7 @@ impl Reconfiguring {
 }
 
 impl Node {
-    /// The members as far as this node knows: as the log says, before that as the configuration says.
+    /// Returns the membership from the log, or from the configuration if the log has none yet.
     pub(crate) fn members(&self) -> &Members {
         if self.applied.members.is_empty() {
             &self.config.members
@@ -58,7 +59,7 @@ impl Node {
         }
     }
 
-    /// Whether nobody else can lead, as far as is applied.
+    /// Whether this node is the only voter in the applied membership.
     pub(crate) fn is_only_voter(&self) -> bool {
         let members = self.members();
         members.voters().eq([self.config.id]) && !members.is_joint()
@@ -78,7 +79,7 @@ impl Node {
         }
     }
 
-    /// Proposes a change of the members; returns what they are in the end.
+    /// Proposes a membership change and returns the final membership.
     pub(super) fn propose_change(&mut self, changes: &[MemberChange]) -> Result<Members, String> {
         if self.reconfiguring.asked.is_some() {
             return Err(kingbus_log::members::MembersError::Running.to_string());
@@ -125,23 +126,23 @@ impl Node {
         }
     }
 
-    /// The leader promotes one of the learners that are to become voters, if one is ready.
+    /// On the leader, promotes one learner that is marked for promotion, if any is ready.
     pub(crate) fn promote_caught_up(&mut self) {
         if planted(Bug::NeverPromoted) {
             return;
         }
         for id in self.members().future_voters().collect::<Vec<_>>() {
-            // What is refused now is tried again with the next report.
+            // A refused promotion is retried with the next health report.
             if self.propose_change(&[MemberChange::Promote(id)]).is_ok() {
                 return;
             }
         }
     }
 
-    /// A change needs a majority of the old voters and of the new ones. Without them it never ends, and
-    /// nobody can take it back.
+    /// Checks that a quorum of both the old and the new voters is reachable. Otherwise the change
+    /// could neither complete nor be rolled back.
     fn keeps_majorities(&self, members: &Members) -> Result<(), String> {
-        // Nodes of the first version do not say how they are.
+        // Nodes send no health reports in the first cluster version.
         if self.applied.speaks < Version::SECOND || planted(Bug::MajorityNotAsked) {
             return Ok(());
         }
@@ -161,13 +162,14 @@ impl Node {
         ))
     }
 
-    /// Whether a node answered the leader lately; its first report can be a second away.
+    /// Whether a node has responded to the leader recently. Its first health report may still be a
+    /// second away.
     pub(super) fn answers(&self, id: NodeId) -> bool {
         let progress = self.raft.raft.prs().get(id.0);
         progress.is_some_and(|progress| progress.recent_active)
     }
 
-    /// A learner that lacks much would hold up every commit as a voter.
+    /// Checks that a learner has caught up. As a voter, a lagging node would delay every commit.
     fn is_caught_up(&self, id: NodeId) -> Result<(), String> {
         if let Some((_, text)) = self.stranger().filter(|(stranger, _)| *stranger == id) {
             return Err(text);
@@ -195,7 +197,8 @@ impl Node {
         ))
     }
 
-    /// A new disk may not keep what it is given. Nodes of the first version do not say how they are.
+    /// Checks that a learner has verified its data, since a new disk may not retain what is written
+    /// to it. Nodes send no health reports in the first cluster version.
     fn has_checked(&self, id: NodeId) -> Result<(), String> {
         let is_checked = self.report_of(id).is_some_and(|report| report.checked);
         match is_checked || self.applied.speaks < Version::SECOND || planted(Bug::PromotedUnchecked)
@@ -207,7 +210,7 @@ impl Node {
         }
     }
 
-    /// Proposes an entry that changes the configuration; false when it is not taken now.
+    /// Proposes a configuration change entry. Returns false if the proposal cannot be accepted now.
     fn propose_members(&mut self, entry: &Reconfiguration) -> bool {
         let mut message = Message {
             msg_type: MessageType::MsgPropose,
@@ -225,7 +228,7 @@ impl Node {
         self.raft.raft.step(message).is_ok()
     }
 
-    /// An entry that changes the members was applied.
+    /// Updates Raft after a membership entry has been applied.
     pub(crate) fn members_applied(&mut self, index: Index, entry: &Reconfiguration, anew: bool) {
         self.reconfiguring.untold = true;
         self.reconfiguring.since = index;
@@ -253,15 +256,16 @@ impl Node {
         }
     }
 
-    /// A snapshot brought other members. One that joined later is among them only for Raft, which takes no
-    /// snapshot otherwise (see [`RaftLog`](crate::raft::raft_log::RaftLog)); in the log it joins later.
+    /// Called after a snapshot has replaced the membership. A node that joined after the snapshot
+    /// is listed in it only for Raft, which would otherwise reject the snapshot (see
+    /// [`RaftLog`](crate::raft::raft_log::RaftLog)); in the log, it joins later.
     pub(crate) fn restore_members(&mut self) {
         self.reconfiguring.untold = true;
         self.reconfiguring.since = self.applied.index;
     }
 
-    /// Brings Raft's configuration one by one to this one, which has no outgoing voters: what a node that
-    /// joins makes of the first it is told.
+    /// Changes Raft's configuration to `wanted`, one node at a time. `wanted` has no outgoing
+    /// voters. A joining node does this with the first membership it receives.
     fn align(&mut self, wanted: &raft::eraftpb::ConfState) {
         let mut has = self.raft.raft.prs().conf().to_conf_state();
         if same_conf(&has, wanted) {
@@ -293,8 +297,9 @@ impl Node {
         }
     }
 
-    /// A node that was removed while it was away asks for votes, and nobody answers. The leader does, in
-    /// place of Raft; whether it did.
+    /// Tells a node that was removed while it was offline that it is no longer a member. Such a
+    /// node keeps requesting votes, which Raft ignores, so the leader responds itself. Returns
+    /// whether it did.
     pub(crate) fn tell_gone(&mut self, envelope: &Envelope) -> bool {
         let asks = envelope.message.msg_type == MessageType::MsgRequestPreVote;
         let outside = self.members().get(envelope.from).is_none();
@@ -320,7 +325,7 @@ impl Node {
         self.reconfiguring.gone |= envelope.gone && envelope.leader_commit >= self.applied.index;
     }
 
-    /// Does what a leader has to do about the members, and answers the operator.
+    /// Performs the leader's next step in a membership change, and answers the admin request.
     pub(crate) fn advance_members(&mut self) {
         if self.reconfiguring.untold {
             self.reconfiguring.untold = false;
@@ -351,7 +356,8 @@ impl Node {
         }
     }
 
-    /// A node that began without `[cluster]` has one now: others can reach it, and the log says where.
+    /// Returns the entry that records this node's address, if it was bootstrapped without
+    /// `[cluster]` and has that section now.
     fn says_where(&self) -> Option<Reconfiguration> {
         let own = self.config.id;
         let address = &self.config.members.get(own)?.address;
@@ -359,8 +365,9 @@ impl Node {
         Some(members.found())
     }
 
-    /// The request is done when a majority of the voters know that the change is committed: from then on
-    /// they do without those that left. One that left may miss the end, and hear that it is outside.
+    /// Answers the request once a quorum of voters knows that the change is committed, because from
+    /// then on they no longer need the removed nodes. A removed node may miss the final entry and
+    /// be told that it is not a member instead.
     fn answer_members(&mut self) {
         let Some(asked) = &self.reconfiguring.asked else {
             return;

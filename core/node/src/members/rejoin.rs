@@ -1,13 +1,15 @@
-//! A node whose disk was replaced comes back under a new number: the old one has promised what is gone
-//! (`wiped.rs`). Node 2 becomes 1002, and the next time 2002, so its configuration can stay as it is.
+//! Lets a node whose disk was replaced rejoin under a new node ID, because the old ID has lost its
+//! Raft state. Node 2 becomes 1002, and 2002 the next time, so its configuration does not need to
+//! change.
 //!
 //! ```text
-//! leader ──Missed(2, its disk)──> node 2, which has an empty log, and may rejoin
-//! leader <─Emptied(2)──────────── node 2        one change removes 2, and adds the learner 1002
-//! leader ──Missed(1002)─────────> node 2        the shell starts again, as node 1002
+//! leader ──Missed(2, its disk ID)──> node 2, which has an empty log and may rejoin
+//! leader <─Emptied(2)─────────────── node 2     one change removes 2 and adds learner 1002
+//! leader ──Missed(1002)────────────> node 2     the shell restarts as node 1002
 //! ```
 //!
-//! That change also says whether the learner becomes a voter, so no crash makes the cluster forget a vote.
+//! The same change records whether the learner is to become a voter, so a crash cannot cost the
+//! cluster a voter.
 
 use std::collections::BTreeSet;
 
@@ -19,16 +21,16 @@ use crate::Node;
 use crate::port::{AdminEffect, Effect};
 use crate::words::Word;
 
-/// What a node's number grows by.
+/// The amount added to a node ID on each rejoin.
 pub const REJOIN_STEP: u64 = 1_000;
 
-/// The number that a node has in its configuration.
+/// Returns the node ID as it appears in the node's configuration file.
 pub fn configured(id: NodeId) -> NodeId {
     NodeId(id.0 % REJOIN_STEP)
 }
 
 impl Node {
-    /// An operator wants this node back in its cluster.
+    /// Handles an admin request for this node to rejoin its cluster.
     pub(crate) fn rejoin_asked(&mut self, token: u64) {
         if self.applied.index > Index(0) {
             let text = "this node has a log. If its disk cannot be trusted and the other nodes are a \
@@ -39,7 +41,7 @@ impl Node {
         self.answer_done(token);
     }
 
-    /// The leader calls for each silent member.
+    /// On the leader, sends `Word::Missed` to each unreachable member.
     pub(crate) fn call_the_missed(&mut self) {
         if !self.leads_with_all_applied() {
             return;
@@ -55,7 +57,8 @@ impl Node {
         }
     }
 
-    /// The numbers that a member's node may have now: its own, that of its configuration, or the one before.
+    /// Returns the IDs under which a member's process may be running: its current ID, the
+    /// configured one, or the previous one.
     fn may_run_as(&self, member: NodeId) -> BTreeSet<NodeId> {
         let before = member.0.checked_sub(self.config.conduct.rejoin_step);
         let former = [self.configured(member)]
@@ -79,7 +82,7 @@ impl Node {
         if !may || !is_meant || self.applied.index > Index(0) {
             return;
         }
-        // The log names no disk of a learner, so a new leader may know of none.
+        // The log does not record a learner's disk ID, so a new leader may not know it.
         let knows_itself = member == self.config.id && self.disks.is_emptied;
         if knows_itself || disk.is_some() && disk != self.writer.disk() {
             self.say(&Word::Emptied(member), [leader]);
@@ -99,7 +102,7 @@ impl Node {
                 true => MemberChange::AddVoter { id, address },
                 false => MemberChange::Add { id, address },
             };
-            // If it cannot be done now, the node says it again.
+            // If the change cannot be proposed now, the node repeats its message.
             let _ = self.propose_change(&[MemberChange::Remove(old), comes]);
         }
     }

@@ -1,9 +1,10 @@
-//! Two clusters must not become one.
+//! Detects cluster ID mismatches, so that two clusters never merge.
 //!
-//! A new node that is not told to join begins a cluster of its own, and the terms and places of its entries
-//! may well be those of the cluster that it is then added to: Raft would take the two logs for one. So each
-//! message says what tells the sender's log from others, and what comes from another log is not heard. Each
-//! side says in its status whom it met; an operator decides which of the two clusters is meant.
+//! A new node that is not configured to join bootstraps its own cluster. The terms and indexes of
+//! its entries can match those of the cluster that it is then added to, and Raft would treat the
+//! two logs as one. Each message therefore carries the founder of the sender's log, and messages
+//! from a different log are dropped. Both sides report the mismatch in their status, and an
+//! operator decides which cluster is the intended one.
 
 use kingbus_base::types::{DiskId, NodeId, Tick};
 use kingbus_log::members::Role;
@@ -14,10 +15,10 @@ use crate::config::CONTACT_LOST_MS;
 use crate::raft::peer::Envelope;
 use crate::raft::ready::is_of_leader;
 
-/// Long enough for an operator to look.
+/// How long an identity mismatch stays in the status, so that an operator can see it.
 const IMPOSTOR_SHOWN_MS: u64 = 10 * 60 * 1000;
 
-/// A node with another log, and when it was heard of last.
+/// A node of another cluster, and when it was last seen.
 #[derive(Debug, Serialize)]
 pub(crate) struct Stranger {
     id: NodeId,
@@ -25,8 +26,8 @@ pub(crate) struct Stranger {
 }
 
 impl Node {
-    /// Whether a message comes from another log. A leader there takes this node for a member of its cluster,
-    /// and is told that it is in another one.
+    /// Whether a message comes from a different cluster. If the sender is a leader, it considers
+    /// this node one of its members, and gets a reply that reveals the mismatch.
     pub(crate) fn is_of_another_log(&mut self, envelope: &Envelope) -> bool {
         if !self.is_apart(envelope) {
             return false;
@@ -39,15 +40,15 @@ impl Node {
         true
     }
 
-    /// Whether the sender's log has nothing to do with this one.
+    /// Whether the sender's log is unrelated to this node's.
     pub(crate) fn is_apart(&self, envelope: &Envelope) -> bool {
         let own = self.named_members().founder();
         let differ = own.is_some() && envelope.founder.is_some() && own != envelope.founder;
         differ && !self.reads_the_past(envelope)
     }
 
-    /// Whether the sender is a learner that has not come to where a node went on without the others
-    /// (`alone`).
+    /// Whether the sender is a learner that has not yet replicated up to the entry that forced a
+    /// new cluster.
     fn reads_the_past(&self, envelope: &Envelope) -> bool {
         let ancestors = &self.applied.ancestors;
         let is_past = envelope.founder.is_some_and(|its| ancestors.contains(&its));
@@ -59,20 +60,21 @@ impl Node {
         member.is_some_and(|member| member.role == Role::Learner && !member.outgoing)
     }
 
-    /// Notes what a node says of its log, where a log had more than one founder.
+    /// Records the founder that a learner reports, if this log has had more than one.
     pub(crate) fn note_founder(&mut self, envelope: &Envelope) {
         if !self.applied.ancestors.is_empty() && self.is_learner(envelope.from) {
             self.founders_heard.insert(envelope.from, envelope.founder);
         }
     }
 
-    /// Whether a member has come to where a node went on without the others, if one did.
+    /// Whether a member has replicated up to the entry that forced a new cluster, if there is one.
     pub(crate) fn is_in_the_present(&self, id: NodeId) -> bool {
         let heard = self.founders_heard.get(&id).copied().flatten();
         self.applied.ancestors.is_empty() || heard == self.named_members().founder()
     }
 
-    /// What a message says of the log: to a learner in the past, what its log says.
+    /// Returns the founder to put in a message. A learner that still has an earlier founder is sent
+    /// that one.
     pub(crate) fn founder_for(&self, to: NodeId) -> Option<DiskId> {
         let heard = self.founders_heard.get(&to).filter(|_| self.is_learner(to));
         let heard = heard.copied().flatten();
@@ -80,7 +82,7 @@ impl Node {
         past.or_else(|| self.named_members().founder())
     }
 
-    /// The node with another log that was heard of just now, and what to do.
+    /// Returns the recently seen node of another cluster, with advice for the operator.
     pub(crate) fn stranger(&self) -> Option<(NodeId, String)> {
         let Stranger { id, at } = self.stranger.as_ref()?;
         let text = format!(
@@ -91,7 +93,7 @@ impl Node {
         (at.after_ms(CONTACT_LOST_MS) >= self.now).then_some((*id, text))
     }
 
-    /// Who said lately to be another node than it is.
+    /// Describes the most recent identity mismatch, unless it has expired.
     pub(crate) fn impostor(&self) -> Option<String> {
         let (what, at) = self.impostor.as_ref()?;
         (at.after_ms(IMPOSTOR_SHOWN_MS) >= self.now).then(|| what.clone())

@@ -1,8 +1,10 @@
-//! Which version the cluster speaks. The leader raises it by one when all members know the next.
+//! Manages the cluster version. The leader raises it by one when all members support the next
+//! version.
 //!
-//! Nobody is sent what it cannot read: neither a member of which nothing was heard yet, nor one whose program
-//! is older than the cluster, as after a mistake in an upgrade. Such a one gets no entries, says why it does
-//! not serve, and goes on with a later program.
+//! No member is sent anything that it may be unable to read. This covers members that have not been
+//! seen yet, and members whose binary is older than the cluster version, for example after a
+//! mistake during an upgrade. Such a member receives no entries, reports why it is not serving, and
+//! resumes once it is upgraded.
 
 use std::collections::BTreeMap;
 
@@ -18,21 +20,21 @@ use crate::config::{CONTACT_LOST_MS, REQUEST_MS_MAX};
 use crate::port::Effect;
 use crate::raft::peer::Envelope;
 
-/// What programs the members run.
+/// The versions that the members support.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Versions {
-    /// The newest version that each other member knows, as it said last, and when.
+    /// The highest supported version that each other member last reported, and when.
     known: BTreeMap<NodeId, (Version, Tick)>,
-    /// When this leader proposed to speak the next one.
+    /// When this leader proposed the next cluster version.
     proposed: Option<Tick>,
-    /// What a leader sent and this program cannot read.
+    /// Describes data from a leader that this binary cannot read.
     pub(crate) outdated: Option<String>,
-    /// What the shell was told that the cluster speaks.
+    /// The cluster version last reported to the shell.
     told: Option<Version>,
 }
 
 impl Node {
-    /// The newest version that a member knows, once it was heard of.
+    /// Returns a member's highest supported version, if it has been seen.
     pub(crate) fn version_known_by(&self, id: NodeId) -> Option<Version> {
         match id == self.config.id {
             true => Some(self.config.knows),
@@ -50,13 +52,14 @@ impl Node {
         }
     }
 
-    /// A leader sent what only a later program understands: nothing of it is taken.
+    /// Records that a leader sent data that only a newer binary can read. None of it is accepted.
     pub(crate) fn cannot_read(&mut self, what: &Unreadable) {
         let text = format!("this program is too old for its cluster, which sends {what}");
         self.versions.outdated = Some(text);
     }
 
-    /// Takes out of a message what its receiver may not be able to read; whether the rest is to be sent.
+    /// Strips from a message anything that the receiver may be unable to read. Returns whether the
+    /// rest should be sent.
     pub(crate) fn make_readable(&self, message: &mut Message) -> bool {
         let speaks = self.applied.speaks;
         let carries = matches!(
@@ -68,7 +71,7 @@ impl Node {
         }
         match self.version_known_by(NodeId(message.to)) {
             Some(knows) => knows >= speaks,
-            // Its answer to the rest says what it knows.
+            // The response to the empty message reveals the receiver's version.
             None => {
                 message.entries.clear();
                 message.msg_type != MessageType::MsgSnapshot
@@ -76,12 +79,12 @@ impl Node {
         }
     }
 
-    /// The next raise may be proposed.
+    /// Allows the next version increase to be proposed.
     pub(crate) fn version_raised(&mut self) {
         self.versions.proposed = None;
     }
 
-    /// Tells the shell which version the cluster speaks.
+    /// Reports the cluster version to the shell if it has changed.
     pub(crate) fn tell_version(&mut self) {
         let speaks = self.applied.speaks;
         if self.versions.told.replace(speaks) != Some(speaks) {
@@ -89,7 +92,7 @@ impl Node {
         }
     }
 
-    /// Proposes the next version, once all members know it.
+    /// Proposes the next cluster version once all members support it.
     pub(crate) fn raise_version(&mut self) {
         let next = self.applied.speaks.next();
         if next > self.config.knows || !self.leads_with_all_applied() {
@@ -97,12 +100,12 @@ impl Node {
             return;
         }
         let due = |at: Tick| at.after_ms(REQUEST_MS_MAX) < self.now;
-        // A node that is being added may run an older program.
+        // A node that is being added may run an older binary.
         let is_settled = !self.applied.members.is_empty() && !self.raft.raft.has_pending_conf();
         if !self.versions.proposed.is_none_or(due) || !is_settled {
             return;
         }
-        // Who is not there now may come back with the program that it ran before.
+        // A member that is offline now may come back with its previous binary.
         let known = &self.versions.known;
         let says_now = |id| {
             known.get(&id).is_some_and(|(knows, at)| {

@@ -1,14 +1,15 @@
-//! A node whose disk was emptied behind its back has lost what it promised: entries it acknowledged, and
-//! votes. It must not go on under its number.
+//! Detects wiped or replaced disks. Such a node has lost its Raft state, both acknowledged entries
+//! and votes, and must not continue under its node ID.
 //!
-//! So what counts is a node with the disk that made its promises. The log names the disk of every voter,
-//! and each message names the disks of both ends: of the sender, and of the receiver as the sender knows it.
-//! What comes from another disk is not heard. Who is known by another disk than its own was emptied, and
-//! says so; it comes back under a new number.
+//! A member is therefore identified by its node ID together with its disk ID. The log records the
+//! disk ID of every voter, and each message carries the disk IDs of both ends: the sender's, and
+//! the receiver's as the sender knows it. Messages from a different disk are dropped. A node that
+//! others know by a different disk ID has been wiped; it reports this, and rejoins under a new node
+//! ID.
 //!
-//! The configuration file, by which a cluster begins, cannot name disks. As long as nothing else is in the
-//! log, a leader needs the votes of all: among all are those that know more, if anybody does. It writes
-//! into the log with which disks they voted.
+//! The configuration file that bootstraps a cluster cannot contain disk IDs. Until the log has
+//! them, a leader needs the votes of all voters, which guarantees that any node with a longer log
+//! takes part. The leader then writes the voters' disk IDs to the log.
 
 use std::collections::BTreeMap;
 
@@ -22,27 +23,28 @@ use serde::Serialize;
 use crate::raft::peer::Envelope;
 use crate::{Node, fingerprint};
 
-/// What an operator can do.
+/// Advice for the operator.
 const COME_BACK: &str = "With an empty data folder, `kingbus members rejoin` on this node brings it back \
                          under a new number";
 
-/// What members said in one term.
+/// The disk IDs and votes that members reported in one term.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Disks {
     term: u64,
-    /// With which disk. What a node acknowledged to this leader is not counted for another disk.
+    /// Each member's disk ID. What a node acknowledged to this leader does not count for a
+    /// different disk.
     heard: BTreeMap<NodeId, DiskId>,
     votes: Votes,
-    /// Whether another node has shown that this one's disk was emptied.
+    /// Whether another node has shown that this node's disk was wiped.
     pub(super) is_emptied: bool,
 }
 
-/// Votes for this node, of one kind and term, that Raft is not told of before all are there.
+/// Votes for this node, of one kind and term, that are withheld from Raft until all have arrived.
 #[derive(Debug, Default, Serialize)]
 struct Votes {
     kind: i32,
     term: u64,
-    /// At most one of each member.
+    /// At most one per member.
     #[serde(serialize_with = "fingerprint::messages")]
     held: Vec<Message>,
 }
@@ -74,8 +76,8 @@ fn is_vote(message: &Message) -> bool {
 }
 
 impl Node {
-    /// The members as the log names them, applied or not: the first leader writes them before anything that
-    /// counts.
+    /// Returns the membership from the log, even if it is not applied yet. The first leader writes
+    /// it before any other significant entry.
     pub(crate) fn named_members(&self) -> &Members {
         if !self.applied.members.is_empty() {
             return &self.applied.members;
@@ -87,7 +89,7 @@ impl Node {
         changes.next().unwrap_or(&self.config.members)
     }
 
-    /// The disk that a node has, as far as this one knows.
+    /// Returns a node's disk ID, if known.
     pub(crate) fn disk_of(&self, id: NodeId) -> Option<DiskId> {
         let named = self.named_members().get(id);
         let named = named.and_then(|member| member.disk);
@@ -96,7 +98,7 @@ impl Node {
         named.or(heard.copied())
     }
 
-    /// These members with the disks of the voters.
+    /// Returns `members` with the voters' disk IDs filled in.
     pub(crate) fn with_disks(&self, members: &Members) -> Members {
         members.with_disks(|id| match id == self.config.id {
             true => self.writer.disk(),
@@ -104,7 +106,7 @@ impl Node {
         })
     }
 
-    /// Whether a message comes from another disk than its sender is known by.
+    /// Whether a message carries a different disk ID than the one known for its sender.
     pub(crate) fn is_of_another_disk(&mut self, envelope: &Envelope) -> bool {
         if planted(Bug::EmptiedDiskCounts) {
             return false;
@@ -123,8 +125,9 @@ impl Node {
         false
     }
 
-    /// Whether the sender knows this node by another disk. Then the message is dropped. Unless it is of an
-    /// earlier term, this node was emptied and is not trusted.
+    /// Whether the sender knows this node by a different disk ID, in which case the message is
+    /// dropped. Unless the message is from an earlier term, this node was wiped and is marked as
+    /// corrupt.
     pub(crate) fn was_emptied(&mut self, envelope: &Envelope) -> bool {
         let known = envelope
             .disk_known
@@ -132,7 +135,8 @@ impl Node {
         let Some(known) = known.filter(|known| self.writer.disk() != Some(*known)) else {
             return false;
         };
-        // What a node heard of a learner's disk holds for one term. A late message may name the disk before.
+        // A learner's disk ID is remembered for one term only, so a late message may carry the
+        // previous one.
         if envelope.message.term < self.term() {
             return true;
         }
@@ -145,8 +149,9 @@ impl Node {
         true
     }
 
-    /// A leader's heartbeat carries its commit index, but never more than what this node has acknowledged
-    /// in the leader's term. If the log ends before that, the disk has lost it, and is not trusted.
+    /// Whether the disk has lost acknowledged entries, in which case it is marked as corrupt. The
+    /// commit index in a heartbeat never exceeds what this node acknowledged in the leader's term,
+    /// so the log must reach at least that far.
     pub(crate) fn lost_what_it_acknowledged(&mut self, message: &Message) -> bool {
         let last = self.raft.raft.raft_log.last_index();
         let counts = message.msg_type == MessageType::MsgHeartbeat && message.term >= self.term();
@@ -162,10 +167,11 @@ impl Node {
         true
     }
 
-    /// Gives Raft a message. Votes it gets only all together while a majority would not do.
+    /// Passes a message to Raft. While a unanimous vote is required, votes are withheld until all
+    /// have arrived.
     pub(crate) fn step_raft(&mut self, message: Message) {
         if !is_vote(&message) || !self.needs_all_votes() {
-            // A message that Raft does not want (of an unknown peer, of an old term) changes nothing.
+            // Raft rejects messages from unknown peers and old terms without changing state.
             let _ = self.raft.step(message);
             return;
         }
@@ -180,7 +186,7 @@ impl Node {
         }
     }
 
-    /// Whether this node does not know the disks of all voters from the log.
+    /// Whether the log lacks the disk ID of any voter, so that an election needs every vote.
     pub(crate) fn needs_all_votes(&self) -> bool {
         let mut members = self.named_members().iter();
         let nameless = members.any(|member| member.role == Role::Voter && member.disk.is_none());

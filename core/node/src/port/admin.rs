@@ -1,4 +1,4 @@
-//! The port for operators.
+//! Defines the admin requests and their responses.
 
 use kingbus_api::limits::Limits;
 use kingbus_api::search::{FoundTransaction, Sought};
@@ -17,217 +17,161 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Conduct;
 
-/// From the operator.
+/// An admin request. Its `token` is echoed in the response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum AdminInput {
-    /// What is going on?
-    Status {
-        /// For the answer.
-        token: u64,
-    },
-    /// Follow this source from now on; None: follow none.
+    /// Get the status.
+    Status { token: u64 },
+    /// Replicate from this source, or from none if `None`.
     SetSource {
-        /// For the answer.
         token: u64,
-        /// The source; its password sealed.
+        /// The source, with its password encrypted.
         definition: Option<SourceDefinition>,
     },
-    /// Follow the source that is named, or pause.
+    /// Resume or pause replication from the configured source.
     Follow {
-        /// For the answer.
         token: u64,
-        /// Whether to.
+        /// True to resume, false to pause.
         follow: bool,
     },
-    /// Change an account. Who is told `Refused` with a text that begins with `Operation` was understood, and
-    /// the account does not allow it.
-    ChangeAccount {
-        /// For the answer.
-        token: u64,
-        /// The change.
-        change: AccountChange,
-    },
-    /// Which binlog files are there?
+    /// Change an account. A `Refused` response whose text starts with `Operation` means that the
+    /// request was valid but the account's state does not allow it.
+    ChangeAccount { token: u64, change: AccountChange },
+    /// List the binlog files.
     Files {
-        /// For the answer.
         token: u64,
-        /// Those that begin at this entry or later.
+        /// List the files that start at or after this entry.
         from: Index,
     },
-    /// Where is this transaction?
-    Find {
-        /// For the answer.
-        token: u64,
-        /// Which.
-        sought: Sought,
-    },
-    /// Change the members, all of this in one step.
+    /// Locate a transaction.
+    Find { token: u64, sought: Sought },
+    /// Make these membership changes in one step.
     ChangeMembers {
-        /// For the answer.
         token: u64,
-        /// Each of another node.
+        /// At most one change per node.
         changes: Vec<MemberChange>,
     },
-    /// Forget everything before this binlog file.
+    /// Purge everything before this binlog file.
     Purge {
-        /// For the answer.
         token: u64,
         /// The file's name.
         to: String,
     },
-    /// Have another voter lead.
-    HandOver {
-        /// For the answer.
-        token: u64,
-    },
-    /// The configuration says this from now on. It has no answer.
+    /// Transfer leadership to another voter.
+    HandOver { token: u64 },
+    /// The configuration was reloaded. There is no response.
     Configured {
-        /// How much of the log to keep, unless the cluster has agreed on something.
+        /// Retention limits, used unless cluster-wide limits are set.
         limits: Limits,
-        /// What operators chose for this node.
+        /// Operator-configured options of this node.
         conduct: Conduct,
     },
-    /// This node is to stop: if it leads, it has another voter lead first.
-    StepDown {
-        /// For the answer.
-        token: u64,
-    },
-    /// Forget the binlog files that were ended by then.
+    /// Prepare for shutdown. A leader transfers leadership to another voter first.
+    StepDown { token: u64 },
+    /// Purge the binlog files that were closed by this time.
     PurgeBefore {
-        /// For the answer.
         token: u64,
-        /// In seconds since 1970.
+        /// In Unix seconds.
         unix_s: u64,
     },
-    /// Change who can take the source's place, and when.
+    /// Change the failover candidates or policy.
     ChangeSuccession {
-        /// For the answer.
         token: u64,
-        /// Not a switch.
+        /// Must not be a switch.
         change: SuccessionChange,
     },
-    /// A program that reads changes of rows says how far it is, or is gone.
-    Consume {
-        /// For the answer.
-        token: u64,
-        /// The change.
-        change: ConsumerChange,
-    },
-    /// Have another server take the source's place.
+    /// Record the position of a row change consumer, or remove the consumer.
+    Consume { token: u64, change: ConsumerChange },
+    /// Switch over to another source.
     SwitchSource {
-        /// For the answer.
         token: u64,
-        /// Which; None: the best one.
+        /// The new source, or `None` for the best candidate.
         to: Option<Server>,
     },
-    /// Binlog is not archived, for this reason, or it is again. It has no answer.
+    /// Archiving has failed or has recovered. There is no response.
     Archive {
-        /// Why not.
+        /// The error, or `None` after recovery.
         trouble: Option<String>,
     },
-    /// Have the whole cluster keep so much of the log; None: each leader as it is configured.
-    SetLimits {
-        /// For the answer.
-        token: u64,
-        /// What is purged by itself.
-        limits: Option<Limits>,
-    },
-    /// Where is the history of the source's tables?
-    Schemas {
-        /// For the answer.
-        token: u64,
-    },
-    /// Keep this history of the source's tables.
+    /// Set cluster-wide retention limits. With `None`, each leader uses its own configuration.
+    SetLimits { token: u64, limits: Option<Limits> },
+    /// Get the location of the schema history.
+    Schemas { token: u64 },
+    /// Store this schema history.
     SetSchemas {
-        /// For the answer.
         token: u64,
-        /// None: keep none any more.
+        /// `None` removes the schema history.
         new: Option<NewSchemas>,
     },
-    /// Answer to [`AdminEffect::Want`].
+    /// Reply to [`AdminEffect::Want`].
     Spares {
-        /// Of the question.
+        /// Copied from the request.
         first: Index,
-        /// What the archive has; None: it cannot be asked now.
+        /// The repair copies found in the archive, or `None` if the archive is unavailable.
         spares: Option<Vec<Spare>>,
     },
-    /// This node's disk was replaced: it is to come back under a new number.
-    Rejoin {
-        /// For the answer.
-        token: u64,
-    },
+    /// Rejoin the cluster under a new node ID after this node's disk was replaced.
+    Rejoin { token: u64 },
 }
 
-/// To the operator.
+/// A response to an admin request, identified by the request's `token`, or a request to the shell.
 #[derive(Clone, Debug, Serialize)]
 pub enum AdminEffect {
-    /// Answer to `Status`.
-    Status {
-        /// Of the question.
-        token: u64,
-        /// All there is to say.
-        status: Box<Status>,
-    },
-    /// Answer to `Files`.
+    /// Response to `Status`.
+    Status { token: u64, status: Box<Status> },
+    /// Response to `Files`.
     Files {
-        /// Of the question.
         token: u64,
-        /// The first of them, in their order.
+        /// One page of files, in order.
         files: Vec<ListedFile>,
-        /// Where the next ones begin, if there are more.
+        /// The start of the next page, if there is one.
         next: Option<Index>,
     },
-    /// Answer to `Find`.
+    /// Response to `Find`.
     Found {
-        /// Of the question.
         token: u64,
-        /// The transaction.
         found: Box<FoundTransaction>,
     },
-    /// Answer to `Schemas`.
+    /// Response to `Schemas`.
     Schemas {
-        /// Of the question.
         token: u64,
-        /// Where it is.
+        /// The location of the schema history.
         schemas: Box<Schemas>,
     },
-    /// Answer to all other requests: done on a majority.
-    Done {
-        /// Of the question.
-        token: u64,
-    },
-    /// Answer to all other requests: not done.
+    /// Response to any other request: it was committed by a quorum.
+    Done { token: u64 },
+    /// Response to any other request: it failed.
     Refused {
-        /// Of the question.
         token: u64,
-        /// Why, and what to do.
+        /// The reason and the recommended action.
         text: String,
     },
-    /// No member has given these entries. Answer `Spares`, also where there is no archive.
+    /// Fetch these entries from the archive, because no member could supply them. Reply with
+    /// `Spares`, even if there is no archive.
     Want {
-        /// For the answer.
+        /// Echoed in the reply.
         first: Index,
-        /// Their binlog file.
+        /// The binlog file that contains the entries.
         file: Box<BinlogFile>,
-        /// The entries, ascending.
+        /// The entries, in ascending order.
         rows: Vec<Row>,
     },
-    /// Delete the log, in which nothing is applied, and start again as a node that joins.
+    /// Delete the log, which has no applied entries, and restart as a joining node.
     Renumber {
-        /// Its number.
+        /// The new node ID.
         node: NodeId,
     },
 }
 
-/// A binlog file of the store.
+/// A stored binlog file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedFile {
-    /// What the index says of it.
+    /// The file's index record.
     pub file: BinlogFile,
-    /// Its length, as far as the store has it.
+    /// Size of the file in bytes, as far as it is stored.
     pub bytes: u64,
     /// The transactions in it.
     pub gtids: GtidSet,
-    /// When the last of them was committed, in microseconds since 1970; None: not known.
+    /// Commit time of the last transaction in Unix microseconds, or null if unknown.
     pub last_commit_us: Option<u64>,
 }

@@ -1,7 +1,7 @@
-//! The ports of [`Node`](super::Node): what comes in, what goes out.
+//! Defines the inputs and effects of [`Node`](super::Node).
 //!
-//! `Node` is driven by one thread: `step(Input)`, then `poll()` until `None`. Effects are carried
-//! out in the order in which they come out. None of them blocks the node; answers come back as inputs.
+//! One thread drives `Node`: `step(Input)`, then `poll()` until `None`. Effects are executed in the
+//! order in which they are returned. None of them blocks the node; results come back as inputs.
 
 mod admin;
 
@@ -25,43 +25,44 @@ pub use self::admin::{AdminEffect, AdminInput, ListedFile};
 pub use super::failover::order::{Order, Outcome};
 use super::raft::peer::Envelope;
 
-/// What a shell tells the node.
+/// An input from the shell to the node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Input {
     /// [`TICK_MS`](kingbus_base::types::TICK_MS) milliseconds have passed.
     Tick,
     /// From another node.
     Peer(PeerInput),
-    /// From the connection to the source.
+    /// From the source connection.
     Source(SourceInput),
-    /// From a client connection that asked for a dump.
+    /// From a client connection that requested a dump.
     Replica(ReplicaInput),
     /// From the disk.
     Disk(DiskInput),
     /// From the operator.
     Admin(AdminInput),
-    /// The machine's clock says so many seconds since 1970; told now and then. The age of binlog is judged by
-    /// it, and nothing else.
+    /// The wall clock in Unix seconds, reported periodically. It is used only to determine the age
+    /// of binlog.
     Clock(u64),
-    /// The process stood still for longer than its ticks say. Comes before the next tick.
+    /// The process was suspended for longer than its ticks show. Delivered before the next tick.
     Woken,
 }
 
-/// From another node.
+/// An input from another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant)] // nearly all are the large one
 pub enum PeerInput {
-    /// A message; it may be lost, late, doubled or out of order, but not altered.
+    /// A message. Messages may be lost, delayed, duplicated or reordered, but not altered.
     Message(Envelope),
     /// Messages to this peer are being dropped (no connection, full queue, payload not readable).
     Unreachable(NodeId),
-    /// Somebody says to be a node that it is not: who, and what shows it. Nothing else of it was heard.
+    /// A peer claimed to be a different node. The text says which peer and what the evidence is.
+    /// Its message was dropped.
     Impostor(String),
 }
 
 impl PeerInput {
-    /// What comes over a connection of node `of`, which has shown who it is: what it says counts for it
-    /// alone.
+    /// Converts a message from the authenticated connection of node `of` into an input. The message
+    /// is accepted only if its sender is `of`.
     pub fn over_connection_of(of: NodeId, envelope: Envelope) -> PeerInput {
         let says = envelope.from;
         match says == of || planted(Bug::ImpostorHeard) {
@@ -71,275 +72,220 @@ impl PeerInput {
     }
 }
 
-/// From the connection to the source. Inputs of an epoch that is not the running one are ignored.
+/// An input from the source connection. Inputs from any epoch but the current one are ignored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SourceInput {
-    /// Logged in, and these are the source's facts; waits for [`SourceEffect::Dump`].
-    Established {
-        /// The connection.
-        epoch: Epoch,
-        /// What the source says of itself.
-        facts: SourceFacts,
-    },
-    /// What the source says of itself in the middle of the stream.
-    Looked {
-        /// The connection.
-        epoch: Epoch,
-        /// Its facts.
-        facts: SourceFacts,
-    },
+    /// The session has logged in and queried the source's facts. It now waits for
+    /// [`SourceEffect::Dump`].
+    Established { epoch: Epoch, facts: SourceFacts },
+    /// The result of querying the source's state during streaming.
+    Looked { epoch: Epoch, facts: SourceFacts },
     /// A chunk (see [`kingbus_log::chunk`]) to be stored.
     Chunk {
-        /// The connection.
         epoch: Epoch,
-        /// Number of the chunk in this connection, from 0, without gap.
+        /// Sequence number of the chunk within this connection, consecutive from 0.
         seq: u64,
         /// The encoded chunk.
         body: Bytes,
     },
-    /// Whether the source waits for an acknowledgement changes, with the transaction whose chunk comes next.
-    Waits {
-        /// The connection.
-        epoch: Epoch,
-        /// Whether it does.
-        waits: bool,
-    },
-    /// The source begins to send what [`SourceEffect::Dump`] asked for.
-    Begun {
-        /// The connection.
-        epoch: Epoch,
-    },
-    /// The connection ended, or never came to be; the node connects again after a pause.
-    Failed {
-        /// The connection.
-        epoch: Epoch,
-        /// Why.
-        failure: Failure,
-    },
-    /// A server has done what it was told, or not.
+    /// The source starts or stops waiting for acknowledgements, beginning with the transaction in
+    /// the next chunk.
+    Waits { epoch: Epoch, waits: bool },
+    /// The source has started sending the binlog requested by [`SourceEffect::Dump`].
+    Begun { epoch: Epoch },
+    /// The connection ended or could not be established. The node reconnects after a delay.
+    Failed { epoch: Epoch, failure: Failure },
+    /// The result of an action on a server.
     Obeyed {
-        /// The order.
+        /// Identifies the action.
         number: u64,
-        /// Error: why it was not done.
+        /// The outcome, or the reason for the failure.
         result: Result<Outcome, String>,
     },
 }
 
-/// What the shell does with the source.
+/// An effect on the source connection.
 #[derive(Clone, Debug, Serialize)]
 pub enum SourceEffect {
-    /// Open a connection (ending any other): log in, ask for the facts, answer `Established`.
+    /// Open a connection, closing any other. Log in, query the facts and reply with `Established`.
     Connect {
-        /// The connection's number, for all its inputs.
+        /// Identifies the connection in all of its inputs.
         epoch: Epoch,
-        /// Where to.
         definition: SourceDefinition,
     },
-    /// Ask for all but these GTIDs (COM_BINLOG_DUMP_GTID).
+    /// Request all binlog except these GTIDs (COM_BINLOG_DUMP_GTID).
     Dump {
-        /// The connection.
         epoch: Epoch,
-        /// The GTIDs not to be sent.
+        /// The GTIDs that the source must not send.
         executed: GtidSet,
-        /// Those of them that the store lacks: the source has purged them, if they ever were in its binlog.
+        /// The subset that the cluster does not have. The source has purged them, if they were ever
+        /// in its binlog.
         doubtful: GtidSet,
-        /// Where the store's binlog ends; None when it has none yet.
+        /// The end of the stored binlog, or `None` if nothing is stored yet.
         stored: Option<StoredFile>,
     },
-    /// All chunks up to and with `seq` are committed: acknowledge, go on filling.
+    /// All chunks up to and including `seq` are committed. Acknowledge them and continue reading.
     Committed {
-        /// The connection.
         epoch: Epoch,
         /// The last committed chunk.
         seq: u64,
     },
-    /// Ask the source, on a connection of its own, what it says of itself now; answer `Looked`, or nothing.
+    /// Query the source's current state on a separate connection. Reply with `Looked`, or not at
+    /// all.
     Look {
-        /// The running connection.
+        /// Identifies the current dump connection.
         epoch: Epoch,
-        /// Where to.
         definition: SourceDefinition,
     },
-    /// End the connection.
-    Disconnect {
-        /// The connection.
-        epoch: Epoch,
-    },
-    /// Have a server do something, on a connection of its own; answer `Obeyed`.
+    /// Close the connection.
+    Disconnect { epoch: Epoch },
+    /// Execute an action on a server, on a separate connection. Reply with `Obeyed`.
     Order {
-        /// For the answer.
+        /// Echoed in the reply.
         number: u64,
-        /// Where to.
+        /// The target server.
         definition: SourceDefinition,
-        /// What.
         order: Order,
     },
 }
 
-/// From a client connection.
+/// An input from a client connection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReplicaInput {
-    /// Start a dump. The node answers with `Send`s, or `Refuse`.
+    /// Start a dump. The node responds with `Send` effects or with `Refuse`.
     Dump {
-        /// The connection.
         replica: ReplicaId,
-        /// What it wants.
         request: DumpRequest,
     },
-    /// So many bytes of what was sent have left for the socket.
+    /// Some of the sent bytes have been written to the socket.
     Drained {
-        /// The connection.
         replica: ReplicaId,
         /// Bytes of events (heads and bodies).
         bytes: u64,
     },
-    /// The connection is gone.
-    Closed {
-        /// The connection.
-        replica: ReplicaId,
-    },
-    /// A semi-synchronous replica has everything up to a place. Nothing waits for that; the status says it.
+    /// The connection was closed.
+    Closed { replica: ReplicaId },
+    /// A semi-sync replica acknowledged a position. Nothing waits for this; it is only shown in the
+    /// status.
     Acknowledged {
-        /// The connection.
         replica: ReplicaId,
-        /// The place, as the replica says.
+        /// The position that the replica reported.
         at: Coordinate,
     },
 }
 
-/// Events to a client.
+/// An effect on a client connection.
 #[derive(Clone, Debug, Serialize)]
 pub enum ReplicaEffect {
-    /// Frame and send these events, in this order: `head` (whole events made by the node), then
-    /// the stored bytes of `body` (whole events, or a piece of one that the next `body` goes on with;
-    /// never cut inside an event's 19-byte header).
+    /// Frame and send these events in order: first `head` (whole events generated by the node),
+    /// then the stored bytes of `body`. A body holds whole events, or part of an event that
+    /// continues in the next `body`. It is never split inside an event's 19-byte header.
     Send {
-        /// The connection.
         replica: ReplicaId,
-        /// Whole events, one after the other; may be empty.
+        /// Zero or more whole events, concatenated.
         head: Bytes,
         /// Stored events.
         body: Option<Slice>,
-        /// Whether that is all there is: the client waits for the next commit then. Without events it says
-        /// so of those before.
+        /// Whether the client is now caught up and waits for the next commit. If there are no
+        /// events, this refers to those sent earlier.
         is_all: bool,
     },
     /// Send this error, then close.
     Refuse {
-        /// The connection.
         replica: ReplicaId,
-        /// MySQL's error number.
+        /// MySQL error number.
         code: u16,
-        /// MySQL's SQL state.
+        /// SQLSTATE value.
         state: &'static str,
-        /// The text.
         text: String,
     },
-    /// Send what was given, then EOF, then close (end of a non-blocking dump).
-    Eof {
-        /// The connection.
-        replica: ReplicaId,
-    },
-    /// Close without a word; the node is no longer current.
-    Close {
-        /// The connection.
-        replica: ReplicaId,
-    },
+    /// Send the queued events, then EOF, then close (end of a non-blocking dump).
+    Eof { replica: ReplicaId },
+    /// Close without sending an error, because the node's data is stale.
+    Close { replica: ReplicaId },
 }
 
-/// From the disk.
+/// An input from the disk.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum DiskInput {
     /// All writes up to `seq` are durable.
-    Written {
-        /// The last one.
-        seq: u64,
-    },
-    /// The disk is full (writes are retried by the shell until there is space) or no longer full.
+    Written { seq: u64 },
+    /// The disk became full, or is no longer full. The shell retries writes until there is space.
     Full(bool),
-    /// The log cannot be written: the node neither votes nor serves any more.
+    /// The log cannot be written. The node stops voting and serving.
     Damaged {
-        /// Segment, offset, what was found.
+        /// The segment, the offset and the error.
         text: String,
     },
-    /// Answer to `ReadRows`.
+    /// Reply to `ReadRows`.
     Rows {
-        /// Of the question.
         token: u64,
-        /// In the order of their indexes.
+        /// In index order.
         rows: Vec<Row>,
     },
-    /// Answer to `ReadCheckpoint` and `FindCheckpoint`.
+    /// Reply to `ReadCheckpoint` and `FindCheckpoint`.
     Checkpoint {
-        /// Of the question.
         token: u64,
-        /// None: there is none.
+        /// `None` if no checkpoint matches.
         checkpoint: Option<Box<Checkpoint>>,
     },
-    /// Answer to `ReadFile`.
+    /// Reply to `ReadFile`.
     File {
-        /// Of the question.
         token: u64,
-        /// None: there is none at or before.
+        /// `None` if no file starts at or before the requested index.
         file: Option<BinlogFile>,
     },
-    /// Answer to `ReadFiles`.
+    /// Reply to `ReadFiles`.
     Files {
-        /// Of the question.
         token: u64,
-        /// In the order of the log; fewer than asked for: there are no more.
+        /// In log order. Fewer files than requested means that there are no more.
         files: Vec<BinlogFile>,
     },
-    /// Answer to `ReadBody`.
-    Body {
-        /// Of the question.
-        token: u64,
-        /// The body.
-        body: Bytes,
-    },
-    /// So many bytes can still be written; told now and then.
+    /// Reply to `ReadBody`.
+    Body { token: u64, body: Bytes },
+    /// Free space in bytes, reported periodically.
     Free(u64),
-    /// A body that somebody wanted does not match its checksum, or cannot be read.
+    /// A requested body failed its checksum or could not be read.
     Unreadable {
-        /// The body.
         span: Span,
-        /// Segment, offset, what was found.
+        /// The segment, the offset and the error.
         text: String,
     },
-    /// The index failed, for this reason. It drops puts and questions until a chore has made it anew.
+    /// The index failed with this error. It drops writes and read requests until a job has rebuilt
+    /// it.
     IndexFailed(String),
-    /// So many bytes wait for the index; told while they are many, and once after that.
+    /// Bytes waiting to be indexed. Reported while the backlog is large, and once more afterwards.
     Unindexed(usize),
-    /// Answer to `Chore`.
+    /// Reply to `Chore`.
     Done(Done),
 }
 
-/// Whether client connections are served now. Told whenever it changes, first right after start.
+/// Whether the node is serving clients. Reported at startup and on every change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Serving {
-    /// Yes; greet with this version string, and answer `@@global.binlog_checksum` with this.
+    /// The node is serving. Use this version string in the handshake, and this value for
+    /// `@@global.binlog_checksum`.
     Yes {
         /// The source's version string.
         version: String,
         /// `CRC32` or `NONE`.
         binlog_checksum: String,
-        /// How the source writes its binlog.
+        /// The source's binlog settings.
         variables: SourceVariables,
     },
-    /// No: refuse new connections with this text, instead of the handshake's OK.
-    No {
-        /// Why.
-        text: String,
-    },
+    /// The node is not serving. Refuse new connections with this error instead of the handshake's
+    /// OK packet.
+    No { text: String },
 }
 
-/// What the shell must do.
+/// An effect that the shell must execute.
 #[derive(Clone, Debug, Serialize)]
 pub enum Effect {
-    /// Send to another node; may be dropped when its queue is full (then say `Unreachable`).
-    /// Entries without data are filled in from their span by the shell, see [`Envelope`].
+    /// Send a message to another node. The shell may drop it if the queue is full, and must then
+    /// report `Unreachable`. The shell fills in entries without data from their span; see
+    /// [`Envelope`].
     Peer(Envelope),
-    /// For the connection to the source.
+    /// For the source connection.
     Source(SourceEffect),
     /// For a client connection.
     Replica(ReplicaEffect),
@@ -347,12 +293,12 @@ pub enum Effect {
     Disk(DiskEffect),
     /// For the operator.
     Admin(AdminEffect),
-    /// Serving of clients begins or ends.
+    /// The node starts or stops serving clients.
     Serving(Serving),
-    /// Who belongs to the cluster, as far as known. Told whenever it changes, first right after start.
+    /// The known membership. Reported at startup and on every change.
     Members(Members),
-    /// Which version the cluster speaks. Told whenever it changes, first right after start.
+    /// The cluster version. Reported at startup and on every change.
     Speaks(Version),
-    /// The accounts of the log. Told whenever they change, first right after start unless there are none.
+    /// The accounts stored in the log. Reported on every change, and at startup if there are any.
     Accounts(AllAccounts),
 }

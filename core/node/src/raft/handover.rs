@@ -1,6 +1,6 @@
-//! A leader hands over when an operator asks for that, and when its disk does not answer: it applies only
-//! what that disk has and acknowledges only a little more, so the whole cluster would soon wait for one full
-//! or stuck disk.
+//! Transfers leadership on request, or when the leader's disk stops responding. A leader applies
+//! only what is on its own disk and acknowledges only slightly ahead of that, so a single full or
+//! stuck disk would soon block the whole cluster.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{NodeId, Tick};
@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::Node;
 use crate::config::{DISK_STUCK_MS, HAND_OVER_MS_MAX};
 
-/// An operator's request.
+/// A pending admin request to transfer leadership.
 #[derive(Debug, Serialize)]
 pub(crate) struct HandOver {
     token: u64,
@@ -33,7 +33,7 @@ impl Node {
         self.hand_over();
     }
 
-    /// The request is done when this node knows of another leader.
+    /// Answers the request once this node knows of another leader, or when it times out.
     pub(crate) fn answer_hand_over(&mut self) {
         let Some(asked) = &self.handover else { return };
         let (token, leads) = (asked.token, self.is_leader());
@@ -49,14 +49,14 @@ impl Node {
         }
     }
 
-    /// Asks again, if what was asked came to nothing.
+    /// Retries a requested transfer that has not succeeded.
     fn hand_over_if_asked(&mut self) {
         if self.handover.is_some() && self.is_leader() {
             self.hand_over();
         }
     }
 
-    /// Whom to ask instead of this node.
+    /// Returns the error text that redirects a request to the leader.
     pub(crate) fn who_leads(&self) -> String {
         match self.raft.raft.leader_id {
             leader if leader != 0 && leader != self.config.id.0 => {
@@ -66,7 +66,7 @@ impl Node {
         }
     }
 
-    /// What time brings: see the head of this file.
+    /// Retries a requested transfer, and starts one if the disk is stuck.
     pub(crate) fn hand_over_tick(&mut self) {
         self.hand_over_if_asked();
         self.hand_over_if_stuck();
@@ -78,13 +78,14 @@ impl Node {
         since.is_some_and(|since| since.after_ms(DISK_STUCK_MS) < self.now)
     }
 
-    /// Whether the log is to stay as it is between two tries, too. A follower takes the lead only when it has
-    /// all entries, and over a busy link it would never get there.
+    /// Whether new entries must be held back, even between two transfer attempts. A follower takes
+    /// over only once it has every entry, and over a busy link it would never catch up.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.handover.is_some() || self.is_disk_stuck()
     }
 
-    /// Asks the follower that has most to lead, and asks again if that came to nothing.
+    /// Transfers leadership if the disk or the index is stuck or the disk is short of space, and
+    /// retries until that succeeds.
     fn hand_over_if_stuck(&mut self) {
         let stuck = self.is_disk_stuck() || self.waits_for_index();
         let stuck = stuck && !planted(Bug::StuckLeaderStays);
@@ -93,12 +94,14 @@ impl Node {
         }
     }
 
-    /// Asks the follower that has most to lead, unless one was asked just now.
+    /// Transfers leadership to the most up-to-date follower, unless a transfer is already in
+    /// progress.
     pub(crate) fn hand_over(&mut self) {
         self.hand_over_to(|_, _| true);
     }
 
-    /// The same, of the followers that are fit. Returns whether one was asked now.
+    /// Transfers leadership to the best follower that satisfies `is_fit`. Returns whether a
+    /// transfer was started.
     pub(crate) fn hand_over_to(&mut self, is_fit: fn(&Node, NodeId) -> bool) -> bool {
         if self.raft.raft.lead_transferee.is_some() {
             return false;
@@ -109,7 +112,8 @@ impl Node {
             .is_some()
     }
 
-    /// Of the followers that were heard of lately and stay voters, the one with space and the longest log.
+    /// Chooses among the recently active followers that remain voters, preferring one with free
+    /// disk space and then the longest log.
     fn best_follower(&self, is_fit: fn(&Node, NodeId) -> bool) -> Option<NodeId> {
         let own = self.config.id.0;
         let progress = self.raft.raft.prs().iter();

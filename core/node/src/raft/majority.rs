@@ -1,16 +1,16 @@
-//! What is committed, as a follower finds out for itself.
+//! Lets a follower determine for itself that an entry is committed.
 //!
 //! ```text
-//! leader    entry ------------------> disk has it --.
-//!              \                                     \  "my disk has it"
-//! follower      `----> entry ----> disk has it        `----> both have it: committed
+//! leader    entry ------------------> durable ------.
+//!              \                                     \  "durable on my disk"
+//! follower      `----> entry ----> durable            `----> durable on both: committed
 //! ```
 //!
-//! An entry of the present term that is on the disks of a majority is committed (Raft, section 5.4.2),
-//! whoever counts them. Where the leader and one follower are a majority, the leader says what its own disk
-//! has, and each follower counts itself to it. The usual way, over the leader, takes a message there and one
-//! back more, for which the follower's replicas would wait. A follower without replicas is told at the next
-//! tick: nobody waits there.
+//! An entry of the current term that is durable on a quorum is committed (Raft, section 5.4.2), no
+//! matter which node counts the copies. If the leader and one follower form a quorum, the leader
+//! announces its durable index and each follower combines it with its own. The usual path through
+//! the leader takes an extra round trip, which the follower's replicas would have to wait for. A
+//! follower without replicas is notified at the next tick, since nothing is waiting there.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, NodeId};
@@ -22,20 +22,20 @@ use serde::Serialize;
 use super::peer::NOTE;
 use crate::Node;
 
-/// What a leader said of its disk.
+/// The durable index that the leader announced.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Majority {
-    /// The term in which it was said.
+    /// The term of the announcement.
     term: u64,
-    /// The last entry that the disk has. Of a leader that tells of it: the last committed one, if that is
-    /// later.
+    /// The last entry on the leader's disk. On the leader itself, the commit index if that is
+    /// higher.
     has: Index,
-    /// Whom the leader has not told yet.
+    /// Followers that the leader has not notified yet.
     untold: Vec<NodeId>,
 }
 
 impl Node {
-    /// The last entry that this node's disk has, if it leads.
+    /// Returns this node's last durable entry if it is the leader, and 0 otherwise.
     pub(crate) fn leader_has(&self) -> Index {
         match self.is_leader() {
             true => Index(self.raft.raft.raft_log.persisted),
@@ -43,7 +43,7 @@ impl Node {
         }
     }
 
-    /// The leader of this term says what its disk has.
+    /// Records the durable index announced by the leader of the current term.
     pub(crate) fn hear_leader_has(&mut self, has: Index) {
         let term = self.term();
         if self.majority.term != term || self.majority.has < has {
@@ -51,7 +51,8 @@ impl Node {
         }
     }
 
-    /// A leader tells its followers what is new, a follower counts.
+    /// On the leader, notifies the followers of progress. On a follower, advances the commit index
+    /// if possible.
     pub(crate) fn count_majority(&mut self) {
         match self.raft.raft.state {
             StateRole::Leader => self.tell_followers(),
@@ -60,14 +61,15 @@ impl Node {
         }
     }
 
-    /// Once for each write: a commit that the followers find out for themselves is not told. Where they
-    /// cannot after all, since the members change in between, the next heartbeat tells them.
+    /// Notifies the followers once per write. A commit that they can determine themselves is not
+    /// announced. If a membership change prevents them from doing so, the next heartbeat carries
+    /// it.
     fn tell_followers(&mut self) {
         if self.is_unsure_of_term() {
             return;
         }
         let (term, committed, has) = (self.term(), self.commit(), self.leader_has());
-        // Nearly always.
+        // The common case.
         if self.majority.term == term && self.majority.has >= has.max(committed) {
             return;
         }
@@ -78,7 +80,7 @@ impl Node {
         }
         let told = std::mem::replace(&mut self.majority.term, term);
         self.majority.has = news;
-        // With its first entry a leader says all this anyway.
+        // A new leader's first entry carries all of this anyway.
         if told != term {
             return;
         }
@@ -98,7 +100,7 @@ impl Node {
         self.note_all(now);
     }
 
-    /// Tells those whom nobody hurries for.
+    /// Sends the deferred notifications to followers without replicas.
     pub(crate) fn note_untold(&mut self) {
         if self.is_unsure_of_term() {
             return;
@@ -115,7 +117,7 @@ impl Node {
         self.send(notes);
     }
 
-    /// A message that says nothing but what its envelope does.
+    /// Builds an empty message, which carries only the envelope's fields.
     pub(crate) fn note(&self, to: NodeId) -> Message {
         Message {
             msg_type: NOTE,
@@ -126,7 +128,7 @@ impl Node {
         }
     }
 
-    /// Whether this leader and any other member are a majority.
+    /// Whether this leader forms a quorum with any one other member.
     fn followers_count(&self) -> bool {
         let own = self.config.id;
         let mut others = self.members().iter().filter(|member| member.id != own);
@@ -148,7 +150,7 @@ impl Node {
         if self.majority.term != raft.term || both <= self.commit() {
             return;
         }
-        // An entry of this term is the leader's own, and so is all before it.
+        // An entry of the current term matches the leader's log, and so does everything before it.
         let own_term = raft.raft_log.term(both.0) == Ok(raft.term);
         let counts = own_term || planted(Bug::OtherTermCounted);
         let leader = NodeId(raft.leader_id);
@@ -157,8 +159,8 @@ impl Node {
         }
     }
 
-    /// Whether an entry up to this one changes the members and is not applied: who counts behind it is not
-    /// known before.
+    /// Whether there is an unapplied membership change up to `last`. The quorum for later entries
+    /// is unknown until it is applied.
     fn members_change(&self, last: Index) -> bool {
         let mut unapplied = self.applied.index.next().0..=last.0;
         unapplied.any(|index| {

@@ -1,4 +1,4 @@
-//! Agreement between nodes: messages, writes, and what is committed.
+//! Integrates Raft consensus: peer messages, log writes and commits.
 
 pub(super) mod handover;
 pub(super) mod majority;

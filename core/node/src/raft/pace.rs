@@ -1,8 +1,9 @@
-//! A learner that lacks much is sent it at a limited rate: the disk and the network of the leader are for
-//! commits first.
+//! Limits the rate at which a lagging learner catches up, so that commits have priority on the
+//! leader's disk and network.
 //!
-//! What waits goes in the order in which Raft gave it. Meanwhile Raft does not hear the learner's answers to
-//! heartbeats: it would send more for each of them.
+//! Queued messages are sent in the order in which Raft produced them. Meanwhile, the learner's
+//! heartbeat responses are withheld from Raft, which would otherwise send more entries for each of
+//! them.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{NodeId, TICK_MS};
@@ -14,38 +15,38 @@ use super::peer::entry_span;
 use crate::config::PROMOTED_BEHIND_MAX;
 use crate::{Node, fingerprint};
 
-/// After a pause so much may go at once, as the time in which it would have gone.
+/// Maximum burst after an idle period, expressed as time at the configured rate.
 const BURST_MS: u64 = 100;
 
-/// What waits for learners.
+/// The queue of throttled messages to learners.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Pace {
-    /// The term in which this node leads.
+    /// The term in which this node is the leader.
     term: u64,
     #[serde(serialize_with = "fingerprint::messages")]
     waiting: Vec<Message>,
-    /// Bytes that may go now; below 0 after a long message.
+    /// Bytes that may be sent now. Negative after a large message.
     credit: i64,
 }
 
 impl Pace {
-    /// How many messages wait.
+    /// Returns the number of queued messages.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether something waits for a node.
+    /// Whether any message is queued for a node.
     pub(crate) fn holds_for(&self, id: NodeId) -> bool {
         self.waiting.iter().any(|message| message.to == id.0)
     }
 
-    /// What waits for a node is lost.
+    /// Drops the messages queued for a node.
     pub(crate) fn lose(&mut self, id: NodeId) {
         self.waiting.retain(|message| message.to != id.0);
     }
 }
 
-/// Bytes of the payloads in a message, wherever they lie.
+/// Returns the total payload size of a message, whether the payloads are inline or in the log.
 fn payload_bytes(message: &Message) -> i64 {
     let lens = message.entries.iter().map(|entry| match entry_span(entry) {
         Some(span) => i64::from(span.len),
@@ -55,7 +56,7 @@ fn payload_bytes(message: &Message) -> i64 {
 }
 
 impl Node {
-    /// Keeps a message back that is not to go yet.
+    /// Queues a message if it must be throttled, and returns it otherwise.
     pub(crate) fn keep_back(&mut self, message: Message) -> Option<Message> {
         let is_append = message.msg_type == MessageType::MsgAppend;
         let lacks_much = message.index + PROMOTED_BEHIND_MAX < self.log().last().0;
@@ -74,7 +75,7 @@ impl Node {
         None
     }
 
-    /// Sends as much of it as the rate allows.
+    /// Sends as many queued messages as the rate allows.
     pub(crate) fn pace_tick(&mut self) {
         let term = self.term();
         if !self.is_leader() || self.out_of_cluster() || self.pace.term != term {

@@ -1,18 +1,19 @@
-//! Messages between nodes, and their form on the wire.
+//! Defines the messages between nodes and their wire format.
 //!
 //! ```text
 //! version u8 (3) | from u64 | to u64 | leader's commit u64 | leader has u64 | needs u64 | flags u8 |
 //! disk u32 | receiver's disk u32 | log's founder u32 | message length u32 |
 //! Raft message without payload (protobuf) | entries u32 | per entry: payload length u32 |
-//! payloads, one after the other
+//! payloads, concatenated
 //! ```
 //!
-//! Flags: 1, the receiver is no member; 2, the sender's disk is nearly full; the other six bits, how many
-//! [versions](kingbus_base::version) the sender knows beyond the first.
+//! Flag 1 means that the receiver is not a member, and flag 2 that the sender's disk is nearly
+//! full. The other six bits hold the number of [versions](kingbus_base::version) that the sender
+//! supports beyond the first.
 //!
-//! The shell adds length and checksums around it. Payloads are kept apart from the protobuf part so
-//! that the buffer of the append is the buffer of the socket. The checksum of a payload is the one that its
-//! records have on all nodes, so each node goes over a payload once.
+//! The shell adds the length and checksums. Payloads are kept outside the protobuf part so that the
+//! log append can use the socket's buffer without copying. A payload's checksum is the same one
+//! that its records have on every node, so each node makes only one pass over a payload.
 
 use bytes::{Buf, Bytes};
 use kingbus_base::checksum::crc32c;
@@ -24,40 +25,41 @@ use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The kind of a message of which only the envelope counts: a leader's tells what its disk has, a follower's
-/// that it is there. One with a context is a [word](Envelope::is_word). Raft sends none of this kind to
-/// others.
+/// The type of a message in which only the envelope matters. From a leader it announces the durable
+/// index; from a follower it is a keepalive. With a context, it is a [control
+/// message](Envelope::is_word). Raft never sends this type to other nodes.
 pub const NOTE: MessageType = MessageType::MsgBeat;
 
-/// Entries in one append message.
+/// Maximum number of entries in one append message.
 pub const MESSAGE_ENTRIES_MAX: usize = 1_024;
 
-/// A Raft message with what kingbus adds to it.
+/// A Raft message with the fields that kingbus adds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The sender.
     pub from: NodeId,
     /// The receiver.
     pub to: NodeId,
-    /// From a leader: its commit index. Followers measure by it how far they are behind.
+    /// The commit index, if the sender is the leader. Followers use it to measure their lag.
     pub leader_commit: Index,
-    /// From a leader: the last entry that its disk has; else 0.
+    /// The last durable entry if the sender is the leader, and 0 otherwise.
     pub leader_has: Index,
-    /// From a leader: the receiver is not a member of the cluster.
+    /// Set by a leader if the receiver is not a member of the cluster.
     pub gone: bool,
     /// The sender's disk is nearly full.
     pub nearly_full: bool,
-    /// The first entry that the sender's replicas need; the greatest index when it has none.
+    /// The first entry that the sender's replicas need, or the maximum index if it has no replicas.
     pub needs: Index,
-    /// The sender's disk, once something of its log is durable.
+    /// The sender's disk ID, once part of its log is durable.
     pub disk: Option<DiskId>,
-    /// The receiver's disk, as far as the sender knows.
+    /// The receiver's disk ID, as far as the sender knows.
     pub disk_known: Option<DiskId>,
-    /// What tells the sender's log from others, as soon as there is something in it.
+    /// The founder that identifies the sender's log, once the log is not empty.
     pub founder: Option<DiskId>,
-    /// The newest version that the sender knows.
+    /// The sender's highest supported version.
     pub knows: Version,
-    /// The message. An entry whose `context` is a span (see [`entry_span`]) has its payload there.
+    /// The Raft message. If an entry's `context` is a span (see [`entry_span`]), its payload is in
+    /// the log at that span.
     #[serde(
         serialize_with = "crate::fingerprint::message",
         deserialize_with = "read_message"
@@ -65,13 +67,13 @@ pub struct Envelope {
     pub message: Message,
 }
 
-/// Reads a message of Raft in its own form.
+/// Deserializes a Raft message from protobuf.
 fn read_message<'de, D: Deserializer<'de>>(from: D) -> Result<Message, D::Error> {
     let bytes = Vec::<u8>::deserialize(from)?;
     Message::parse_from_bytes(&bytes).map_err(serde::de::Error::custom)
 }
 
-/// What goes on the wire, in order.
+/// An encoded message, in wire order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// Everything before the payloads.
@@ -83,9 +85,9 @@ pub struct Frame {
 /// A payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Here it is, with its CRC32C.
+    /// A payload in memory, with its CRC32C.
     Bytes(Bytes, u32),
-    /// To be read from this node's log.
+    /// A payload that must be read from this node's log.
     Span(Span),
 }
 
@@ -99,18 +101,18 @@ impl Frame {
         self.head.len() + bodies.sum::<usize>()
     }
 
-    /// Never true: a frame has a head.
+    /// Always false, because a frame has a header.
     pub fn is_empty(&self) -> bool {
         self.head.is_empty()
     }
 }
 
-/// Why a frame was not understood.
+/// The reason why a frame could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerError {
-    /// Of a version this program does not know.
+    /// The frame has a version that this binary does not support.
     Version(u8),
-    /// Shorter or longer than it says.
+    /// The frame's size does not match its length fields.
     Length,
     /// Not a Raft message.
     Message,
@@ -128,8 +130,9 @@ impl std::fmt::Display for PeerError {
     }
 }
 
-/// Leaves so many entries in a message as it may have, and returns a message with those behind them. Raft
-/// adds what is not durable yet to what it got from the log, whatever the bound of that.
+/// Truncates a message to the maximum number of entries, and returns a second message with the
+/// rest. Raft appends unstable entries to those it read from the log, regardless of the log's
+/// limit.
 pub fn cut(message: &mut Message) -> Option<Message> {
     if message.entries.len() <= MESSAGE_ENTRIES_MAX {
         return None;
@@ -147,11 +150,11 @@ pub fn cut(message: &mut Message) -> Option<Message> {
 const VERSION: u8 = 3;
 const GONE: u8 = 1;
 const NEARLY_FULL: u8 = 2;
-/// Where the flags have the number of further versions.
+/// Bit position of the version count in the flags.
 const KNOWS_SHIFT: u32 = 2;
 const SPAN_LEN: usize = 20;
 
-/// Marks an entry as one whose payload lies in the log.
+/// Marks an entry's payload as being stored in the log at `span`.
 pub fn set_entry_span(entry: &mut Entry, span: Span) {
     let mut context = Vec::with_capacity(SPAN_LEN);
     context.extend_from_slice(&span.segment.0.to_le_bytes());
@@ -160,7 +163,7 @@ pub fn set_entry_span(entry: &mut Entry, span: Span) {
     entry.context = context.into();
 }
 
-/// Where the payload of an entry without one lies.
+/// Returns the location of the payload of an entry that does not carry it inline.
 pub fn entry_span(entry: &Entry) -> Option<Span> {
     let mut reader = Reader::new(&entry.context);
     let span = Span {
@@ -171,18 +174,19 @@ pub fn entry_span(entry: &Entry) -> Option<Span> {
     reader.is_empty().then_some(span)
 }
 
-/// Notes the CRC32C of an entry's payload, which is here: it is needed by the log, and for each follower.
+/// Computes and caches the CRC32C of an inline payload. It is needed for the log and for each
+/// follower.
 pub fn set_entry_crc(entry: &mut Entry) {
     entry.context = entry_crc_context(&crc32c(&entry.data));
 }
 
-/// Says what the CRC32C of an entry's payload is.
+/// Encodes a payload's CRC32C as an entry context.
 fn entry_crc_context(crc: &u32) -> Bytes {
     Bytes::copy_from_slice(&crc.to_le_bytes())
 }
 
 impl Envelope {
-    /// Takes the message apart for the wire; no payload is copied.
+    /// Encodes the message for the wire without copying any payload.
     pub fn into_frame(self) -> Frame {
         let mut message = self.message;
         let bodies: Vec<Body> = message.entries.iter_mut().map(take_body).collect();
@@ -217,8 +221,8 @@ impl Envelope {
         }
     }
 
-    /// Reads a frame; the payloads stay slices of it. `crcs` has the CRC32C of each payload, checked by
-    /// the shell, or nothing.
+    /// Decodes a frame. The payloads remain slices of it. `crcs` is either empty or holds the
+    /// CRC32C of each payload, as verified by the shell.
     pub fn from_frame(mut frame: Bytes, crcs: &[u32]) -> Result<Envelope, PeerError> {
         let (head_len, lens, mut envelope) = parse_head(&frame)?;
         frame.advance(head_len);
@@ -298,7 +302,7 @@ fn parse_head(frame: &[u8]) -> Result<(usize, Vec<usize>, Envelope), PeerError> 
 mod tests {
     use super::*;
 
-    /// The frame of an append with these payloads.
+    /// Builds the frame of an append with these payloads.
     fn frame(payloads: &[&'static [u8]]) -> Bytes {
         let entry = |payload: &&'static [u8]| Entry {
             data: Bytes::from_static(payload),
@@ -377,7 +381,7 @@ mod tests {
             let entries = envelope.message.entries.iter();
             assert_eq!(entries.map(entry_crc).collect::<Vec<_>>(), crcs);
         }
-        // It is not made again: who checked it vouches for it.
+        // The checksum is not recomputed: the caller has verified it.
         let envelope = Envelope::from_frame(frame.clone(), &[7, 8, 9]).expect("a frame");
         assert_eq!(entry_crc(&envelope.message.entries[2]), 9);
         assert_eq!(

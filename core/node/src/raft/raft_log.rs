@@ -1,5 +1,6 @@
-//! Raft's view of the log: terms of all entries, metas of the recent ones, and spans instead of
-//! payloads. What is older is fetched from the index, see [`RaftLog::take_wanted`].
+//! Implements Raft's storage interface. It holds the terms of all entries and the metadata of
+//! recent ones, with spans instead of payloads. Older entries are fetched from the index; see
+//! [`RaftLog::take_wanted`].
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,10 +16,10 @@ use serde::Serialize;
 use super::peer::{MESSAGE_ENTRIES_MAX, set_entry_span};
 use crate::fingerprint;
 
-/// Entries fetched from the index at once.
+/// Maximum number of entries in one fetch from the index.
 pub const FETCH_ROWS_MAX: usize = 256;
 
-/// Payload bytes in one append message, unless a single entry is larger.
+/// Maximum payload bytes in one append message, unless a single entry is larger.
 pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// The log without payloads.
@@ -30,19 +31,20 @@ pub struct RaftLog {
     conf: ConfState,
     /// First index of each term, ascending.
     terms: Vec<(Index, Term)>,
-    /// Metas of `first..first + metas.len()`.
+    /// Metadata of the entries `first..first + metas.len()`.
     metas: VecDeque<Meta>,
     first: Index,
-    /// What the log begins with, made of the applied state; None: with nothing.
+    /// The snapshot that the log starts from, built from the applied state. `None` if nothing has
+    /// been purged.
     #[serde(skip)]
     base: Option<Snapshot>,
-    /// Fetches that Raft asked for.
+    /// Fetches that Raft has requested.
     wanted: RefCell<Vec<Wanted>>,
-    /// Rows that were fetched, offered to the next call of `entries`.
+    /// Fetched rows, made available to the next call of `entries`.
     fetched: Vec<Row>,
 }
 
-/// Older entries that Raft wants to send.
+/// A request for older entries that Raft wants to send.
 #[derive(Serialize)]
 pub struct Wanted {
     /// First index.
@@ -55,7 +57,7 @@ pub struct Wanted {
 }
 
 impl RaftLog {
-    /// A log that begins with `base` and whose entries after `applied` are `metas`.
+    /// Creates a log that starts from `base`, with `metas` as the entries after `applied`.
     pub fn new(
         hard: HardState,
         conf: ConfState,
@@ -76,22 +78,22 @@ impl RaftLog {
         }
     }
 
-    /// The last index.
+    /// Returns the last index.
     pub fn last(&self) -> Index {
         Index(self.first.0 + self.metas.len() as u64 - 1)
     }
 
-    /// The first index whose meta is in memory.
+    /// Returns the first index whose metadata is in memory.
     pub fn first_in_memory(&self) -> Index {
         self.first
     }
 
-    /// First index of each term, ascending.
+    /// Returns the first index of each term, in ascending order.
     pub fn terms(&self) -> &[(Index, Term)] {
         &self.terms
     }
 
-    /// Appends an entry, in place of what stood at its index and behind it.
+    /// Appends an entry, replacing any entries at and after its index.
     pub fn append(&mut self, meta: Meta) {
         let index = meta.row.index;
         assert!(
@@ -114,25 +116,26 @@ impl RaftLog {
         self.metas.push_back(meta);
     }
 
-    /// The meta at an index, while it is in memory.
+    /// Returns an entry's metadata if it is in memory.
     pub fn meta(&self, index: Index) -> Option<&Meta> {
         let at = index.0.checked_sub(self.first.0)?;
         self.metas.get(at as usize)
     }
 
-    /// Bytes of the bodies of the last so many entries, as far as these are in memory.
+    /// Returns the total body size of the last `entries` entries, counting only those in memory.
     pub fn recent_bytes(&self, entries: u64) -> u64 {
         let recent = self.metas.iter().rev().take(entries as usize);
         recent.map(|meta| u64::from(meta.row.span.len)).sum()
     }
 
-    /// An entry that is applied now, so that its row gets to say whether it counts; and the terms.
+    /// Returns the metadata of the entry being applied, so that its row can be marked void,
+    /// together with the terms.
     pub fn being_applied(&mut self, index: Index) -> (&mut Meta, &[(Index, Term)]) {
         let at = (index.0 - self.first.0) as usize;
         (&mut self.metas[at], &self.terms)
     }
 
-    /// Forgets all but the newest `keep` applied metas.
+    /// Evicts the metadata of all but the newest `keep` applied entries.
     pub fn forget(&mut self, applied: Index, keep: usize) {
         let first_kept = (applied.0 + 1).saturating_sub(keep as u64);
         while self.first.0 < first_kept {
@@ -141,12 +144,12 @@ impl RaftLog {
         }
     }
 
-    /// Rows that are offered to Raft.
+    /// Returns the number of fetched rows available to Raft.
     pub fn fetched(&self) -> usize {
         self.fetched.len()
     }
 
-    /// The log begins with `base` from now on; what was before it is forgotten.
+    /// Makes `base` the start of the log and discards everything before it.
     pub fn compact(&mut self, base: Snapshot) {
         let first = Index(base.get_metadata().index + 1);
         while self.first < first {
@@ -158,7 +161,7 @@ impl RaftLog {
         self.base = Some(base);
     }
 
-    /// Nothing is left of the log but `base`.
+    /// Replaces the whole log with `base`.
     pub fn restore(&mut self, base: Snapshot) {
         let at = base.get_metadata();
         self.first = Index(at.index + 1);
@@ -167,18 +170,18 @@ impl RaftLog {
         self.base = Some(base);
     }
 
-    /// The log's first entry.
+    /// Returns the index of the log's first entry.
     fn begin(&self) -> u64 {
         let base = self.base.as_ref();
         base.map_or(1, |base| base.get_metadata().index + 1)
     }
 
-    /// What Raft wanted since the last call.
+    /// Returns the fetches that Raft has requested since the last call.
     pub fn take_wanted(&mut self) -> Vec<Wanted> {
         self.wanted.take()
     }
 
-    /// Offers fetched rows; an empty list takes them back.
+    /// Makes fetched rows available to Raft. An empty list withdraws them.
     pub fn offer(&mut self, rows: Vec<Row>) {
         self.fetched = rows;
     }
@@ -192,7 +195,8 @@ impl RaftLog {
     }
 }
 
-/// The entries of these rows, the first one in any case, as many more as fit; all without a bound.
+/// Converts rows to entries: always the first, and as many more as fit in `max`. Converts all of
+/// them if `max` is `None`.
 fn limited<'a>(rows: impl Iterator<Item = &'a Row>, max: Option<u64>) -> Vec<Entry> {
     let entries_max = max.map_or(usize::MAX, |_| MESSAGE_ENTRIES_MAX);
     let max = max.unwrap_or(u64::MAX);
@@ -284,8 +288,8 @@ impl raft::Storage for RaftLog {
         Ok(self.last().0)
     }
 
-    /// Raft restores no snapshot that it is no member of, so one that joined later is made a learner in
-    /// it.
+    /// Raft does not restore a snapshot in which the receiver is not a member, so a node that
+    /// joined later is added to it as a learner.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let none = Error::Store(StorageError::SnapshotTemporarilyUnavailable);
         let mut snapshot = self.base.clone().ok_or(none)?;

@@ -1,4 +1,5 @@
-//! Raft's `Ready` turned into effects: messages, writes, applied entries.
+//! Turns Raft's `Ready` into effects: sends messages, writes to the log and applies committed
+//! entries.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, NodeId, SegmentId, Term, Tick};
@@ -20,21 +21,21 @@ use crate::health::pulse::SPREAD_TICKS_MAX;
 use crate::port::{DiskEffect, Effect};
 use crate::{Node, fingerprint};
 
-/// A write that was not answered.
+/// A write that is not durable yet.
 #[derive(Serialize)]
 pub(crate) struct Pending {
     /// Number of the `Ready` it came from.
     ready: u64,
-    /// Number of the write; of one before it when this `Ready` wrote nothing.
+    /// Sequence number of the write, or of an earlier one if this `Ready` wrote nothing.
     seq: u64,
-    /// Whether it brings a new term or vote.
+    /// Whether it contains a new term or vote.
     hard: bool,
-    /// What may be said when it is durable.
+    /// Messages to send once it is durable.
     #[serde(serialize_with = "fingerprint::messages")]
     messages: Vec<Message>,
-    /// The state it brought: applied when it is durable.
+    /// Index of the snapshot that it contains, which is reported as applied once it is durable.
     snapshot: Option<u64>,
-    /// When it was given to the disk.
+    /// When it was submitted to the disk.
     pub(crate) since: Tick,
 }
 
@@ -46,7 +47,7 @@ pub(crate) fn is_of_leader(kind: MessageType) -> bool {
     )
 }
 
-/// Raft over what was recovered.
+/// Creates the Raft node from the recovered log.
 pub(crate) fn raft_node(config: &Config, recovered: Recovered) -> RawNode<RaftLog> {
     let settings = raft::Config {
         id: config.id.0,
@@ -58,7 +59,7 @@ pub(crate) fn raft_node(config: &Config, recovered: Recovered) -> RawNode<RaftLo
         max_inflight_msgs: INFLIGHT_MESSAGES_MAX,
         check_quorum: true,
         pre_vote: true,
-        // See `majority`.
+        // Followers determine the commit index themselves, or are notified explicitly.
         skip_bcast_commit: true,
         // Uncommitted payload is bounded by the credit of the source's session; Raft sees spans.
         max_uncommitted_size: u64::MAX,
@@ -87,7 +88,8 @@ pub(crate) fn raft_node(config: &Config, recovered: Recovered) -> RawNode<RaftLo
     RawNode::new(&settings, log, &logger).expect("the settings are valid")
 }
 
-/// Spreads election time-outs over so many ticks behind `ELECTION_TICKS`, the same in every process.
+/// Returns an election timeout of `ELECTION_TICKS` plus up to `spread` ticks. The result is the
+/// same in every process.
 fn election_timeout(seed: u64, id: u64, term: u64, spread: usize) -> usize {
     let mut x =
         seed ^ id.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ term.wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -101,7 +103,7 @@ impl Node {
         self.raft.raft.state == StateRole::Leader
     }
 
-    /// Whether this node leads and has counted everything that earlier leaders committed.
+    /// Whether this node is the leader and has applied everything that earlier leaders committed.
     pub(crate) fn leads_with_all_applied(&self) -> bool {
         self.is_leader() && self.raft.raft.apply_to_current_term()
     }
@@ -114,7 +116,7 @@ impl Node {
         self.raft.store()
     }
 
-    /// The entries of the log that are not applied yet.
+    /// Returns the log entries that are not applied yet.
     pub(crate) fn unapplied(&self) -> impl Iterator<Item = &Meta> {
         let log = self.log();
         (self.applied.index.next().0..=log.last().0).filter_map(|index| log.meta(Index(index)))
@@ -129,7 +131,8 @@ impl Node {
         }
     }
 
-    /// Raft drew a time-out at random; ours depends on nothing but seed, node and term.
+    /// Replaces Raft's random election timeout with one that depends only on the seed, the node ID
+    /// and the term.
     pub(crate) fn fix_election_timeout(&mut self) {
         let (seed, id, spread) = (self.config.seed, self.config.id.0, self.election_spread);
         let timeout = election_timeout(seed, id, self.term(), spread);
@@ -152,7 +155,7 @@ impl Node {
         }
         let message = &envelope.message;
         if message.msg_type == MessageType::MsgPropose && message.entries.is_empty() {
-            // Raft takes it for a defect of ours.
+            // Raft would panic on an empty proposal.
             return;
         }
         match self.check_readable(message) {
@@ -202,7 +205,7 @@ impl Node {
         }
     }
 
-    /// Whether this program understands all that a message carries.
+    /// Checks that this binary can decode everything in a message.
     fn check_readable(&self, message: &Message) -> Result<(), Unreadable> {
         let knows = self.config.knows;
         for entry in &message.entries {
@@ -214,9 +217,9 @@ impl Node {
         }
     }
 
-    /// Takes back the answer to an append that only told of commits: the leader has, or is sent, another one
-    /// that says the same. Should that be lost, the leader asks with the next heartbeat, by an append that
-    /// tells of nothing.
+    /// Suppresses the response to an append that only advanced the commit index, because the leader
+    /// has or will get an identical response. If that one is lost, the leader sends an empty append
+    /// after the next heartbeat, which is answered.
     fn append_answered(&mut self, told_of_commits: bool) {
         let raft = &mut self.raft.raft;
         let Some(answer) = raft.msgs.last() else {
@@ -233,7 +236,7 @@ impl Node {
         self.acknowledged = acknowledged;
     }
 
-    /// Carries out what Raft has ready, as far as the disk takes it.
+    /// Processes Raft's ready states for as long as the disk can accept them.
     pub(crate) fn replicate(&mut self) {
         while !self.out_of_cluster() {
             self.fix_election_timeout();
@@ -250,7 +253,7 @@ impl Node {
         }
     }
 
-    /// Makes sure that what Raft wants written fits into the segment.
+    /// Ensures that the entries that Raft wants to write fit into the segment.
     fn make_room(&mut self) -> bool {
         let unstable = self.raft.raft.raft_log.unstable_entries();
         let layout = self.writer.layout();
@@ -272,7 +275,7 @@ impl Node {
         room
     }
 
-    /// Seals the segment, or begins the next one when the seal is durable.
+    /// Seals the segment, or starts the next one once the seal is durable.
     pub(crate) fn rotate(&mut self) {
         let mut effects = Vec::new();
         if self.writer.end_segment(&mut effects) {
@@ -281,7 +284,7 @@ impl Node {
         self.out.extend(effects.into_iter().map(Effect::Disk));
     }
 
-    /// Begins a segment for entries whose records take at most `entries_len` bytes.
+    /// Starts a segment for entries whose records take at most `entries_len` bytes.
     fn begin_segment(&mut self, entries_len: u64, effects: &mut Vec<DiskEffect>) {
         let start = SegmentStart {
             hard: self.hard_state(),
@@ -310,7 +313,8 @@ impl Node {
             vote: hs.vote,
         });
         let entries = ready.take_entries();
-        // Raft has a hard state for a new commit index, too, which no message waits for.
+        // Raft also produces a hard state for a new commit index, but no message has to wait for
+        // that.
         let is_new = hard.is_some_and(|hard| std::mem::replace(&mut self.hard, hard) != hard);
         let unsure = is_new || self.is_unsure_of_term();
         let (now, mut later) = if unsure {
@@ -364,8 +368,9 @@ impl Node {
         }
     }
 
-    /// The answer to a heartbeat waits for the disk like any other, since the leader sends more for it. That
-    /// this node is there does not wait: a leader that hears of no majority for half a second gives up.
+    /// Sends a keepalive for each heartbeat response that is waiting for the disk. The response
+    /// itself must wait, because it makes the leader send more entries. The keepalive must not: a
+    /// leader that does not hear from a quorum for half a second steps down.
     pub(super) fn say_alive(&mut self, waiting: &[Message]) {
         let answers = waiting
             .iter()
@@ -374,22 +379,23 @@ impl Node {
         self.send(notes);
     }
 
-    /// A follower is there, whatever its disk does.
+    /// Marks a follower as active, regardless of its disk's progress.
     fn hear_of_life(&mut self, follower: NodeId) {
         if let Some(progress) = self.raft.raft.mut_prs().get_mut(follower.0) {
             progress.recent_active = true;
         }
     }
 
-    /// A voter alone leads before its own disk has the term. Who hears of it must find it there again after a
-    /// crash.
+    /// Whether a new term or vote is not durable yet. A sole voter becomes leader before its term
+    /// is on disk, but must not reveal a term that it could forget in a crash.
     pub(crate) fn is_unsure_of_term(&self) -> bool {
         self.pending.iter().any(|pending| pending.hard)
     }
 
-    /// Each record carries the commit index that came with it, not only what is applied: a voter whose log
-    /// has the end of a joint change knows from the same record that its beginning is committed, and never
-    /// elects by the configuration before it again (raft-rs takes a configuration when it is applied).
+    /// Writes entries and the hard state. Each record carries the current commit index, not just
+    /// the applied index. A voter whose log contains the end of a joint change therefore knows from
+    /// the same record that the start of the change is committed, and never again holds an election
+    /// under the earlier configuration (raft-rs activates a configuration when it is applied).
     fn write(&mut self, hard: Option<HardState>, entries: &[Entry]) {
         let commit = match planted(Bug::CommitWrittenLate) {
             true => self.applied.index,
@@ -412,7 +418,7 @@ impl Node {
         }
     }
 
-    /// Sends messages, those to one peer in their order, and first to where replicas wait.
+    /// Sends messages, preserving the order for each peer. Peers with replicas go first.
     pub(crate) fn send(&mut self, mut messages: Vec<Message>) {
         if self.out_of_cluster() && !planted(Bug::DamagedNodeAnswers) {
             return;
@@ -437,7 +443,7 @@ impl Node {
         }
     }
 
-    /// A message, with what this node says beside it.
+    /// Wraps a message in an envelope with this node's state.
     pub(crate) fn envelope(&self, message: Message) -> Envelope {
         let to = NodeId(message.to);
         let commit = match self.is_leader() {
@@ -460,7 +466,7 @@ impl Node {
         }
     }
 
-    /// All writes up to `seq` are durable.
+    /// Handles the notification that all writes up to `seq` are durable.
     pub(crate) fn written(&mut self, seq: u64) {
         self.writer.written(seq);
         self.stall.take_if(|_| self.writer.all_durable());
@@ -471,7 +477,7 @@ impl Node {
         self.purge_durable(seq);
     }
 
-    /// Tells Raft and the peers what is durable.
+    /// Reports durable writes to Raft, and sends the messages that were waiting for them.
     fn settle(&mut self, seq: u64) {
         while self
             .pending
@@ -487,8 +493,9 @@ impl Node {
         }
     }
 
-    /// Whether a snapshot is not on the disk yet. Until then this node does not stand for election: raft-rs
-    /// looks for changes of members in what was not applied, and that begins before the snapshot.
+    /// Whether a snapshot is not durable yet. Until it is, this node does not start an election:
+    /// raft-rs scans the unapplied entries for membership changes, and that range starts before the
+    /// snapshot.
     pub(crate) fn is_restoring(&self) -> bool {
         self.pending.iter().any(|ready| ready.snapshot.is_some())
     }
@@ -506,7 +513,8 @@ impl Node {
             let ops = count(&mut self.applied, meta, place);
             let meta = meta.clone();
             if let Change::Members(entry) = &meta.change {
-                // Where a node went on without the others, no change leads from before to after.
+                // After a new cluster was forced, no configuration change leads from the old
+                // membership to the new one.
                 let anew = is_first || founder.is_some() && founder != entry.members.founder();
                 self.members_applied(index, entry, anew);
             }
@@ -532,7 +540,8 @@ impl Node {
         }
     }
 
-    /// An idle log learns its commit index too, so that its last entries are told from a torn tail.
+    /// Writes the commit index to an idle log, so that recovery can distinguish its last entries
+    /// from a torn tail.
     pub(crate) fn note_commit_when_idle(&mut self) {
         let idle = self.pending.is_empty() && self.disk.damaged.is_none();
         if !idle || self.commit_noted == self.applied.index.0 {

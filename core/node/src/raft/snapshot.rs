@@ -1,5 +1,6 @@
-//! Raft snapshots: a follower that needs purged entries gets the state before the log's first entry. A
-//! few kilobytes; all that follows comes by ordinary appends.
+//! Builds and restores Raft snapshots. A follower that needs purged entries receives the state
+//! before the log's first entry. That is only a few kilobytes; everything after it arrives in
+//! ordinary appends.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,11 @@ use crate::Node;
 use crate::config::SNAPSHOT_MS_MAX;
 use crate::port::Effect;
 
-/// The leader's side: since when a follower owes the answer to a snapshot.
+/// On the leader, since when each follower's snapshot has been unacknowledged.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Snapshots(BTreeMap<u64, Tick>);
 
-/// The snapshot that brings a follower to the beginning of the log.
+/// Builds the snapshot that brings a follower to the start of the log.
 pub(crate) fn snapshot_of(base: &Base) -> Snapshot {
     let mut snapshot = Snapshot {
         data: base.encode().into(),
@@ -33,7 +34,7 @@ pub(crate) fn snapshot_of(base: &Base) -> Snapshot {
     snapshot
 }
 
-/// Whether a program that knows so many versions understands a snapshot.
+/// Checks that a binary whose highest supported version is `knows` can decode a snapshot.
 pub(crate) fn check(snapshot: &Snapshot, knows: Version) -> Result<(), Unreadable> {
     let index = snapshot.get_metadata().index;
     match Base::decode(&snapshot.data, knows)?.applied.index {
@@ -43,14 +44,15 @@ pub(crate) fn check(snapshot: &Snapshot, knows: Version) -> Result<(), Unreadabl
 }
 
 impl Node {
-    /// Begins the log anew with a snapshot. Everything before the segment begun here is void as soon as
-    /// that is durable; until then a crash leaves the old log.
+    /// Restarts the log from a snapshot. Everything before the segment started here becomes
+    /// obsolete once that segment is durable. Until then, a crash leaves the old log in place.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot, entries_len: u64) {
         let base = Base::decode(&snapshot.data, self.config.knows);
         let base = base.expect("checked before Raft saw it");
         let start = SegmentStart {
             hard: self.hard_state(),
-            // Only what says where the log begins may say more: where that is torn, the old log goes on.
+            // Only the record that moves the start of the log may raise the commit index. If that
+            // record is torn, the old log remains in use.
             commit: match planted(Bug::SnapshotCommitsTail) {
                 true => base.applied.index,
                 false => self.applied.index,
@@ -69,7 +71,8 @@ impl Node {
         self.purge.begun(self.writer.last_seq(), base.first());
         self.commit_noted = base.applied.index.0;
         self.applied = base.state();
-        // An operator may have named a source in the entries that are left out. If not, it is judged again.
+        // An operator may have configured a source in the skipped entries. If not, the source is
+        // validated again.
         self.ingest.refusal = None;
         if planted(Bug::SnapshotForgetsFile) {
             self.applied.file = None;
@@ -82,7 +85,7 @@ impl Node {
         self.caught_up_to(self.applied.index);
     }
 
-    /// What was purged: Raft's log begins with the new base.
+    /// Compacts Raft's log to the new base after a purge.
     pub(crate) fn compact(&mut self) {
         if let Some(base) = &self.applied.base {
             let snapshot = snapshot_of(base);
@@ -90,8 +93,8 @@ impl Node {
         }
     }
 
-    /// A snapshot may be lost on its way, and Raft sends nothing until it is answered: then it is sent
-    /// again.
+    /// Reports timed-out snapshots as failed, so that they are sent again. A snapshot can be lost,
+    /// and Raft sends nothing else until it is acknowledged.
     pub(crate) fn give_up_snapshots(&mut self) {
         if !self.is_leader() {
             return self.snapshots.0.clear();

@@ -1,6 +1,6 @@
-//! No `Ready` is taken between two segments, until the seal is durable, and by a leader whose disk is far
-//! behind. Messages do not wait for that: a leader's heartbeats and entries go out, and a follower says that
-//! it is alive.
+//! Keeps messages flowing while no `Ready` is being processed. That happens between two segments
+//! until the seal is durable, and on a leader whose disk is far behind. Meanwhile, a leader still
+//! sends heartbeats and entries, and a follower sends keepalives.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::Tick;
@@ -9,18 +9,19 @@ use serde::Serialize;
 use crate::Node;
 use crate::config::LEADER_PENDING_MAX;
 
-/// That Raft waits for the disk.
+/// A period during which Raft is waiting for the disk.
 #[derive(Debug, Serialize)]
 pub(crate) struct Stall {
-    /// When it began, or the disk answered last.
+    /// When the stall started or the disk last responded.
     pub(super) since: Tick,
-    /// How many of a follower's waiting messages were looked at.
+    /// How many of a follower's queued messages have been examined.
     seen: usize,
 }
 
 impl Node {
-    /// Commits go on without a leader's disk. A state for each of them would soon fill the queue, and a node
-    /// with a full queue falls silent.
+    /// Whether the leader batches new entries instead of processing a `Ready`. Commits continue
+    /// without the leader's disk, so one pending state per commit would soon fill the queue, and a
+    /// node with a full queue stops responding.
     pub(super) fn collects_entries(&self) -> bool {
         self.pending.len() >= LEADER_PENDING_MAX && self.is_leader() && !planted(Bug::StatesPileUp)
     }

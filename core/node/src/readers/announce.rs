@@ -1,5 +1,6 @@
-//! How a replica is told of a binlog file: an artificial ROTATE, and where a dump starts or a jump ends the
-//! file's header before events from its middle.
+//! Announces a binlog file to a replica with an artificial ROTATE event. At the start of a dump and
+//! after a jump, the file's header events are also sent before any events from the middle of the
+//! file.
 
 use bytes::Bytes;
 use kingbus_base::planted::{Bug, planted};
@@ -11,17 +12,17 @@ use kingbus_log::state::index::BinlogFile;
 
 use super::cursor::{Act, Cursor, FIRST_POSITION, Question, View};
 
-/// What goes out before the events of a chunk.
+/// The events sent before those of a chunk.
 pub(crate) struct Announcement {
-    /// Events made here; none when the replica knows the file.
+    /// Generated events. Empty if the replica already knows the file.
     pub(crate) head: Bytes,
-    /// Bytes at the beginning of the chunk's events that `head` has already.
+    /// Number of bytes at the start of the chunk's events that `head` already contains.
     pub(crate) header_len: u32,
 }
 
 impl Cursor {
-    /// Tells the replica of the file with this number, unless it was told. What it lacks, or may lack, begins
-    /// at `position`. None: the disk was asked.
+    /// Announces the file with this ordinal, unless it was announced already. The events that the
+    /// replica may be missing start at `position`. Returns `None` if a disk read is needed first.
     pub(crate) fn announce(
         &mut self,
         ordinal: u64,
@@ -48,7 +49,8 @@ impl Cursor {
             self.ask(Question::File(self.next), acts);
             return None;
         };
-        // Until a format description says otherwise, checksums are as the client asked.
+        // Until a format description event overrides it, the checksum setting is the one that the
+        // client requested.
         let known = self.announced.as_ref();
         let checksum = known.map_or(self.request.checksum, |known| known.checksum);
         let inside = self.begins_inside.filter(|(of, _)| *of == ordinal);
@@ -59,7 +61,7 @@ impl Cursor {
         let begins = file.first == self.next;
         let lands = !begins && !planted(Bug::JumpForgetsFile);
         if self.announced.is_none() || lands {
-            // The header that was asked for may be that of a file before this one.
+            // The header that was read may belong to an earlier file.
             let right = |span: Span| span == file.span || planted(Bug::HeaderOfOtherFile);
             let header = self.header.take().filter(|(span, _)| right(*span));
             let Some((_, entry)) = header else {
@@ -69,7 +71,7 @@ impl Cursor {
             };
             let (format, previous) = file.header_in(&entry);
             if inside.is_some() {
-                // The client names where in the file it goes on, so nothing tells it to go back.
+                // The client specified its position in the file, so no event may move it back.
                 match self.request.by_gtid {
                     true => head.extend_from_slice(format),
                     false => head.extend_from_slice(&in_the_middle(format)),
@@ -96,9 +98,9 @@ impl Cursor {
         })
     }
 
-    /// Whether the replica has the file's first transaction. It must not take the file for the first one
-    /// after a restart of the source then, or it drops its temporary tables. Who names the file gets it as
-    /// it is.
+    /// Whether the replica already has the file's first transaction. If so, the file must not look
+    /// like the first one after a source restart, or the replica would drop its temporary tables. A
+    /// client that requests the file by name gets it unchanged.
     fn has_first(&self, file: &BinlogFile, position: u64, view: &View<'_>) -> bool {
         let begins_in = self.begins_in.as_ref();
         let names_file = begins_in.is_some_and(|(named, _)| *named == file.ordinal);
@@ -110,14 +112,14 @@ impl Cursor {
         }
         match self.table.as_ref().and_then(|table| table.first()) {
             Some(first) => self.remaining.contains(&first.gtid),
-            // This node may not have it yet, and another one had.
+            // The replica may have received it from another node before this node has it.
             None => self.at_end(view) && !self.remaining.is_empty(),
         }
     }
 
-    /// A heartbeat in the form that the replica asked for, in the file that was announced. A replica that was
-    /// sent the end of that file is told first that it is still there: a heartbeat from another file than it
-    /// expects is an error to it, and it stops (`rpl_replica.cc` of MySQL 9).
+    /// Builds a heartbeat for the announced file, in the format that the replica requested. If the
+    /// replica has been sent the end of that file, a ROTATE back to it comes first: a heartbeat for
+    /// an unexpected file is an error that stops the replica (`rpl_replica.cc` in MySQL 9).
     pub(crate) fn heartbeat(&mut self, position: u64, view: &View<'_>) -> Bytes {
         let rotated = std::mem::take(&mut self.rotated) && !planted(Bug::RotateForgotten);
         let file = self

@@ -1,4 +1,4 @@
-//! Questions to the disk: who asked, so that the answer finds its way.
+//! Tracks pending disk reads, and routes each result to its requester.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ use crate::port::{DiskEffect, Effect};
 use crate::raft::raft_log::{FETCH_ROWS_MAX, Wanted};
 use crate::{Node, fingerprint};
 
-/// Questions without an answer so far.
+/// The pending disk reads.
 #[derive(Default, Serialize)]
 pub(crate) struct Reads {
     last: u64,
     waiting: BTreeMap<u64, (Asker, DiskEffect)>,
-    /// Of these, for Raft.
+    /// How many of them are for Raft.
     for_raft: usize,
 }
 
 impl Reads {
-    /// How many there are.
+    /// Returns the number of pending reads.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -31,26 +31,27 @@ impl Reads {
         self.waiting.remove(&token).map(|(asker, _)| asker)
     }
 
-    /// The replica is gone: nobody waits for its answer.
+    /// Drops the reads of a replica that has disconnected.
     pub(crate) fn forget(&mut self, gone: ReplicaId) {
         self.waiting
             .retain(|_, (asker, _)| !matches!(asker, Asker::Replica(replica) if *replica == gone));
     }
 
-    /// The search is over. The disk never answers for a body that was purged meanwhile.
+    /// Drops the reads of a finished search. The disk never replies for a body that was purged in
+    /// the meantime.
     pub(crate) fn forget_search(&mut self, over: u64) {
         self.waiting
             .retain(|_, (asker, _)| !matches!(asker, Asker::Search(search) if *search == over));
     }
 
-    /// The same for the search of what can be purged.
+    /// Drops the reads of the retention scan.
     pub(crate) fn forget_retention(&mut self) {
         self.waiting
             .retain(|_, (asker, _)| !matches!(asker, Asker::Retention));
     }
 }
 
-/// Who asked.
+/// The requester of a read.
 #[derive(Serialize)]
 enum Asker {
     #[serde(serialize_with = "fingerprint::context")]
@@ -58,24 +59,24 @@ enum Asker {
     Replica(ReplicaId),
     Purge,
     Retention,
-    /// A list of files, by the shell's token.
+    /// A file listing, identified by the shell's token.
     Listing(u64),
-    /// The search for a transaction, by the shell's token.
+    /// A transaction search, identified by the shell's token.
     Search(u64),
 }
 
 impl Node {
-    /// Asks the disk on behalf of a replica.
+    /// Issues a disk read for a replica.
     pub(crate) fn ask_for(&mut self, replica: ReplicaId, question: impl FnOnce(u64) -> DiskEffect) {
         self.ask_disk(Asker::Replica(replica), question);
     }
 
-    /// Asks the disk where the log's first entry lies.
+    /// Issues a disk read to locate the log's first entry.
     pub(crate) fn ask_for_purge(&mut self, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
         self.ask_disk(Asker::Purge, question)
     }
 
-    /// Asks the disk for a list of files.
+    /// Issues a disk read for a file listing.
     pub(crate) fn ask_for_listing(
         &mut self,
         listing: u64,
@@ -84,12 +85,12 @@ impl Node {
         self.ask_disk(Asker::Listing(listing), question);
     }
 
-    /// Asks the disk on behalf of a search.
+    /// Issues a disk read for a search.
     pub(crate) fn ask_for_search(&mut self, search: u64, question: impl FnOnce(u64) -> DiskEffect) {
         self.ask_disk(Asker::Search(search), question);
     }
 
-    /// Asks the disk what can be purged.
+    /// Issues a disk read for the retention scan.
     pub(crate) fn ask_for_retention(&mut self, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
         self.ask_disk(Asker::Retention, question)
     }
@@ -104,7 +105,7 @@ impl Node {
         self.reads.last
     }
 
-    /// An index that was being made anew has dropped its questions.
+    /// Reissues the index reads, which the index dropped while it was being rebuilt.
     pub(crate) fn ask_index_again(&mut self) {
         let questions = self.reads.waiting.values().map(|(_, question)| question);
         let of_index =
@@ -112,7 +113,7 @@ impl Node {
         self.out.extend(of_index.cloned().map(Effect::Disk));
     }
 
-    /// Tells all who wait for a body why it does not come.
+    /// Fails all reads that are waiting for this body.
     pub(crate) fn body_failed(&mut self, failed: Span, why: &str) {
         let waiting = self.reads.waiting.extract_if(.., |_, (_, question)| {
             matches!(question, DiskEffect::ReadBody { span, .. } if *span == failed)
@@ -127,8 +128,8 @@ impl Node {
         }
     }
 
-    /// Asks for the older entries that Raft wants to send. Raft may want the same again before the answer:
-    /// beyond a bound it is left to want it later.
+    /// Reads the older entries that Raft wants to send. Raft may repeat a request before the result
+    /// arrives, so requests beyond a limit are dropped and Raft retries them later.
     pub(crate) fn fetch_wanted(&mut self) {
         for Wanted { from, to, context } in self.raft.mut_store().take_wanted() {
             if self.reads.for_raft >= FETCHES_MAX {
@@ -149,7 +150,7 @@ impl Node {
         match self.reads.answered(token) {
             Some(Asker::Raft(context)) => {
                 self.reads.for_raft -= 1;
-                // Without rows they were purged meanwhile; Raft then sends a snapshot.
+                // No rows means that they were purged in the meantime. Raft then sends a snapshot.
                 self.raft.mut_store().offer(rows);
                 self.raft.on_entries_fetched(context);
                 self.raft.mut_store().offer(Vec::new());

@@ -1,12 +1,12 @@
-//! Looks for a transaction by its GTID, by its number, or by when it was committed.
+//! Finds a transaction by GTID, by SCN or by commit time.
 //!
 //! ```text
-//! GTID     the last checkpoint without it
-//! number   the last checkpoint with fewer transactions, by a binary search
-//! time     a binary search over the rows: commit times grow with the log, but for some that
-//!          overlap; then the last checkpoint before it
-//! all      the rows behind that, which are counted; the table of the entry in which the
-//!          transaction begins; its end, if it is in parts
+//! GTID   find the last checkpoint that does not contain it
+//! SCN    binary search for the last checkpoint with fewer transactions
+//! time   binary search over the rows (commit times increase along the log, apart from
+//!        some overlap), then find the last checkpoint before that row
+//! all    scan and count the rows after the checkpoint; read the table of the entry in
+//!        which the transaction starts; find its end if it has several parts
 //! ```
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use crate::Node;
 use crate::config::{CURSOR_ROWS_MAX, REQUEST_MS_MAX, REQUESTS_MAX};
 use crate::port::{AdminEffect, DiskEffect, Effect};
 
-/// Searches under way, by the shell's tokens.
+/// Searches in progress, by the shell's token.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Searches(BTreeMap<u64, Search>);
 
@@ -33,63 +33,64 @@ pub(crate) struct Searches(BTreeMap<u64, Search>);
 struct Search {
     sought: Sought,
     deadline: Tick,
-    /// The first entry of the log when it began. After a purge, rows are missing that it would count.
+    /// The log's first entry when the search started. A purge removes rows that the search would
+    /// count.
     first: Index,
-    /// Whether nothing that is stored was committed before the time.
+    /// Whether no stored transaction was committed before the requested time.
     is_first: bool,
-    /// The first entry that can have it.
+    /// The first entry that can contain the transaction.
     least: Index,
-    /// The transactions before the entry that is looked at next.
+    /// The GTIDs before the next entry to examine.
     before: GtidSet,
-    /// How many they are.
+    /// The number of those transactions.
     number: u64,
     step: Step,
 }
 
-/// What the disk was asked for.
+/// The disk read that a search is waiting for.
 #[derive(Debug, Serialize)]
 enum Step {
     /// The last checkpoint before the transaction.
     Checkpoint,
-    /// The last checkpoint up to `middle`. One from `low` on may have fewer transactions; one from `high` on
-    /// has not.
+    /// The last checkpoint at or before `middle`. Checkpoints from `low` on may have fewer
+    /// transactions than the SCN; those from `high` on do not.
     Number {
         low: Index,
         high: Index,
         middle: Index,
         best: Option<Box<Checkpoint>>,
     },
-    /// Rows from `middle` on. What is before `low` was committed before the time; what is from `high` on was
-    /// not.
+    /// Rows from `middle` on. Entries before `low` were committed before the requested time; those
+    /// from `high` on were not.
     Halve {
         low: Index,
         high: Index,
         middle: Index,
     },
-    /// The table of an entry whose row does not say when it was committed.
+    /// The table of an entry whose row has no commit time.
     HalveAt {
         low: Index,
         high: Index,
         middle: Index,
         at: Index,
     },
-    /// Rows, until one begins the transaction.
+    /// Rows, until the one that starts the transaction.
     Begins,
-    /// The table of the entry in which it begins.
+    /// The table of the entry in which the transaction starts.
     Table { at: Index, start: u64, part: Part },
-    /// Rows, until one ends the transaction, of which this is known.
+    /// Rows, until the one that ends the transaction. Holds the partial result.
     Ends(Box<FoundTransaction>),
 }
 
 impl Searches {
-    /// How many there are.
+    /// Returns the number of searches in progress.
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
 }
 
 impl Search {
-    /// An entry comes before the transaction.
+    /// Counts a chunk that precedes the transaction.
     fn count(&mut self, chunk: &ChunkRow) {
         if matches!(chunk.part, Part::Whole | Part::Last) {
             self.number += chunk.gtids.count();
@@ -135,7 +136,8 @@ impl Node {
                     to: high,
                 });
             }
-            // Such a store may still begin elsewhere, and number its transactions from there.
+            // With nothing stored yet, the starting point and thus the transaction numbering can
+            // still change.
             Sought::Time(_) if self.applied.file.is_none() => {
                 self.refuse_request(token, Sought::NOTHING_SINCE);
             }
@@ -153,7 +155,7 @@ impl Node {
         }
     }
 
-    /// Why the store has no transaction of this number.
+    /// Returns the reason if no stored transaction has this SCN.
     fn lacks_number(&self, scn: Scn) -> Option<String> {
         let applied = &self.applied;
         if scn.number() <= applied.purged_transactions() {
@@ -169,7 +171,7 @@ impl Node {
         (scn.number() > applied.transactions()).then_some(text)
     }
 
-    /// The search by number goes on between these.
+    /// Continues the binary search by SCN between `low` and `high`.
     fn halve_numbers(
         &mut self,
         token: u64,
@@ -195,7 +197,7 @@ impl Node {
         });
     }
 
-    /// Why the store does not have a transaction.
+    /// Returns the reason if no stored transaction has this GTID.
     fn lacks(&self, gtid: &Gtid) -> Option<String> {
         let applied = &self.applied;
         if applied.purged.contains(gtid) {
@@ -208,7 +210,7 @@ impl Node {
         (!applied.executed.contains(gtid)).then_some(text)
     }
 
-    /// The search by time goes on between these.
+    /// Continues the binary search by time between `low` and `high`.
     fn halve(&mut self, token: u64, low: Index, high: Index) {
         if low < high {
             let middle = Index(low.0.midpoint(high.0));
@@ -281,7 +283,7 @@ impl Node {
                 Some(found) => self.halve_numbers(token, low, found.applied.index, best),
             };
         }
-        // The transaction may have been open there.
+        // The transaction may have been open at the checkpoint.
         let known = checkpoint.filter(|found| found.applied.visible().next() >= first);
         let mut from = first;
         if let Some(known) = known {
@@ -360,7 +362,8 @@ impl Node {
         }
     }
 
-    /// An entry between `middle` and `high`, the first of them with a transaction, was committed then.
+    /// Narrows the search by time. `at` is the first entry with a transaction between `middle` and
+    /// `high`, and `us` is its commit time.
     fn halved(&mut self, between: (Index, Index, Index), at: Index, us: u64, token: u64) {
         let (low, high, middle) = between;
         let search = &self.searches.0[&token];
@@ -398,8 +401,8 @@ impl Node {
                 };
                 let mut all = chunk.transactions.iter().enumerate();
                 let Some((nth, one)) = all.find(is_it) else {
-                    // Commit times overlap, or the entry came while the search ran. A transaction in parts
-                    // counts with its last one.
+                    // Commit times overlap, or the entry arrived during the search. A multi-part
+                    // transaction is counted at its last part.
                     if part == Part::Whole {
                         for one in &chunk.transactions {
                             search.before.union(&GtidSet::of(one.gtid));
@@ -442,7 +445,7 @@ impl Node {
         }
     }
 
-    /// Looks for the last part.
+    /// Searches for the transaction's last part.
     fn search_end(&mut self, token: u64, mut found: Box<FoundTransaction>, rows: &[Row]) {
         for row in rows {
             match with_transactions(&row.content) {
@@ -450,7 +453,7 @@ impl Node {
                     found.bytes = chunk.end_position - found.position;
                     return self.end_search_with(token, Ok(found));
                 }
-                // It was given up, and may come again from here on.
+                // The transaction was abandoned, and may occur again from here on.
                 Some(_) if is_beginning(&row.content) => {
                     return self.search_rows_from(token, Step::Begins, row.index);
                 }
@@ -480,7 +483,7 @@ impl Node {
         }
     }
 
-    /// A disk that fails does not answer.
+    /// Fails the searches that have timed out, since a failing disk may never respond.
     pub(crate) fn expire_searches(&mut self) {
         let now = self.now;
         let late = self.searches.0.iter();
@@ -493,7 +496,7 @@ impl Node {
     }
 }
 
-/// A chunk that counts and has transactions, or a part of one.
+/// Returns the entry's chunk if it is not void and contains transactions or part of one.
 fn with_transactions(content: &Content) -> Option<&ChunkRow> {
     match content {
         Content::Chunk(chunk) if !chunk.void && !chunk.gtids.is_empty() => Some(chunk),
@@ -505,8 +508,8 @@ fn is_beginning(content: &Content) -> bool {
     with_transactions(content).is_some_and(|chunk| matches!(chunk.part, Part::Whole | Part::First))
 }
 
-/// When a transaction was committed, in microseconds since 1970. Sources before MySQL 8.0 say it in seconds
-/// alone, in the head of the first event.
+/// Returns a transaction's commit time in Unix microseconds. Sources before MySQL 8.0 record only
+/// seconds, in the header of the first event.
 fn committed(transaction: &Transaction, chunk: &Chunk, body: &[u8]) -> u64 {
     if transaction.commit_timestamp > 0 {
         return transaction.commit_timestamp;

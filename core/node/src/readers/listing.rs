@@ -1,4 +1,4 @@
-//! The binlog files of the store, for operators: their names and lengths, and what is in them.
+//! Lists the stored binlog files for operators, with their names, sizes and GTIDs.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,27 +12,27 @@ use crate::Node;
 use crate::config::{FILES_READ_MAX, REQUESTS_MAX};
 use crate::port::{AdminEffect, DiskEffect, Effect, ListedFile};
 
-/// Entries at the end of a file in which its last commit is looked for.
+/// Number of entries at the end of a file that are searched for its last commit.
 const LAST_ROWS: u64 = 8;
 
-/// Lists that are being made, by the shell's tokens.
+/// Listings in progress, by the shell's token.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Listings(BTreeMap<u64, Listing>);
 
-/// A page of the list.
+/// One page of a listing.
 #[derive(Debug, Default, Serialize)]
 struct Listing {
-    /// Files of which not all is known yet.
+    /// Files whose details have not been read yet.
     left: VecDeque<BinlogFile>,
-    /// What the store had before the first of them.
+    /// The executed GTIDs before the first of those files.
     before: Option<GtidSet>,
-    /// When its last transaction was committed, once that is looked up.
+    /// The time of that file's last commit, once it has been looked up.
     last_commit_us: Option<u64>,
     files: Vec<ListedFile>,
 }
 
 impl Listings {
-    /// How many there are.
+    /// Returns the number of listings in progress.
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
@@ -56,7 +56,7 @@ impl Node {
     }
 
     pub(crate) fn listing_found(&mut self, token: u64, mut files: Vec<BinlogFile>) {
-        // After a restart the index may have more than is known to be committed.
+        // After a restart, the index may extend beyond what is known to be committed.
         files.retain(|file| file.first <= self.applied.index);
         let begins = self.applied.base.as_ref().map(|base| base.first());
         let Some(listing) = self.listings.0.get_mut(&token) else {
@@ -73,7 +73,7 @@ impl Node {
         self.ask_state(token, first);
     }
 
-    /// Where a file begins, the one before ends, and there is a checkpoint.
+    /// Reads the checkpoint at the boundary between a file and the previous one.
     fn ask_state(&mut self, token: u64, begins: Index) {
         let at = Index(begins.0 - 1);
         self.ask_for_listing(token, |question| DiskEffect::ReadCheckpoint {
@@ -82,7 +82,7 @@ impl Node {
         });
     }
 
-    /// Asks for the last entries of the first file that is left.
+    /// Reads the last entries of the first remaining file.
     fn ask_commits(&mut self, token: u64) {
         let listing = &self.listings.0[&token];
         let Some(file) = listing.left.front() else {
@@ -90,7 +90,7 @@ impl Node {
         };
         let next = listing.left.get(1).map(|next| next.first);
         if next.is_none() && !self.is_last(file) {
-            // Of a full page, the last file begins the next one.
+            // The last file of a full page becomes the first of the next page.
             return self.end_listing(token);
         }
         let to = next.unwrap_or_else(|| self.applied.visible().next());
@@ -122,7 +122,7 @@ impl Node {
         listing.last_commit_us = commits.max().filter(|us| *us > 0);
         match listing.left.get(1).map(|next| next.first) {
             Some(next) => self.ask_state(token, next),
-            // Another file has begun meanwhile. The next page has both.
+            // Another file has started in the meantime. The next page lists both.
             None if !self.is_last(&self.listings.0[&token].left[0]) => self.end_listing(token),
             None => {
                 let (position, executed) = (
@@ -144,7 +144,7 @@ impl Node {
             (Some(state), Some(_)) => {
                 self.list(token, state.applied.position, &state.applied.executed);
             }
-            // It was purged meanwhile.
+            // The file was purged in the meantime.
             (None, None) => listing.before = Some(self.applied.purged.clone()),
             (None, Some(_)) => {
                 listing.left.pop_front();
@@ -154,7 +154,8 @@ impl Node {
         self.ask_commits(token);
     }
 
-    /// The first file that is left ends here, and the store had this then.
+    /// Adds the first remaining file to the page, given its end position and the executed GTIDs at
+    /// that point.
     fn list(&mut self, token: u64, position: u64, executed: &GtidSet) {
         let skipped = self.applied.skipped.clone();
         let listing = self.listings.0.get_mut(&token).expect("it is being made");

@@ -1,4 +1,5 @@
-//! Clients with a dump: where each one is, what it is sent, and whether it may be served.
+//! Serves binlog dumps: tracks each client's position, selects what it is sent, and decides whether
+//! the node may serve.
 
 pub(super) mod announce;
 pub(super) mod cursor;

@@ -1,4 +1,4 @@
-//! The clients with a dump on this node.
+//! Manages the binlog dumps running on this node.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +19,14 @@ use crate::port::{Effect, ReplicaEffect, ReplicaInput};
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Replicas {
     cursors: BTreeMap<ReplicaId, Cursor>,
-    /// What they needed at the last tick, for the leader; at first: everything.
+    /// The first entry that any replica needed at the last tick, which is reported to the leader.
+    /// Initially 0, which pins everything.
     pub(crate) slowest: Index,
 }
 
 impl Replicas {
-    /// The first entry that any of them needs; the greatest index when there is none.
+    /// Returns the first entry that any replica needs, or the maximum index if there are no
+    /// replicas.
     pub(crate) fn needs(&self) -> Index {
         let needs = self.cursors.values().map(Cursor::needs);
         needs.min().unwrap_or(Index(u64::MAX))
@@ -32,19 +34,19 @@ impl Replicas {
 }
 
 impl Replicas {
-    /// Whoever needs the oldest entry, and that entry.
+    /// Returns the oldest entry needed and the client that needs it.
     pub(crate) fn slowest_client(&self) -> Option<(Index, &str)> {
         let needs = self.cursors.values();
         let needs = needs.map(|cursor| (cursor.needs(), &*cursor.request.client));
         needs.min()
     }
 
-    /// How many dumps there are.
+    /// Returns the number of dumps.
     pub(crate) fn dumps(&self) -> usize {
         self.cursors.len()
     }
 
-    /// The most that any dump holds, of each kind.
+    /// Returns the field-wise maximum memory usage over all dumps.
     pub(crate) fn held(&self) -> Held {
         let held = self.cursors.values().map(Cursor::held);
         held.fold(Held::default(), Held::or_more)
@@ -87,7 +89,7 @@ impl Node {
         self.replicas.cursors.insert(replica, cursor);
     }
 
-    /// A replica that comes again ends its earlier dump, as on a real source.
+    /// Ends the earlier dump of a replica that reconnects, as a MySQL source does.
     fn end_same_replica(&mut self, request: &DumpRequest) {
         let same = |cursor: &Cursor| match (&cursor.request.uuid, &request.uuid) {
             (Some(old), Some(new)) => old == new,
@@ -112,7 +114,8 @@ impl Node {
         }
     }
 
-    /// A dump needs a body that cannot be read. Another node has it, or this one soon, unless it is lost.
+    /// Ends a dump that needs an unreadable body. Unless the data is lost, the replica can get it
+    /// from another node, or from this one after the repair.
     pub(super) fn send_away(&mut self, replica: ReplicaId, span: Span) {
         self.replicas.cursors.remove(&replica);
         match self.upkeep.flaws.refusal(span) {
@@ -144,7 +147,7 @@ impl Node {
         }
     }
 
-    /// Does something with a cursor that is still there.
+    /// Calls `act` on a replica's cursor if it still exists.
     pub(crate) fn with_cursor(
         &mut self,
         replica: ReplicaId,
@@ -156,8 +159,8 @@ impl Node {
         }
     }
 
-    /// Moves all cursors, or ends them when this node is not current any more: those at their end at once,
-    /// the others when they get there, or get no further.
+    /// Advances all cursors. If this node's data is stale, it closes the dumps instead: those that
+    /// are caught up at once, and the others when they catch up or stall.
     pub(crate) fn advance_replicas(&mut self) {
         let serves = self.currency.serves();
         let distrusted = self.distrusted().is_some();
@@ -181,7 +184,8 @@ impl Node {
         self.replicas.cursors = cursors;
     }
 
-    /// Ends the dumps that have not read what is purged now. They come again, and are told what they miss.
+    /// Closes the dumps that still need entries that were just purged. When they reconnect, they
+    /// get an error that names what is missing.
     pub(crate) fn end_purged_cursors(&mut self) {
         if planted(Bug::PurgedUnderReader) {
             return;
@@ -242,7 +246,7 @@ impl Node {
         }
     }
 
-    /// Clients, as other nodes are told of them.
+    /// Returns the clients' state for the health report.
     pub(crate) fn replica_reports(&self, replicas_max: usize) -> Vec<ReplicaReport> {
         let view = self.view();
         let cursors = self.replicas.cursors.values().take(replicas_max);
@@ -262,7 +266,7 @@ impl Node {
         reports.collect()
     }
 
-    /// Clients that were sent everything and have more: who they are, and what they have.
+    /// Returns the clients that have been sent everything and have errant GTIDs, with those GTIDs.
     pub(crate) fn replicas_with_more(&self) -> impl Iterator<Item = (String, GtidSet)> {
         let view = self.view();
         let cursors = self.replicas.cursors.values();

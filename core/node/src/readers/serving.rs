@@ -1,5 +1,5 @@
-//! Whether this node may serve replicas: only while it is current (a replica never leaves a source that
-//! is connected and stale).
+//! Decides whether this node may serve replicas. It may only while its data is fresh, because a
+//! replica never leaves a source that is stale but still connected.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, Tick};
@@ -10,21 +10,21 @@ use crate::Node;
 use crate::config::{CONTACT_LOST_MS, LAG_MS_MAX};
 use crate::port::{Effect, Serving};
 
-/// How current this node is.
+/// Tracks how fresh this node's data is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Currency {
-    /// When a leader was last heard of (or this node was one).
+    /// When this node last heard from a leader, or was the leader.
     contact: Option<Tick>,
-    /// A moment at which this node had everything the leader had.
+    /// The last known time at which this node was caught up with the leader.
     caught_up: Option<Tick>,
-    /// A moment, and the leader's commit index then, which this node has not reached yet.
+    /// A time and the leader's commit index at that time, which this node has not reached yet.
     behind: Option<(Tick, Index)>,
-    /// What the shell was told last.
+    /// The state last reported to the shell.
     told: Option<Serving>,
 }
 
 impl Currency {
-    /// The reason for not serving, if the shell was told one.
+    /// Returns the reason for not serving that was last reported to the shell, if any.
     pub(crate) fn refusal(&self) -> Option<&str> {
         match &self.told {
             Some(Serving::No { text }) => Some(text),
@@ -32,17 +32,17 @@ impl Currency {
         }
     }
 
-    /// A moment at which this node had everything the leader had.
+    /// Returns the last known time at which this node was caught up with the leader.
     pub(crate) fn caught_up(&self) -> Option<Tick> {
         self.caught_up
     }
 
-    /// Whether the shell was told to serve.
+    /// Whether the shell has been told to serve.
     pub(crate) fn serves(&self) -> bool {
         matches!(self.told, Some(Serving::Yes { .. }))
     }
 
-    /// Whether the shell was told to serve, and as this source.
+    /// Whether the shell has been told to serve with this source identity.
     fn serves_as(&self, identity: &Identity) -> bool {
         match &self.told {
             Some(Serving::Yes {
@@ -69,7 +69,7 @@ impl Node {
         self.caught_up_to(self.applied.index);
     }
 
-    /// What was behind may now be caught up.
+    /// Marks the node as caught up if `applied` has reached the recorded commit index.
     pub(crate) fn caught_up_to(&mut self, applied: Index) {
         if let Some((at, commit)) = self.currency.behind
             && commit <= applied
@@ -79,7 +79,7 @@ impl Node {
         }
     }
 
-    /// Tells the shell when the answer changes.
+    /// Decides whether to serve, and notifies the shell if that has changed.
     pub(crate) fn judge_serving(&mut self) {
         if self.leads_with_all_applied() {
             self.currency.contact = Some(self.now);
@@ -91,7 +91,7 @@ impl Node {
             None => {
                 let identity = self.applied.catalog.identity.as_ref();
                 let identity = identity.expect("asked for first");
-                // Nearly always, and asked after every step.
+                // Fast path: this is the common case, and it runs after every step.
                 if self.currency.serves_as(identity) {
                     return;
                 }
@@ -108,7 +108,7 @@ impl Node {
         }
     }
 
-    /// Why this node must not serve what it has.
+    /// Returns the reason if this node must not serve its data at all.
     pub(crate) fn distrusted(&self) -> Option<&str> {
         let damaged = self.disk.damaged.as_deref();
         damaged.filter(|_| !planted(Bug::DamagedNodeServes))
@@ -154,7 +154,7 @@ impl Node {
         None
     }
 
-    /// Whether nobody leads, and replicas are to get what is there.
+    /// Whether there is no leader and the node is configured to serve anyway.
     fn serves_alone(&self) -> bool {
         self.config.conduct.serves_alone && self.raft.raft.leader_id == 0
     }

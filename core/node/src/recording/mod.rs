@@ -1,4 +1,4 @@
-//! A recording of a node: everything it was told, so that what it did can be done again elsewhere.
+//! Records every input of a node, so that its behavior can be replayed elsewhere.
 //!
 //! ```text
 //! file header, 16 bytes                       frame header, 16 bytes, little endian
@@ -9,12 +9,12 @@
 //!                                              12  CRC32C of bytes 0..12
 //! ```
 //!
-//! Then frames, one behind the other, each with a body in postcard: first what the node was made of, then
-//! its inputs, now and then its state as one number, and the end. An input carries the fingerprint of all
-//! effects before it, so a replay that goes another way is noticed at the input where it parts.
+//! The file header is followed by frames with postcard bodies: the node's initial state, then its
+//! inputs with periodic state fingerprints, then an end marker. Each input carries the fingerprint
+//! of all earlier effects, so a replay that diverges is detected at that input.
 //!
-//! A frame that is not whole at the end of the file is an end too: the process was killed. Anything else
-//! that is wrong is damage, and named with its offset.
+//! A truncated last frame also ends a recording: the process was killed. Any other error is
+//! corruption, and is reported with its offset.
 
 mod reading;
 mod recorder;
@@ -29,10 +29,10 @@ pub use self::replay::{Difference, Replay};
 use crate::Config;
 use crate::port::Input;
 
-/// Inputs between two states.
+/// Inputs between two state fingerprints.
 pub const STATE_INPUTS: u64 = 1_000;
 
-/// Longest body of a frame; what is longer is damage.
+/// Maximum body size of a frame; anything larger is corruption.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// Length of a header, of the file or of a frame.
@@ -41,27 +41,27 @@ const HEADER_LEN: usize = 16;
 const MAGIC: &[u8; 8] = b"KINGBREC";
 const VERSION: u32 = 2;
 
-/// A part of a recording.
+/// One frame of a recording.
 #[derive(Clone, Debug)]
 pub enum Part {
-    /// What the node was made of.
+    /// The node's initial state.
     Begin(Box<Begin>),
-    /// What it was told.
+    /// An input.
     Input(Box<Told>),
-    /// What it had become.
+    /// A state fingerprint.
     State(State),
-    /// The recording ended in good order.
+    /// The recording ended cleanly.
     End,
 }
 
-/// What a node is made of.
+/// The values that a node is created from.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Begin {
-    /// Version of the program.
+    /// Version of the binary.
     pub program: String,
-    /// Its settings.
+    /// The node's configuration.
     pub config: Config,
-    /// What its disk held.
+    /// The state recovered from its disk.
     pub recovered: Recovered,
 }
 
@@ -85,7 +85,7 @@ pub struct State {
     pub node: u64,
 }
 
-/// The version of this program, as a recording names it.
+/// Returns this binary's version, as stored in a recording.
 fn program() -> String {
     env!("CARGO_PKG_VERSION").to_owned()
 }

@@ -1,4 +1,4 @@
-//! Reads a recording back.
+//! Parses a recording.
 
 use std::fmt;
 
@@ -8,29 +8,29 @@ use serde::de::DeserializeOwned;
 use super::recorder::kind;
 use super::{FRAME_BYTES_MAX, HEADER_LEN, MAGIC, Part, VERSION};
 
-/// Bytes of a recording: `read(offset, len)` gives `len` bytes, fewer only at the end of the file.
+/// Reads a recording: `read(offset, len)` returns `len` bytes, fewer only at the end of the file.
 pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, String> + 'a;
 
-/// Why a recording cannot be read on.
+/// An error from reading a recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// It is not a recording.
+    /// The file is not a recording.
     Foreign,
-    /// It is one of a version that this program does not know.
+    /// The recording has an unsupported version.
     Version(u32),
-    /// It is not what was written.
+    /// The recording is corrupt.
     Damaged {
-        /// Where, from the start of the file.
+        /// Offset in the file.
         offset: u64,
         /// What was found there.
         what: &'static str,
     },
-    /// It is what was written, and this program does not understand it.
+    /// The frame is intact, but this binary cannot decode it.
     Unknown {
-        /// Where, from the start of the file.
+        /// Offset in the file.
         offset: u64,
     },
-    /// It could not be read.
+    /// An I/O error.
     Failed(String),
 }
 
@@ -54,20 +54,20 @@ impl fmt::Display for Unreadable {
     }
 }
 
-/// A place in a recording.
+/// A cursor in a recording.
 #[derive(Debug, Default)]
 pub struct Reading {
     offset: u64,
 }
 
 impl Reading {
-    /// Where the next frame begins; after the last one, where the recording ends.
+    /// Returns the offset of the next frame, or the end of the recording after the last one.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// The next part. None: there is no further whole one, and [`offset`](Self::offset) tells a file that
-    /// ends there from one that ends inside of a frame.
+    /// Reads the next frame. Returns None if no complete frame remains; [`offset`](Self::offset)
+    /// then distinguishes a clean end from a truncated frame.
     pub fn next(&mut self, read: &mut Read<'_>) -> Result<Option<Part>, Unreadable> {
         if self.offset == 0 {
             self.file_header(read)?;
@@ -132,7 +132,7 @@ fn part(kind: u8, body: &[u8]) -> Option<Part> {
     })
 }
 
-/// A value that takes all of `body`.
+/// Decodes a value that must use all of `body`.
 fn whole<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
     let (value, rest) = postcard::take_from_bytes(body).ok()?;
     rest.is_empty().then_some(value)

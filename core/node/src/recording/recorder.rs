@@ -1,4 +1,4 @@
-//! Makes a recording, next to the node.
+//! Produces a recording alongside a running node.
 
 use bytes::Bytes;
 use kingbus_base::fingerprint::Fingerprint;
@@ -17,8 +17,8 @@ pub(super) mod kind {
     pub(crate) const END: u8 = 4;
 }
 
-/// Turns what a node is told into frames. Tell it of each input before the node, and of each effect when
-/// it comes out.
+/// Encodes a node's inputs as frames. Pass it each input before the node gets it, and each effect
+/// as it is emitted.
 #[derive(Debug, Default)]
 pub struct Recorder {
     inputs: u64,
@@ -26,7 +26,8 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A recording of a node that is about to be made of these; with the first bytes of the file.
+    /// Starts recording a node that is about to be created from these values. Also returns the
+    /// first bytes of the file.
     pub fn begin(config: &Config, recovered: &Recovered) -> (Recorder, Bytes) {
         let mut out = MAGIC.to_vec();
         out.extend_from_slice(&VERSION.to_le_bytes());
@@ -36,13 +37,14 @@ impl Recorder {
         (Recorder::default(), out.into())
     }
 
-    /// An input, before the node has it: if the node fails over it, it is in the recording.
+    /// Encodes an input before the node processes it, so that an input that crashes the node is in
+    /// the recording.
     pub fn input(&mut self, input: &Input) -> Bytes {
         self.count();
         frame(kind::INPUT, &(self.effects.value(), input))
     }
 
-    /// Counts an input that is recorded already.
+    /// Counts an input that is already recorded.
     pub(super) fn count(&mut self) {
         self.inputs += 1;
     }
@@ -52,17 +54,17 @@ impl Recorder {
         self.effects.value()
     }
 
-    /// An effect of the node.
+    /// Adds an effect to the fingerprint.
     pub fn effect(&mut self, effect: &Effect) {
         self.effects.add(effect);
     }
 
-    /// Whether the state is to be noted, now that the effects of an input are out.
+    /// Whether a state frame is due. Call it after draining the effects of an input.
     pub fn state_due(&self) -> bool {
         self.inputs.is_multiple_of(STATE_INPUTS)
     }
 
-    /// The state of the node now.
+    /// Returns the node's current state fingerprint.
     pub fn state(&self, node: &Node) -> State {
         State {
             inputs: self.inputs,
@@ -71,12 +73,12 @@ impl Recorder {
         }
     }
 
-    /// The frame of a state.
+    /// Encodes a state frame.
     pub fn note(&self, node: &Node) -> Bytes {
         frame(kind::STATE, &self.state(node))
     }
 
-    /// The last frames.
+    /// Encodes the final frames.
     pub fn end(&self, node: &Node) -> Bytes {
         let state = put_frame(Vec::new(), kind::STATE, &self.state(node));
         put_frame(state, kind::END, &()).into()

@@ -1,4 +1,4 @@
-//! Does again what a recorded node did.
+//! Replays a recording on a new node and detects divergence.
 
 use std::fmt;
 
@@ -6,30 +6,30 @@ use super::{Begin, Part, Recorder, State, Told};
 use crate::Node;
 use crate::port::Input;
 
-/// Longest text of an input in a difference, in characters.
+/// Maximum characters of an input shown in a difference.
 const INPUT_CHARS_MAX: usize = 400;
 
-/// A node that is told what the recorded one was told.
+/// A node that is fed the recorded inputs.
 pub struct Replay {
     node: Node,
     recorder: Recorder,
     inputs: u64,
     ticks: u64,
     last: Option<Input>,
-    /// The last place at which both were the same.
+    /// The input count at which the states last matched.
     agreed: u64,
 }
 
-/// The first place at which the replay is not what was recorded.
+/// The first point at which a replay diverges from its recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// After so many inputs.
+    /// Number of inputs processed.
     pub inputs: u64,
-    /// The last place before it where both were the same.
+    /// The input count at which the states last matched.
     pub agreed: u64,
-    /// What is not the same.
+    /// The quantity that differs.
     pub what: &'static str,
-    /// The last of these inputs.
+    /// The last input processed.
     pub input: String,
 }
 
@@ -46,7 +46,7 @@ impl fmt::Display for Difference {
 }
 
 impl Replay {
-    /// The node at its beginning.
+    /// Creates the node in its recorded initial state.
     pub fn begin(begin: Begin) -> Replay {
         let (mut recorder, _) = Recorder::begin(&begin.config, &begin.recovered);
         let mut node = Node::new(begin.config, begin.recovered);
@@ -61,7 +61,7 @@ impl Replay {
         }
     }
 
-    /// Goes on with a part of the recording. `Begin` and `End` change nothing.
+    /// Replays one frame. `Begin` and `End` have no effect.
     pub fn take(&mut self, part: Part) -> Result<(), Box<Difference>> {
         match part {
             Part::Begin(_) | Part::End => Ok(()),
@@ -111,23 +111,23 @@ impl Replay {
         }))
     }
 
-    /// Inputs so far.
+    /// Returns the number of inputs so far.
     pub fn inputs(&self) -> u64 {
         self.inputs
     }
 
-    /// Of these, ticks.
+    /// Returns how many of those were ticks.
     pub fn ticks(&self) -> u64 {
         self.ticks
     }
 
-    /// The state now.
+    /// Returns the current state fingerprint.
     pub fn state(&self) -> State {
         self.recorder.state(&self.node)
     }
 }
 
-/// Takes all effects, as a shell does before the next input.
+/// Drains all effects, as a shell does before the next input.
 fn drain(node: &mut Node, recorder: &mut Recorder) {
     while let Some(effect) = node.poll() {
         recorder.effect(&effect);

@@ -1,7 +1,9 @@
-//! Purges by time: a file was ended when the next one was begun, which the head of that one tells.
+//! Purges binlog by age. A file was closed when the next one was started, and that time is in the
+//! next file's header.
 //!
-//! A clock that is years ahead would have everything purged. So the time is the earlier one of two: what most
-//! members say, and what the source says, as the time of its last commit and what has passed since.
+//! A clock that is years ahead would purge everything. The current time is therefore the earlier of
+//! two values: the median of the members' clocks, and the source's time, estimated as its last
+//! commit timestamp plus the time elapsed since.
 
 use bytes::Bytes;
 use kingbus_base::planted::{Bug, planted};
@@ -15,42 +17,42 @@ use crate::Node;
 use crate::config::FILES_READ_MAX;
 use crate::port::DiskEffect;
 
-/// Files are looked at for their age ten times in the time that they are kept, and at least so often.
+/// File ages are checked ten times per retention period, within these bounds.
 const PAUSE_MS_MAX: u64 = 60_000;
 const PAUSE_MS_MIN: u64 = 1_000;
 
-/// The pause before files are looked at again that are kept for so long.
+/// Returns the interval between age checks for a retention period of `seconds`.
 pub(super) fn pause_ms(seconds: u64) -> u64 {
     seconds
         .saturating_mul(100)
         .clamp(PAUSE_MS_MIN, PAUSE_MS_MAX)
 }
 
-/// What the machine's clock said last, in seconds since 1970, and when.
+/// The last wall clock reading in Unix seconds, and the tick at which it was taken.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Clock(Option<(u64, Tick)>);
 
-/// A search by time.
+/// A binary search over the files by age.
 #[derive(Debug, Serialize)]
 pub(super) struct Ages {
     pub(super) wish: Wish,
-    /// For the answer to the last question.
+    /// Token of the pending read.
     token: u64,
     files: Vec<BinlogFile>,
-    /// What is before file `low` goes; it is not known yet of those between.
+    /// Files before `low` are to be purged. Those between `low` and `high` are undecided.
     low: usize,
     high: usize,
-    /// Whether one would go if nobody needed it.
+    /// Whether a file would be purged if it were not pinned.
     held: bool,
 }
 
 impl Node {
-    /// The machine's clock says this, in seconds since 1970.
+    /// Records a wall clock reading, in Unix seconds.
     pub(crate) fn clock_says(&mut self, unix_s: u64) {
         self.retention.clock = Clock(Some((unix_s, self.now)));
     }
 
-    /// The same at this moment, for the others.
+    /// Returns this node's current wall clock time in Unix seconds, as reported to the other nodes.
     pub(crate) fn own_unix_s(&self) -> Option<u64> {
         let (unix_s, at) = self.retention.clock.0?;
         Some(unix_s + self.seconds_since(at))
@@ -60,7 +62,7 @@ impl Node {
         (self.now.0 - at.0) * TICK_MS / 1_000
     }
 
-    /// What time it is certainly, in seconds since 1970.
+    /// Returns a safe lower bound for the current time in Unix seconds, if there is one.
     fn certain_unix_s(&self) -> Option<u64> {
         let others = self.reports_of_others();
         let others =
@@ -72,8 +74,8 @@ impl Node {
             .ingest
             .last_commit
             .map(|(us, at)| us / 1_000_000 + self.seconds_since(at));
-        // After a start, this node's own clock may be all that it has heard. Before MySQL 8.0 commits have no
-        // time, so a single node never hears another one.
+        // After a restart, this node may know only its own clock. Before MySQL 8.0, commits carry
+        // no timestamp, so a single node never gets a second clock.
         let identity = self.applied.catalog.identity.as_ref();
         let is_only_clock =
             self.is_only_voter() && identity.is_none_or(|of| of.version.starts_with("5."));
@@ -82,7 +84,7 @@ impl Node {
         is_confirmed.then(|| last.map_or(most, |last| last.min(most)))
     }
 
-    /// Looks which of these files were begun early enough.
+    /// Starts the search for the files that are old enough to purge.
     pub(super) fn ask_ages(&mut self, wish: Wish, files: Vec<BinlogFile>) {
         let ages = Ages {
             wish,
@@ -141,7 +143,8 @@ impl Node {
         self.ask_age(ages);
     }
 
-    /// The head of a file cannot be read. A limit does without it, or damage would let the disks fill.
+    /// Handles an unreadable file header. An automatic purge skips the file, since corruption would
+    /// otherwise let the disks fill up.
     pub(crate) fn age_unreadable(&mut self, why: &str) {
         match std::mem::take(&mut self.retention.stage) {
             Stage::Ages(mut ages) if matches!(ages.wish, Wish::Limit(_)) => {
@@ -154,7 +157,7 @@ impl Node {
         }
     }
 
-    /// Purges what was found to be old.
+    /// Purges the files that were found to be old enough.
     fn ages_known(&mut self, mut ages: Ages) {
         if planted(Bug::YoungFilePurged) && ages.low < ages.files.len() {
             ages.low += 1;

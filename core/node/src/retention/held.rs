@@ -1,4 +1,4 @@
-//! Who still needs old binlog.
+//! Determines which readers and nodes still pin old binlog.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, NodeId};
@@ -9,18 +9,19 @@ use crate::Node;
 use crate::config::CONTACT_LOST_MS;
 
 impl Node {
-    /// Another node says what its replicas need.
+    /// Records the first entry that another node's replicas need.
     pub(crate) fn needs_of(&mut self, node: NodeId, needs: Index) {
         self.retention.needs.insert(node, (needs, self.now));
     }
 
-    /// Whether replicas may wait at another node, for all that this leader was told.
+    /// Whether another node may have replicas, as far as this leader knows.
     pub(crate) fn may_have_replicas(&self, node: NodeId) -> bool {
         let said = self.retention.needs.get(&node);
         said.is_none_or(|(needs, _)| *needs < Index(u64::MAX))
     }
 
-    /// The first entry that a live node lacks, or a connected replica anywhere.
+    /// Returns the first entry that a live node is missing or that a reader on any node still
+    /// needs.
     pub(super) fn needed(&self) -> Index {
         self.needs()
             .map(|(needed, _)| needed)
@@ -28,16 +29,16 @@ impl Node {
             .unwrap_or(Index(u64::MAX))
     }
 
-    /// The first entry that is not archived, if no purge may go beyond it.
+    /// Returns the first unarchived entry, if archiving is required before a purge.
     pub(super) fn unarchived(&self) -> Option<Index> {
         let archive = self.applied.catalog.consumers.get(ARCHIVE);
         let first = archive.map_or(Index(0), |archive| archive.entry);
         self.config.conduct.requires_archive.then_some(first)
     }
 
-    /// Notes whether somebody holds what is beyond a limit, and who does.
+    /// Records whether binlog beyond a limit is pinned, and by whom.
     pub(super) fn is_held(&mut self, limit: Limit, held: bool) {
-        // Who just began to lead does not know yet what the others need.
+        // A new leader does not know yet what the other nodes need.
         let by = match held {
             true => self.needs().min().and_then(|(_, by)| by),
             false => None,
@@ -48,8 +49,9 @@ impl Node {
         };
     }
 
-    /// What the others need, the replicas of this node, and all other nodes: from which entry on, and in
-    /// words who does. None: it was not heard yet what a node needs.
+    /// Lists everything that pins the log, on this node and on the others, as the first entry
+    /// needed and a description of the holder. The description is `None` for a node that has not
+    /// reported its needs yet.
     fn needs(&self) -> impl Iterator<Item = (Index, Option<String>)> {
         let own = self.config.id;
         let replicas = self.replicas.slowest_client().map(|(needs, client)| {
@@ -75,7 +77,7 @@ impl Node {
         let others = others.flat_map(|(id, progress)| {
             let said = self.retention.needs.get(&NodeId(*id));
             let said = said.filter(|(_, at)| at.after_ms(CONTACT_LOST_MS) >= self.now);
-            // Who was not heard yet, since this node leads, may be about to speak.
+            // A node that has not reported to this new leader yet may be about to.
             let (replicas, known) = match said {
                 Some((needs, _)) => (*needs, true),
                 None if self.retention.led_since.after_ms(CONTACT_LOST_MS) >= self.now => {

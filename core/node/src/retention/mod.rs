@@ -1,9 +1,10 @@
-//! What the leader purges: what an operator says, or what is beyond the limits of the cluster. Never what a
-//! live node lacks or a connected replica still reads, unless it was kept for them for long: then a node is
-//! brought up by a snapshot, and a replica is told what it misses.
+//! Decides on the leader what to purge: what an operator requests, or what exceeds the retention
+//! limits. Entries that a live node is missing or a connected replica is still reading are kept
+//! until the grace allowance runs out. After that, the node catches up from a snapshot, and the
+//! replica gets an error that names what is missing.
 //!
 //! ```text
-//! something is due ── which files? ── when were they begun? ── what was the state there? ── an entry
+//! purge due ── list the files ── read their start times ── read the state at the cut ── propose an entry
 //! ```
 
 mod age;
@@ -27,24 +28,24 @@ use super::Node;
 use super::config::{FILES_READ_MAX, REQUEST_MS_MAX, RETENTION_TICKS};
 use super::port::DiskEffect;
 
-/// After a purge, each node has deleted its files and told how much room it has in this time.
+/// Within this time after a purge, every node has deleted its files and reported its free space.
 const SETTLED_MS: u64 = 10_000;
 
-/// The leader's search for the place to purge up to.
+/// The leader's state for choosing how far to purge.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Retention {
     stage: Stage,
-    /// The first entry that the replicas of another node need, and when it said so.
+    /// The first entry that each other node's replicas need, and when that was reported.
     needs: BTreeMap<NodeId, (Index, Tick)>,
-    /// When this node began to lead.
+    /// When this node became the leader.
     led_since: Tick,
-    /// Why something that is beyond a limit is still there.
+    /// Why purging is blocked, for each limit that is exceeded.
     hindered: BTreeMap<Limit, String>,
-    /// Of the limits, the one that is looked at next.
+    /// The limit to check next.
     turn: usize,
-    /// Files are looked at for their age then.
+    /// When file ages are checked next.
     ages_due: Tick,
-    /// When something was purged last: disks say a little later that they have more room.
+    /// When the last purge happened. Disks report the freed space with a short delay.
     purged: Tick,
     pub(super) clock: Clock,
 }
@@ -53,28 +54,29 @@ pub(super) struct Retention {
 enum Stage {
     #[default]
     Idle,
-    /// The index is asked for binlog files.
+    /// Reading the list of binlog files from the index.
     Files { token: u64, wish: Wish },
-    /// The head of a file is read, which says when it was begun.
+    /// Reading a file's header, which contains its start time.
     Ages(Box<Ages>),
-    /// The index is asked for the state before a file.
+    /// Reading the state before a file from the index.
     State {
         token: u64,
         wish: Wish,
         file: Box<BinlogFile>,
     },
-    /// The entry is on its way.
+    /// The purge has been proposed.
     Proposed { first: Index, until: Tick },
 }
 
-/// Who wants it.
+/// The trigger of a purge.
 #[derive(Clone, Debug, Serialize)]
 enum Wish {
-    /// Nobody: it is beyond a limit.
+    /// Automatic: a limit is exceeded.
     Limit(Limit),
-    /// An operator: everything before the file of this name.
+    /// An admin request to purge everything before the named file.
     File { request: u64, name: String },
-    /// An operator: the files that were ended by then, in seconds since 1970. `last` is the last one so far.
+    /// An admin request to purge the files closed by this time, in Unix seconds. `last` is the last
+    /// match so far.
     Time {
         request: u64,
         unix_s: u64,
@@ -82,7 +84,7 @@ enum Wish {
     },
 }
 
-/// Of the [`Limits`], one that files can be beyond.
+/// One of the [`Limits`] that binlog can exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 enum Limit {
     Bytes,
@@ -93,7 +95,7 @@ enum Limit {
 impl Limit {
     const ALL: [Limit; 3] = [Limit::Bytes, Limit::FreeBytes, Limit::Seconds];
 
-    /// What is wrong while files are beyond it.
+    /// Describes the problem while this limit is exceeded.
     fn text(self) -> &'static str {
         match self {
             Limit::Bytes => "more binlog is kept than there should be",
@@ -103,22 +105,23 @@ impl Limit {
     }
 }
 
-/// What becomes of the files before one.
+/// The decision for everything before a given file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Stays,
-    /// It would go if nobody needed it.
+    /// It would be purged if it were not pinned.
     Held,
     Goes,
 }
 
 impl Node {
-    /// What is purged by itself: as the cluster has agreed, or else as this node is configured.
+    /// Returns the retention limits: the cluster-wide ones if set, and otherwise those in this
+    /// node's configuration.
     pub(super) fn limits(&self) -> Limits {
         self.applied.catalog.limits.unwrap_or(self.config.limits)
     }
 
-    /// Looks now and then whether there is more than there should be.
+    /// Periodically checks whether a retention limit is exceeded.
     pub(super) fn keep_what_is_needed(&mut self) {
         if !self.leads_with_all_applied() || self.disk.damaged.is_some() {
             self.retention.needs.clear();
@@ -132,7 +135,7 @@ impl Node {
         if !idle || !self.now.0.is_multiple_of(RETENTION_TICKS) {
             return;
         }
-        // Of those that are due all the time, each has its turn.
+        // Round robin, so that a limit that is always due cannot starve the others.
         for _ in Limit::ALL {
             let limit = Limit::ALL[self.retention.turn];
             self.retention.turn = (self.retention.turn + 1) % Limit::ALL.len();
@@ -148,11 +151,11 @@ impl Node {
         }
     }
 
-    /// Whether files may be beyond a limit. None: certainly not.
+    /// Whether a limit should be checked now. Returns `None` if it is certainly not exceeded.
     fn is_due(&mut self, limit: Limit) -> Option<bool> {
         let limits = self.limits();
         match limit {
-            // A purge begins a segment, so it must be worth one.
+            // A purge starts a new segment, so it must free at least one.
             Limit::Bytes => {
                 let most = limits.bytes?.saturating_add(self.config.segment_bytes);
                 (self.kept_bytes() >= most).then_some(true)
@@ -172,7 +175,7 @@ impl Node {
         }
     }
 
-    /// Notices that the last purge is done.
+    /// Returns to idle once the last purge has completed or timed out.
     fn end_purge(&mut self) {
         if let Stage::Proposed { first, until } = self.retention.stage
             && (self.applied.first() >= first || until < self.now)
@@ -181,7 +184,7 @@ impl Node {
         }
     }
 
-    /// An operator wants everything before a binlog file purged.
+    /// Handles an admin request to purge everything before a binlog file.
     pub(super) fn purge_asked(&mut self, request: u64, name: String) {
         if self.leads_with_all_applied() && self.applied.first_file.as_ref() == Some(&name) {
             return self.answer_done(request);
@@ -189,7 +192,7 @@ impl Node {
         self.begin_purge(request, Wish::File { request, name });
     }
 
-    /// An operator wants the files purged that were ended by then.
+    /// Handles an admin request to purge the files closed by `unix_s`.
     pub(super) fn purge_before_asked(&mut self, request: u64, unix_s: u64) {
         let last = None;
         let wish = Wish::Time {
@@ -225,7 +228,7 @@ impl Node {
         self.retention.stage = Stage::Files { token, wish };
     }
 
-    /// Ends the search, if there is one; an operator is told why.
+    /// Aborts the search, if any, and fails its request with `why`.
     fn end_search(&mut self, why: &str) {
         match std::mem::take(&mut self.retention.stage) {
             Stage::Files { wish, .. } | Stage::State { wish, .. } => self.refuse_wish(wish, why),
@@ -248,13 +251,13 @@ impl Node {
         }
     }
 
-    /// Why something that is beyond a limit is still there.
+    /// Explains why binlog that exceeds a limit has not been purged.
     pub(super) fn kept_beyond_limits(&self) -> Option<String> {
         let (limit, why) = self.retention.hindered.first_key_value()?;
         Some(format!("{}: {why}", limit.text()))
     }
 
-    /// Bytes of entries that are there.
+    /// Returns the size in bytes of the retained entries.
     pub(super) fn kept_bytes(&self) -> u64 {
         let base = self.applied.base.as_ref();
         self.applied.log_bytes - base.map_or(0, |base| base.applied.log_bytes)
@@ -277,7 +280,7 @@ impl Node {
         match &wish {
             Wish::Limit(Limit::Seconds) | Wish::Time { .. } => self.ask_ages(wish, files),
             Wish::Limit(limit) => match more {
-                // Small files: what is worth a purge comes behind them.
+                // These files are too small to be worth a purge, so read the next page.
                 Some(last) if !self.is_worth_a_purge(last) => {
                     self.ask_files(last.first.next(), wish);
                 }
@@ -296,7 +299,7 @@ impl Node {
         }
     }
 
-    /// Purges what is beyond a limit and not needed.
+    /// Purges what exceeds a limit and is not pinned.
     fn purge_beyond(&mut self, limit: Limit, files: &[BinlogFile]) {
         let needed = self.needed();
         let verdicts = (0..files.len()).map(|at| self.verdict(limit, files, at, needed));
@@ -307,7 +310,8 @@ impl Node {
         }
     }
 
-    /// Whether what is before a file is beyond a limit that needs no look into the files.
+    /// Decides whether to purge everything before a file, for a limit that does not require reading
+    /// the files.
     fn verdict(&self, limit: Limit, files: &[BinlogFile], at: usize, needed: Index) -> Verdict {
         let (limits, file) = (self.limits(), &files[at]);
         if !self.is_worth_a_purge(file) {
@@ -334,18 +338,20 @@ impl Node {
         }
     }
 
-    /// Bytes that go with everything before this file. More may be gone than when the index was asked.
+    /// Returns the bytes freed by purging everything before this file. More may have been purged
+    /// since the index was read.
     fn given_back(&self, file: &BinlogFile) -> u64 {
         let gone = self.applied.log_bytes - self.kept_bytes();
         file.log_bytes.saturating_sub(gone)
     }
 
-    /// A purge begins a segment, so what is before this file must fill one.
+    /// Whether purging everything before this file frees at least one segment, since a purge starts
+    /// a new one.
     fn is_worth_a_purge(&self, file: &BinlogFile) -> bool {
         self.given_back(file) >= self.config.segment_bytes
     }
 
-    /// An operator wants everything before this file purged.
+    /// Purges everything before this file for an admin request, unless it is pinned.
     fn purge_wished(&mut self, wish: Wish, file: BinlogFile) {
         if file.first > self.needed() {
             let name = &file.name;
@@ -418,7 +424,7 @@ impl Node {
         self.retention.stage = Stage::Proposed { first, until };
     }
 
-    /// Something was purged: nobody may go on reading it.
+    /// Handles an applied purge. Nothing may continue to read the purged entries.
     pub(super) fn purge_applied(&mut self) {
         self.retention.purged = self.now;
         self.compact();

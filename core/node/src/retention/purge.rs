@@ -1,12 +1,12 @@
-//! Carrying out a purge, on every node by itself. The entry says what is purged; files and rows go only
-//! when the log on this disk says so too:
+//! Executes a purge, independently on each node. The entry specifies what is purged, but segments
+//! and index rows are deleted only once the log on this disk has recorded the new start:
 //!
 //! ```text
-//! entry applied ── which segment has the first entry that stays? ── a segment is begun that names it ──
-//! durable ── older segments and rows are deleted
+//! entry applied ── find the segment with the first retained entry ── start a segment that records it ──
+//! durable ── delete older segments and rows
 //! ```
 //!
-//! A crash anywhere in between leaves what is asked again at the start.
+//! After a crash at any point in between, the purge resumes at startup.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{Index, SegmentId};
@@ -16,25 +16,26 @@ use serde::Serialize;
 use crate::Node;
 use crate::port::{DiskEffect, Effect};
 
-/// How far it is.
+/// The progress of the local purge.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Purge {
     stage: Stage,
-    /// The log is purged up to here, as far as its segments allow.
+    /// The log has been purged up to this entry, as far as segment boundaries allow.
     done: Index,
 }
 
 #[derive(Debug, Default, Serialize)]
 enum Stage {
-    /// Nothing to do.
     #[default]
     Idle,
-    /// The index is asked where the log's first entry lies.
+    /// Reading the location of the log's first entry from the index.
     Asking { token: u64 },
-    /// A segment must be begun: the log begins with segment `first`, which has entry `located`.
+    /// A new segment must be started to record that the log begins with segment `first`, which
+    /// contains entry `located`.
     Rotating { first: SegmentId, located: Index },
-    /// That segment is being written; when it is durable, what is before entry `below` goes. That
-    /// is behind `located` if another purge came meanwhile, whose segments are still to be looked for.
+    /// That segment is being written. Once it is durable, everything before entry `below` is
+    /// deleted. `below` is after `located` if another purge arrived in the meantime and its
+    /// segments have not been located yet.
     Begun {
         seq: u64,
         below: Index,
@@ -43,22 +44,22 @@ enum Stage {
 }
 
 impl Purge {
-    /// Whether no segment waits to be deleted.
+    /// Whether no segment is waiting to be deleted.
     pub(crate) fn is_idle(&self) -> bool {
         matches!(self.stage, Stage::Idle)
     }
 
-    /// Whether segments go without another question to the index.
+    /// Whether segments will be deleted without another index read.
     pub(crate) fn deletes_soon(&self) -> bool {
         matches!(self.stage, Stage::Rotating { .. } | Stage::Begun { .. })
     }
 
-    /// Whether a segment must be begun, also when there is room in this one.
+    /// Whether a new segment must be started even if the current one has space.
     pub(crate) fn rotates(&self) -> bool {
         matches!(self.stage, Stage::Rotating { .. })
     }
 
-    /// The first segment that stays, for the segment that is begun now.
+    /// Returns the first retained segment, to be recorded in the segment being started.
     pub(crate) fn first_segment(&self, now: SegmentId) -> SegmentId {
         match self.stage {
             Stage::Rotating { first, .. } => first,
@@ -66,14 +67,15 @@ impl Purge {
         }
     }
 
-    /// The index was made anew, perhaps from a later beginning than it was asked for.
+    /// Restarts a pending lookup after an index rebuild, since the new index may start later than
+    /// the requested entry.
     pub(crate) fn ask_anew(&mut self) {
         if let Stage::Asking { .. } = self.stage {
             self.stage = Stage::Idle;
         }
     }
 
-    /// Write `seq` says that the log begins with entry `below`.
+    /// Records that write `seq` makes entry `below` the start of the log.
     pub(crate) fn begun(&mut self, seq: u64, below: Index) {
         let located = match self.stage {
             Stage::Rotating { located, .. } if !planted(Bug::SecondPurgeMissed) => located,
@@ -90,14 +92,14 @@ impl Purge {
 }
 
 impl Node {
-    /// After a start: rows that a crash brought back, or that were not deleted in time, go.
+    /// At startup, deletes the index rows that a crash restored or that were not deleted in time.
     pub(crate) fn finish_purge(&mut self, first: Index) {
         if first > Index(1) {
             self.forget_rows(first);
         }
     }
 
-    /// Takes the next step, if one can be taken.
+    /// Performs the next step of the purge, if possible.
     pub(crate) fn carry_out_purge(&mut self) {
         if self.disk.damaged.is_some() {
             return;
@@ -105,7 +107,7 @@ impl Node {
         match self.purge.stage {
             Stage::Idle => {
                 let first = self.applied.first();
-                // Directly after a snapshot its first entry is still to come.
+                // Right after a snapshot, the first entry has not arrived yet.
                 if first > self.purge.done.max(Index(1)) && first <= self.applied.index {
                     let token =
                         self.ask_for_purge(|token| DiskEffect::ReadFile { token, at: first });
@@ -117,7 +119,7 @@ impl Node {
         }
     }
 
-    /// The file that the log begins with: its segment is the first one that stays.
+    /// Handles the lookup of the log's first binlog file, whose segment is the first one to keep.
     pub(crate) fn purge_located(&mut self, answered: u64, file: Option<BinlogFile>) {
         match self.purge.stage {
             Stage::Asking { token } if token == answered => {}
@@ -141,7 +143,7 @@ impl Node {
         };
     }
 
-    /// All writes up to `seq` are durable.
+    /// Continues the purge now that all writes up to `seq` are durable.
     pub(crate) fn purge_durable(&mut self, seq: u64) {
         match self.purge.stage {
             Stage::Begun {

@@ -1,7 +1,9 @@
-//! Disks that fill: binlog waits while there is still room for a purge, which writes before it deletes.
+//! Handles low disk space. Ingest pauses while there is still space for a purge, which has to write
+//! before it can delete.
 //!
-//! One full disk is no reason to wait: the others go on, and a leader whose disk fills hands over. But
-//! where those with space left are no majority, nothing could be committed soon, and so nothing purged.
+//! A single full disk does not pause ingest: the other nodes continue, and a leader whose disk
+//! fills up transfers leadership. But if the nodes with free space are not a quorum, soon nothing
+//! could be committed, and so nothing could be purged.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +14,11 @@ use crate::Node;
 use crate::config::{SEGMENTS_FREE_MIN, SEGMENTS_RESERVED};
 use crate::raft::peer::Envelope;
 
-/// The members whose disks are nearly full, this node among them, as far as it has heard.
+/// The members known to have nearly full disks, possibly including this node.
 pub(crate) type NearlyFull = BTreeSet<NodeId>;
 
 impl Node {
-    /// The disk has so many bytes left.
+    /// Records the disk's free space.
     pub(crate) fn free_bytes(&mut self, bytes: u64) {
         self.disk.free_bytes = Some(bytes);
         let left = bytes.saturating_sub(self.index_needs_bytes());
@@ -24,7 +26,7 @@ impl Node {
         self.note_space(self.config.id, is_short);
     }
 
-    /// A member says how its disk is.
+    /// Records whether a member's disk is nearly full.
     pub(crate) fn space_of(&mut self, envelope: &Envelope) {
         self.note_space(envelope.from, envelope.nearly_full);
     }
@@ -37,7 +39,7 @@ impl Node {
         }
     }
 
-    /// How many bytes the fullest disk lacks of what is to stay free.
+    /// Returns by how many bytes the fullest disk falls short of the free space target.
     pub(super) fn short_bytes(&self, free_bytes: u64) -> u64 {
         let others = self
             .reports_of_others()
@@ -51,13 +53,15 @@ impl Node {
         self.disk.nearly_full.contains(&self.config.id)
     }
 
-    /// Whether this node takes no entries, since its disk is at its end and the others can do without it. The
-    /// leader purges what this node lacks, too: a snapshot takes one segment, and frees all others.
+    /// Whether this node rejects entries because its disk is almost exhausted and the others can
+    /// commit without it. The leader also purges entries that this node is missing; the resulting
+    /// snapshot takes one segment and frees all the others.
     pub(crate) fn saves_space(&self) -> bool {
         self.disk_is_at_end() && !self.is_leader() && !self.is_short_of_space()
     }
 
-    /// Whether this leader has to become a follower to save its last space, and the others can go on.
+    /// Whether this leader must step down to preserve its remaining space, and the others can
+    /// continue without it.
     pub(crate) fn leaves_for_space(&self) -> bool {
         let able = self
             .raft
@@ -76,12 +80,12 @@ impl Node {
         self.disk.free_bytes.is_some_and(|free| free < reserved)
     }
 
-    /// Whether the others do not wait for a node whose disk is nearly full.
+    /// Whether the cluster continues without this node because its disk is nearly full.
     pub(crate) fn does_without(&self, node: NodeId) -> bool {
         self.disk.nearly_full.contains(&node) && !self.is_short_of_space()
     }
 
-    /// Whether those with space left are no majority.
+    /// Whether the nodes with free space are not a quorum.
     pub(crate) fn is_short_of_space(&self) -> bool {
         let nearly_full = &self.disk.nearly_full;
         !nearly_full.is_empty() && !is_majority_without(self.members(), nearly_full)

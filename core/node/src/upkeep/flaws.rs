@@ -1,4 +1,4 @@
-//! The damage that a node knows of, and what it says of it.
+//! Tracks and reports the known corrupt ranges of a node's log.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,21 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::Flaw;
 use serde::Serialize;
 
-/// Flaws that are remembered, each of about 1 MiB at most. The scrub finds further ones again.
+/// Maximum number of tracked corrupt ranges, each up to about 1 MiB. The scrub finds any others
+/// again later.
 pub(crate) const FLAWS_MAX: usize = 1_024;
 
-/// After so many tries in a row in which everybody denied having a copy, readers are told that it is lost.
+/// After this many consecutive attempts in which every member and the archive reported having no
+/// copy, readers are told that the data is lost.
 const DENIALS_MAX: u32 = 4;
 
-/// A flaw, and how its repair goes.
+/// A corrupt range and the state of its repair.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Known {
     pub(super) flaw: Flaw,
     pub(super) tries: u32,
     pub(super) denials: u32,
-    /// When it is tried next.
+    /// Time of the next repair attempt.
     pub(super) due: Tick,
 }
 
@@ -54,14 +56,14 @@ impl Known {
     }
 }
 
-/// All flaws.
+/// All known corrupt ranges.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Flaws {
-    /// By their first entries. They do not overlap.
+    /// Keyed by first entry. The ranges do not overlap.
     known: BTreeMap<Index, Known>,
-    /// Repairs since the start.
+    /// Number of repairs since startup.
     pub(crate) repaired: u64,
-    /// The last of them.
+    /// The most recently repaired range.
     pub(crate) last_repaired: Option<DamageStatus>,
 }
 
@@ -74,7 +76,8 @@ impl Flaws {
         self.known.values()
     }
 
-    /// Whether it has an entry that is not known to be damaged, and there is room for it.
+    /// Whether the range includes an entry not yet known to be corrupt, and there is space to track
+    /// it.
     pub(super) fn is_news(&self, flaw: &Flaw) -> bool {
         let known = self.known.range(..=flaw.last).map(|(_, known)| &known.flaw);
         let next = known.fold(flaw.first, |next, known| match known.first <= next {
@@ -84,7 +87,7 @@ impl Flaws {
         next <= flaw.last && self.count() < FLAWS_MAX
     }
 
-    /// Adds one, in the place of what was known of its entries.
+    /// Adds a range, replacing whatever was known about its entries.
     pub(super) fn add(&mut self, known: Known) {
         self.remove(known.flaw.first, known.flaw.last);
         self.insert(known);
@@ -96,7 +99,8 @@ impl Flaws {
         }
     }
 
-    /// Forgets these entries. What is left of a flaw says too much, so it is checked anew.
+    /// Removes these entries. The remainder of a partly removed range has outdated details, so it
+    /// is checked again.
     pub(super) fn remove(&mut self, first: Index, last: Index) {
         let touched = self
             .known
@@ -123,7 +127,7 @@ impl Flaws {
         }
     }
 
-    /// The log begins with this entry.
+    /// Removes everything before `first`, the new start of the log.
     pub(super) fn purge(&mut self, first: Index) {
         if !self.known.is_empty() {
             self.remove(Index(0), Index(first.0 - 1));
@@ -134,7 +138,7 @@ impl Flaws {
         self.iter().find(|known| known.flaw.covers(span))
     }
 
-    /// What a reader is told that needs this body, if no copy of it is left.
+    /// Returns the error for a reader that needs this body, if no copy of it is left.
     pub(crate) fn refusal(&self, span: Span) -> Option<String> {
         let lost = self.over(span).filter(|known| known.is_lost())?;
         let mut gtids = GtidSet::new();
@@ -152,7 +156,7 @@ impl Flaws {
         ))
     }
 
-    /// For operators; flaws that follow each other are one.
+    /// Returns the ranges for the status, merging adjacent ones.
     pub(crate) fn status(&self) -> Vec<DamageStatus> {
         let mut all: Vec<DamageStatus> = self.iter().map(Known::status).collect();
         all.dedup_by(|next, before| {

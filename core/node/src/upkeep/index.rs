@@ -1,4 +1,5 @@
-//! The index is only an index: one that fails is made anew while the node keeps its log and its vote.
+//! Rebuilds the index when it fails. The index is derived data, so the node keeps its log and its
+//! vote in the meantime.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_base::types::{SegmentId, TICK_MS, Tick};
@@ -10,31 +11,33 @@ use super::Purpose;
 use crate::Node;
 use crate::port::{DiskEffect, Effect};
 
-/// Pause after the new index has failed, too.
+/// Delay before retrying when the rebuilt index also fails.
 const RETRY_MS: u64 = 2_000;
 
-/// A leader without its index hands over so often: the lead may have come back because no other node reaches
-/// the source.
+/// Interval at which a leader without an index transfers leadership. Leadership may have returned
+/// to it because no other node can reach the source.
 const HAND_OVER_MS: u64 = 60_000;
 
-/// What an entry takes in the index, generously.
+/// A generous estimate of an entry's size in the index.
 const ROW_BYTES: u64 = 128;
 
-/// A log that grows slowly gets a checkpoint so often: a start passes over damage only before the last one.
+/// Interval at which a slowly growing log gets a checkpoint. Recovery tolerates corruption only
+/// before the last checkpoint.
 const CHECKPOINT_TICKS: u64 = 10_000 / TICK_MS;
 
-/// An index that is being made.
+/// An index rebuild in progress.
 #[derive(Debug, Serialize)]
 pub(super) struct Reindexing {
     why: String,
-    /// How far it is; None: the old one is still to be cleared.
+    /// The progress, or `None` if the old index still has to be cleared.
     read: Option<Reindexed>,
     due: Tick,
     hand_over_due: Tick,
 }
 
 impl Reindexing {
-    /// Of a node that starts with an index which ends in this segment, or is empty.
+    /// Creates the rebuild for a node that starts with an index that is empty or ends in this
+    /// segment.
     pub(super) fn behind(segment: SegmentId) -> Reindexing {
         Reindexing {
             why: "it was missing or far behind at the start".to_owned(),
@@ -63,7 +66,8 @@ impl Node {
         self.upkeep.repair = None;
     }
 
-    /// A leader without its index can send no old entries, and purge nothing. A node that serves has one.
+    /// Transfers leadership to a serving node, which is known to have an index. A leader without
+    /// one can neither send old entries nor purge.
     pub(super) fn hand_over_without_index(&mut self) {
         let is_due = |reindexing: &Reindexing| reindexing.hand_over_due <= self.now;
         if self.upkeep.reindexing.as_ref().is_some_and(is_due)
@@ -105,7 +109,7 @@ impl Node {
         }
     }
 
-    /// Why there is no index, and how far the new one is.
+    /// If the index is unavailable, returns the reason and the progress of the rebuild.
     pub(crate) fn lacks_index(&self) -> Option<String> {
         let (why, left) = (
             &self.upkeep.reindexing.as_ref()?.why,
@@ -124,8 +128,8 @@ impl Node {
         })
     }
 
-    /// About how much of the disk the new index still needs. Binlog must not take that: without an index
-    /// nothing is purged.
+    /// Estimates the disk space that the rebuild still needs. Binlog must not use that space,
+    /// because nothing can be purged without an index.
     pub(crate) fn index_needs_bytes(&self) -> u64 {
         let entries = self.applied.index.next().0 - self.applied.first().0;
         let segments = self.writer.segment().0 + 1 - self.writer.first_segment().0;
@@ -138,10 +142,10 @@ impl Node {
         }
     }
 
-    /// Puts a checkpoint behind the last applied entry.
+    /// Writes a checkpoint after the last applied entry.
     pub(crate) fn checkpoint_now(&mut self) {
         let last = self.applied.index;
-        // Not before the first binlog, see `count`.
+        // As when applying entries, no checkpoint is written before the first binlog file.
         if self.applied.file.is_some()
             && std::mem::replace(&mut self.upkeep.checkpointed, last) < last
             && let Some(meta) = self.log().meta(last)

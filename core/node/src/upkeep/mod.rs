@@ -1,12 +1,14 @@
-//! Finds damage on this node's disk and repairs it, while the node votes and serves the rest.
+//! Detects and repairs corruption on this node's disk, while the node keeps voting and serving the
+//! intact data.
 //!
 //! ```text
-//! scrub ─────────────┐
-//! a read that fails ─┼─> Check ──> flaws ──> repair: spares of members or of the archive ──> Patch
-//! recovery ──────────┘     └─────> the index fails ──> Reindex
+//! scrub ───────┐
+//! failed read ─┼─> Check ──> corrupt ranges ──> repair copies from members or the archive ──> Patch
+//! recovery ────┘     └─────> index failure ──> Reindex
 //! ```
 //!
-//! The disk has one [`Chore`] at a time, and gets at most one in each tick. See docs/internals/repair.md.
+//! The disk runs one [`Chore`] at a time, and is given at most one per tick. See
+//! docs/internals/repair.md.
 
 mod flaws;
 mod index;
@@ -30,49 +32,53 @@ use self::scrub::Scrub;
 use super::Node;
 use super::port::{DiskEffect, Effect};
 
-/// Places that wait for a check. A further one is found by its next reader, or by the scrub.
+/// Maximum number of positions waiting to be checked. Any others are found again by their next
+/// reader or by the scrub.
 pub(super) const SUSPECTS_MAX: usize = 64;
 
-/// The notes are kept so long after the scrub has moved, and after the flaws have changed.
+/// Delay before the maintenance state is saved, after the scrub advances and after the corrupt
+/// ranges change.
 const NOTE_SCRUB_MS: u64 = 60_000;
 const NOTE_FLAWS_MS: u64 = 500;
 
-/// The form of the notes. Those of another one are ignored: the scrub finds everything again.
+/// Format version of the saved maintenance state. Other versions are ignored, since the scrub finds
+/// everything again.
 const NOTES_VERSION: u8 = 1;
 
-/// What a node knows of the state of its stored bytes.
+/// A node's state for scrubbing, repair and index rebuilds.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Upkeep {
-    /// The chore that the disk has, and the log's first entry when it was given.
+    /// The job that the disk is running, and the log's first entry when the job started.
     busy: Option<(Purpose, Index)>,
-    /// Where reads failed.
+    /// Positions at which reads failed.
     pub(super) suspects: BTreeSet<Place>,
-    /// The entry behind a check that ended in damage.
+    /// The entry after a check that ended inside a corrupt range.
     trail: Option<Index>,
-    /// The entry behind the last patch. If its header failed to read just then, the chain is broken there.
+    /// The entry after the last patch. If its header was unreadable during the patch, the checksum
+    /// chain is broken there.
     seam: Option<Index>,
     pub(super) flaws: Flaws,
     repair: Option<Repair>,
     /// When the last repair ended.
     repair_ended: Tick,
-    /// The entries that other members lack.
+    /// The entries that other members have requested repair copies of.
     pub(super) wants: BTreeMap<NodeId, (Index, Index)>,
     scrub: Scrub,
     reindexing: Option<Reindexing>,
-    /// Bytes that wait for the index, as the shell said last.
+    /// Bytes waiting to be indexed, as last reported by the shell.
     pub(super) unindexed: usize,
-    /// The last entry that got a checkpoint by the clock.
+    /// The last entry that got a timer-driven checkpoint.
     checkpointed: Index,
     notes_due: Option<Tick>,
 }
 
-/// Why a chore was given.
+/// The reason why a job was started.
 #[derive(Clone, Copy, Debug, Serialize)]
 enum Purpose {
     Scrub,
     Suspect,
     Repair,
-    /// For this member, from this entry on.
+    /// Read repair copies for this member, starting at this entry.
     Lend(NodeId, Index),
     Index,
     Notes,
@@ -120,7 +126,7 @@ impl Upkeep {
 }
 
 impl Node {
-    /// Gives the disk the most urgent chore.
+    /// Starts the most urgent job.
     pub(super) fn upkeep_tick(&mut self) {
         self.checkpoint_tick();
         self.hand_over_without_index();
@@ -178,7 +184,7 @@ impl Node {
         match (done, purpose) {
             (Done::IndexFailed(why), _) => self.index_failed(why),
             (Done::Reindexed(read), _) => self.reindexed(read),
-            // A purge may have deleted files under the chore.
+            // A purge may have deleted files while the job was running.
             (Done::Checked(checked), _)
                 if first != self.applied.first() && !checked.flaws.is_empty() =>
             {
@@ -206,9 +212,9 @@ impl Node {
         }
     }
 
-    /// A body could not be read, for whomever.
+    /// Handles a failed read of a body, regardless of who requested it.
     pub(super) fn unreadable(&mut self, span: Span, text: String) {
-        // No other node may have such an entry, and this one has promised it.
+        // This node has acknowledged the unapplied entry, and may have had the only copy.
         if self.unapplied().any(|meta| meta.row.span == span) || planted(Bug::FlawCostsVote) {
             self.disk.damaged = Some(text);
             return;

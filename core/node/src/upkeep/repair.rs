@@ -1,7 +1,7 @@
-//! The repair of one flaw at a time, and the help with those of others.
+//! Repairs one corrupt range at a time, and supplies repair copies to other members.
 //!
 //! ```text
-//! check again ── ask each member, then the archive, until no body lacks ── seal the segment ── patch
+//! recheck ── ask each member, then the archive, until no body is missing ── seal the segment ── patch
 //! ```
 
 use kingbus_base::planted::{Bug, planted};
@@ -17,30 +17,31 @@ use crate::Node;
 use crate::port::{AdminEffect, Effect};
 use crate::words::Word;
 
-/// Between two repairs: at most 20 MiB a second.
+/// Delay between two repairs, which limits the rate to 20 MiB per second.
 const PAUSE_MS: u64 = 50;
 
-/// A member's time to answer, and the pause before the next try. Both double with each try, so many times.
+/// Timeout for a member's response, and the delay before the next attempt. Both double with each
+/// attempt, up to `DOUBLINGS_MAX` times.
 const PATIENCE_MS: u64 = 1_000;
 const DOUBLINGS_MAX: u32 = 4;
 
-/// The archive's time to answer: it reads a file from its beginning.
+/// Timeout for the archive, which has to read a file from its start.
 const ARCHIVE_MS: u64 = 600_000;
 
-/// One try.
+/// One repair attempt.
 #[derive(Debug, Serialize)]
 pub(super) struct Repair {
     known: Known,
-    /// What is wrong just now; `lacking` shrinks as spares come.
+    /// The result of the latest check. `lacking` shrinks as repair copies arrive.
     checked: Option<Checked>,
     spares: Vec<Spare>,
-    /// Who was not asked yet, the next one last. None is the archive.
+    /// The members not asked yet, with the next one last. `None` is the archive.
     unasked: Vec<Option<NodeId>>,
-    /// Who is waited for, and until when.
+    /// The member whose response is pending, and the deadline.
     asked: Option<(Option<NodeId>, Tick)>,
-    /// Everybody so far has answered.
+    /// Whether every member asked so far has responded.
     is_answered: bool,
-    /// The log that is patched, as soon as this write is durable.
+    /// The log to patch as soon as this write is durable.
     sealed: Option<(Settled, u64)>,
 }
 
@@ -51,7 +52,7 @@ impl Known {
 }
 
 impl Node {
-    /// Takes the next step.
+    /// Performs the next step of a repair.
     pub(super) fn repair(&mut self, log: Settled) {
         self.upkeep
             .repair
@@ -68,7 +69,7 @@ impl Node {
             {
                 self.ask_for_spares(&mut repair);
             }
-            // Only the first try goes on without a spare, for the gaps.
+            // Only the first attempt continues without a repair copy, in order to patch the gaps.
             Some(checked)
                 if !checked.lacking.is_empty()
                     && repair.spares.is_empty()
@@ -103,7 +104,7 @@ impl Node {
             .map(|member| member.id)
             .filter(|id| *id != self.config.id);
         let mut others: Vec<NodeId> = others.collect();
-        // The leader's disk is for commits first.
+        // Ask the leader last, because commits have priority on its disk.
         others.sort_by_key(|id| (self.is_heard(*id), id.0 != self.raft.raft.leader_id));
         if planted(Bug::OneMemberAsked) {
             others.truncate(1);
@@ -117,7 +118,7 @@ impl Node {
                 .chain(others.into_iter().map(Some))
                 .collect(),
             asked: None,
-            // A node that is behind may not know all members.
+            // A lagging node may not know all members.
             is_answered: self.currency.serves(),
             sealed: None,
         })
@@ -152,7 +153,8 @@ impl Node {
         }
     }
 
-    /// A member, or the archive, says what it has of the entries from `first` on. None: it cannot tell now.
+    /// Handles the repair copies that a member or the archive has for the entries from `first` on.
+    /// `None` means that it cannot tell right now.
     pub(crate) fn spares_came(
         &mut self,
         from: Option<NodeId>,
@@ -172,7 +174,7 @@ impl Node {
         {
             repair.is_answered &= spares.is_some();
         }
-        // A late answer helps as well.
+        // A late response is still useful.
         for spare in spares.into_iter().flatten() {
             if let Some(at) = checked.lacking.iter().position(|row| spare.fits(row)) {
                 checked.lacking.remove(at);
@@ -181,8 +183,9 @@ impl Node {
         }
     }
 
-    /// Padding takes the place of hard states, and of replaced and purged entries. So all that supersedes
-    /// them must be durable in a later segment.
+    /// Patches the range once its segment is sealed. Padding replaces hard states and overwritten
+    /// or purged entries, so everything that supersedes them must first be durable in a later
+    /// segment.
     fn patch_when_sealed(&mut self, repair: &mut Repair, log: Settled) {
         let checked = repair
             .checked
@@ -212,7 +215,7 @@ impl Node {
         }
     }
 
-    /// The check at the beginning of a repair, or the one behind its patch.
+    /// Handles the result of the check at the start of a repair, or of the check after its patch.
     pub(super) fn repair_checked(&mut self, checked: Checked) {
         let Some(mut repair) = self.upkeep.repair.take() else {
             return;
@@ -251,7 +254,7 @@ impl Node {
         }
     }
 
-    /// A member lacks these entries.
+    /// Records a member's request for repair copies of these entries.
     pub(crate) fn wanted_by(&mut self, member: NodeId, first: Index, last: Index) {
         if self.upkeep.wants.len() < MEMBERS_MAX {
             self.upkeep.wants.insert(member, (first, last));
@@ -259,7 +262,7 @@ impl Node {
     }
 
     pub(super) fn lend(&mut self, log: Settled) {
-        // What is purged here will be so there.
+        // Entries that are purged here will be purged on the requester too.
         let wanted = self
             .upkeep
             .wants

@@ -1,4 +1,5 @@
-//! Reads the whole log again and again, slowly, so that damage is found while other copies exist.
+//! Scrubs the whole log continuously at a low rate, so that corruption is detected while other
+//! copies still exist.
 
 use kingbus_api::status::ScrubStatus;
 use kingbus_base::planted::{Bug, planted};
@@ -9,42 +10,43 @@ use serde::{Deserialize, Serialize};
 use super::{NOTE_SCRUB_MS, Purpose};
 use crate::Node;
 
-/// Passes in the configured time. Damage right behind the scrub waits for up to two, and reads take time.
+/// Number of passes per configured period. Corruption in data that was just scrubbed can take up to
+/// two passes to detect, and reads take time.
 const PASSES: u64 = 3;
 
-/// A node that starts has other work for so long.
+/// Delay before scrubbing starts, since a node has other work after startup.
 const START_MS: u64 = 60_000;
 
-/// What an entry weighs besides its body.
+/// The cost of an entry in addition to its body.
 const ENTRY_BYTES: u64 = 128;
 
-/// How far the scrub is.
+/// The progress of the scrub.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Scrub {
     pub(super) pass: Pass,
-    /// When the last check was given.
+    /// When the last check was started.
     given: Tick,
-    /// Its weight, in bytes; None: there was none since the start.
+    /// The cost of that check in bytes, or `None` if there has been none since startup.
     weighed: Option<u64>,
 }
 
-/// What outlives a restart.
+/// The scrub state that persists across restarts.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Pass {
-    /// The entries `next..to` are left.
+    /// The entries `next..to` remain to be checked.
     next: Index,
     to: Index,
-    /// Weight of the log when the pass began, in bytes, and of what was read since.
+    /// Cost of the whole log at the start of the pass, and of the part read since, in bytes.
     weight: u64,
     read: u64,
     trial: Trial,
-    /// Passes that came to their end.
+    /// Number of completed passes.
     ended: u64,
-    /// When the last one did, in seconds since 1970.
+    /// When the last pass completed, in Unix seconds.
     ended_unix_s: Option<u64>,
 }
 
-/// A learner that has caught up makes one pass at full speed before it may vote.
+/// The state of the full-speed pass that a caught-up learner must complete before it may vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Trial {
     #[default]
@@ -79,7 +81,8 @@ impl Node {
         self.give_chore(Purpose::Scrub, log, Chore::Check(first, last));
     }
 
-    /// Each check is followed by its share of the time of a pass.
+    /// Returns when the next check is due. Each check is followed by a delay proportional to its
+    /// share of the pass.
     fn scrub_due(&self) -> Tick {
         let Scrub {
             pass,
@@ -112,7 +115,8 @@ impl Node {
         self.upkeep.note_by(self.now.after_ms(NOTE_SCRUB_MS));
     }
 
-    /// Whether this node has read back what it got as a learner, and knows of no damage.
+    /// Whether this node has verified the data that it received as a learner, and knows of no
+    /// corruption.
     pub(crate) fn is_checked(&self) -> bool {
         self.upkeep.scrub.pass.trial == Trial::Passed && self.upkeep.flaws.count() == 0
     }

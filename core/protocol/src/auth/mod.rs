@@ -1,8 +1,8 @@
-//! Passwords on the wire, both sides of `caching_sha2_password` and `mysql_native_password`.
+//! Implements the client and server sides of `caching_sha2_password` and `mysql_native_password`.
 //!
-//! Pure: the RSA key of a server is handed in, randomness comes in as a seed. The scrambles are those
-//! of MySQL's manual ("Connection Phase"); the full exchange is RSA with OAEP and SHA-1 over the
-//! password, with its final NUL, xored with the nonce.
+//! The code is pure: the caller supplies the server's RSA key and a seed for randomness. The
+//! scrambles follow MySQL's manual ("Connection Phase"). Full authentication encrypts the
+//! NUL-terminated password, XORed with the nonce, using RSA with OAEP and SHA-1.
 
 pub mod crypt;
 
@@ -22,7 +22,7 @@ pub const NONCE_LEN: usize = 20;
 /// A server's challenge.
 pub type Nonce = [u8; NONCE_LEN];
 
-/// Server to client: the fast scramble was right; an OK follows.
+/// Server to client: fast authentication succeeded; an OK follows.
 pub const FAST_AUTH_OK: &[u8] = &[1, 3];
 /// Server to client: send the password itself, encrypted.
 pub const FULL_AUTH_NEEDED: &[u8] = &[1, 4];
@@ -31,12 +31,12 @@ pub const PUBLIC_KEY_REQUEST: &[u8] = &[2];
 
 const MORE_DATA: u8 = 1;
 const SWITCH: u8 = 0xfe;
-/// Longest public key that is looked at; a 4096-bit key has about 800 bytes.
+/// Longest accepted public key; a 4096-bit key has about 800 bytes.
 const PEM_BYTES_MAX: usize = 8 * 1024;
-/// Length of a key made here, MySQL's own.
+/// Size of generated keys, the same as MySQL's.
 const KEY_BITS: usize = 2048;
 
-/// A way to show that one knows the password.
+/// An authentication plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Plugin {
     /// `caching_sha2_password`, the default since MySQL 8.0.
@@ -46,7 +46,7 @@ pub enum Plugin {
 }
 
 impl Plugin {
-    /// Its name on the wire.
+    /// Returns the name used on the wire.
     pub fn name(self) -> &'static str {
         match self {
             Plugin::CachingSha2 => "caching_sha2_password",
@@ -54,7 +54,7 @@ impl Plugin {
         }
     }
 
-    /// The plugin of that name, with or without a final NUL.
+    /// Looks up a plugin by name, with or without a final NUL.
     pub fn from_name(name: &[u8]) -> Option<Plugin> {
         let name = name.strip_suffix(b"\0").unwrap_or(name);
         [Plugin::CachingSha2, Plugin::Native]
@@ -63,17 +63,15 @@ impl Plugin {
     }
 }
 
-/// A password. It does not show in debug output, and does not stay in memory behind its use.
+/// A password. It is redacted in debug output and zeroed when dropped.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(Zeroizing<Vec<u8>>);
 
 impl Password {
-    /// From its bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Password {
         Password(Zeroizing::new(bytes.into()))
     }
 
-    /// Its bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -85,14 +83,14 @@ impl std::fmt::Debug for Password {
     }
 }
 
-/// Why the encrypted exchange cannot be done.
+/// An error in the RSA password exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthError {
-    /// What the server sent is not a usable RSA public key.
+    /// The server sent an unusable RSA public key.
     PublicKey,
     /// The password does not fit into one RSA block of the server's key.
     PasswordTooLong,
-    /// What the client sent cannot be decrypted with our key.
+    /// The client's data cannot be decrypted with the server's key.
     Undecipherable,
 }
 
@@ -108,7 +106,7 @@ impl std::fmt::Display for AuthError {
 
 impl std::error::Error for AuthError {}
 
-/// Client: the answer to a challenge; empty for an empty password.
+/// Client: computes the response to a challenge; empty for an empty password.
 pub fn scramble(plugin: Plugin, nonce: &Nonce, password: &Password) -> Vec<u8> {
     match plugin {
         Plugin::CachingSha2 => scramble_sha256(nonce, &password.0).map_or(vec![], |s| s.to_vec()),
@@ -116,7 +114,7 @@ pub fn scramble(plugin: Plugin, nonce: &Nonce, password: &Password) -> Vec<u8> {
     }
 }
 
-/// Client: the password, encrypted with the server's key (PEM). `seed` must not be used twice.
+/// Client: encrypts the password with the server's key (PEM). `seed` must not be reused.
 pub fn encrypt_password(
     pem: &[u8],
     nonce: &Nonce,
@@ -140,7 +138,7 @@ pub fn encrypt_password(
         })
 }
 
-/// Client: whether this is a key (PEM) that a password can be encrypted with. Error: what it is instead.
+/// Client: checks that this is a public key (PEM) that can encrypt a password.
 pub fn check_public_key(pem: &str) -> Result<(), String> {
     match encrypt_password(pem.as_bytes(), &[1; NONCE_LEN], &Password::new(""), [0; 32]) {
         Ok(_) => Ok(()),
@@ -151,34 +149,34 @@ pub fn check_public_key(pem: &str) -> Result<(), String> {
     }
 }
 
-/// Server: a key for the full exchange, as MySQL makes one at its first start. Takes part of a
-/// second. The seed must be secret, and not used for anything else.
+/// Server: generates a key for full authentication, as MySQL does at its first start. Takes a
+/// fraction of a second. The seed must be secret and not used for anything else.
 pub fn make_key(seed: [u8; 32]) -> RsaPrivateKey {
     RsaPrivateKey::new(&mut Seeded::new(seed), KEY_BITS).expect("2048 bits are enough for a key")
 }
 
-/// Server: the public part of the key, PEM.
+/// Server: returns the public key as PEM.
 pub fn public_key_pem(key: &RsaPrivateKey) -> String {
     let pem = key.to_public_key().to_public_key_pem(LineEnding::LF);
     pem.expect("a public key is always encodable")
 }
 
-/// Server: a nonce as clients expect it (no NUL, 7 bits), from random bytes.
+/// Server: converts random bytes into a nonce that clients accept (7 bits, no NUL).
 pub fn nonce(random: [u8; NONCE_LEN]) -> Nonce {
     random.map(|byte| byte % 0x7f + 1)
 }
 
-/// Server: asks the client to answer by another plugin, with this nonce.
+/// Server: builds the request to switch to another plugin, with this nonce.
 pub fn switch_request(plugin: Plugin, nonce: &Nonce) -> Vec<u8> {
     [&[SWITCH], plugin.name().as_bytes(), &[0], nonce, &[0]].concat()
 }
 
-/// Server: the packet with the public key (PEM).
+/// Server: builds the packet with the public key (PEM).
 pub fn public_key(pem: &str) -> Vec<u8> {
     [&[MORE_DATA], pem.as_bytes()].concat()
 }
 
-/// Server: what is needed to check an answer to a challenge.
+/// Server: the hashes needed to check a challenge response.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Verifier {
     sha256_twice: [u8; 32],
@@ -187,7 +185,6 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// For this password.
     pub fn new(password: &Password) -> Verifier {
         Verifier {
             sha256_twice: Sha256::digest(Sha256::digest(&password.0)).into(),
@@ -196,13 +193,13 @@ impl Verifier {
         }
     }
 
-    /// What MySQL keeps of a `mysql_native_password`: `*` and 40 hexadecimal digits.
+    /// Returns MySQL's stored hash for `mysql_native_password`: `*` and 40 hex digits.
     pub fn native_text(&self) -> String {
         let digits = self.sha1_twice.iter().map(|byte| format!("{byte:02X}"));
         format!("*{}", digits.collect::<String>())
     }
 
-    /// From such a text. It can be asked by `mysql_native_password` alone.
+    /// Parses such a hash. The result can only verify `mysql_native_password`.
     pub fn of_native_text(text: &str) -> Option<Verifier> {
         let digits = text.strip_prefix('*').filter(|digits| digits.len() == 40)?;
         let mut sha1_twice = [0; 20];
@@ -216,7 +213,7 @@ impl Verifier {
         })
     }
 
-    /// Whether `answer` to the challenge shows knowledge of the password (fast exchange).
+    /// Whether `answer` is the correct challenge response (fast authentication).
     pub fn check(&self, plugin: Plugin, nonce: &Nonce, answer: &[u8]) -> bool {
         if self.empty || answer.is_empty() {
             return self.empty && answer.is_empty();
@@ -239,7 +236,7 @@ impl Verifier {
         }
     }
 
-    /// Whether this is the password (full exchange).
+    /// Whether this is the password (full authentication).
     pub fn check_password(&self, password: &Password) -> bool {
         same(
             &Sha256::digest(Sha256::digest(&password.0)),
@@ -254,8 +251,8 @@ impl std::fmt::Debug for Verifier {
     }
 }
 
-/// Server: the password out of what the client sent. `seed` blinds the private key's use against
-/// measuring of time; it must not be used twice.
+/// Server: decrypts the password that the client sent. `seed` blinds the private key operation
+/// against timing attacks and must not be reused.
 pub fn decrypt_password(
     key: &RsaPrivateKey,
     nonce: &Nonce,
@@ -282,7 +279,7 @@ fn unmask(answer: &[u8], mask: &[u8]) -> Option<Vec<u8>> {
     (answer.len() == mask.len()).then(|| answer.iter().zip(mask).map(|(a, m)| a ^ m).collect())
 }
 
-/// Compares without ending early.
+/// Compares in constant time.
 fn same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len()
         && a.iter()
@@ -291,7 +288,7 @@ fn same(a: &[u8], b: &[u8]) -> bool {
             == 0
 }
 
-/// Random bytes out of a seed: SHA-256 of the seed and a counter.
+/// A deterministic random generator: SHA-256 of the seed and a counter.
 struct Seeded {
     seed: [u8; 32],
     block: u64,

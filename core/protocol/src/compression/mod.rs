@@ -1,7 +1,8 @@
-//! MySQL's compressed protocol: which algorithms there are and how they are chosen, and its packets.
+//! Implements MySQL's compressed protocol: the algorithms, their negotiation, and compressed
+//! packets.
 //!
-//! From the login's OK on both sides put the stream of packets into compressed ones. Each of these is
-//! compressed by itself.
+//! After the OK of the login, both sides wrap the packet stream in compressed packets, each
+//! compressed independently.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -19,21 +20,21 @@ pub const ZSTD_LEVELS: RangeInclusive<u8> = 1..=22;
 /// MySQL's default.
 pub const ZSTD_LEVEL_DEFAULT: u8 = 3;
 
-/// What a connection may use. This is stored: what is new comes last.
+/// A compression algorithm. This type is persisted: add new variants last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Algorithm {
-    /// The oldest; every client and server has it.
+    /// The oldest, supported by every client and server.
     Zlib,
     /// Since MySQL 8.0.18.
     Zstd,
-    /// None.
+    /// No compression.
     Uncompressed,
 }
 
 impl Algorithm {
     const ALL: [Algorithm; 3] = [Algorithm::Zlib, Algorithm::Zstd, Algorithm::Uncompressed];
 
-    /// As MySQL calls it.
+    /// Returns MySQL's name for the algorithm.
     pub fn name(self) -> &'static str {
         match self {
             Algorithm::Zlib => "zlib",
@@ -43,12 +44,13 @@ impl Algorithm {
     }
 }
 
-/// At least one algorithm, none twice, in an order: a value of MySQL's `protocol_compression_algorithms`.
+/// An ordered, non-empty list of distinct algorithms, as in MySQL's
+/// `protocol_compression_algorithms`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Algorithms(Vec<Algorithm>);
 
 impl Algorithms {
-    /// All of them, MySQL's default.
+    /// All algorithms, MySQL's default.
     pub fn all() -> Algorithms {
         Algorithms(Algorithm::ALL.to_vec())
     }
@@ -58,19 +60,19 @@ impl Algorithms {
         Algorithms(vec![Algorithm::Uncompressed])
     }
 
-    /// Whether this one is among them.
+    /// Whether the list contains this algorithm.
     pub fn has(&self, algorithm: Algorithm) -> bool {
         self.0.contains(&algorithm)
     }
 
-    /// In their order.
+    /// Iterates in list order.
     pub fn iter(&self) -> impl Iterator<Item = Algorithm> + '_ {
         self.0.iter().copied()
     }
 }
 
 impl FromStr for Algorithms {
-    /// What is wrong, and what is allowed.
+    /// A message with the problem and the allowed values.
     type Err = String;
 
     fn from_str(text: &str) -> Result<Algorithms, String> {
@@ -97,17 +99,18 @@ impl fmt::Display for Algorithms {
     }
 }
 
-/// What is wanted of a connection that this side makes.
+/// The compression settings of an outgoing connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
-    /// The first one that the other side has is taken.
+    /// The first one that the server supports is used.
     pub algorithms: Algorithms,
     /// For zstd, one of [`ZSTD_LEVELS`].
     pub zstd_level: u8,
 }
 
 impl Wanted {
-    /// From two settings, which have defaults. Error: the name of the wrong one, and what is allowed.
+    /// Parses the two optional settings. The error has the name of the invalid setting and its
+    /// allowed values.
     pub fn of_settings(
         algorithms: Option<&str>,
         zstd_level: Option<u8>,
@@ -139,14 +142,14 @@ impl Default for Wanted {
     }
 }
 
-/// How both sides of a connection compress. The level is that of both, as the client chooses it.
+/// The negotiated compression. Both sides use the level that the client chose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// With what level, each side knows for itself.
+    /// Each side chooses its own level.
     Zlib,
-    /// One of [`ZSTD_LEVELS`].
+    /// With one of [`ZSTD_LEVELS`].
     Zstd {
-        /// The higher, the smaller and the slower.
+        /// Higher levels are smaller and slower.
         level: u8,
     },
 }

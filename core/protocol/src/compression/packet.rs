@@ -1,5 +1,6 @@
-//! Compressed packets: three bytes of length, a sequence number, and three bytes for the length before, 0 if
-//! the content is as it was. Then a piece of the stream of packets, cut anywhere.
+//! Encodes and decodes compressed packets: a three-byte length, a sequence number, and the
+//! three-byte uncompressed length (0 if the content is not compressed), followed by an arbitrary
+//! slice of the packet stream.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -14,28 +15,28 @@ use super::{Method, ZSTD_LEVEL_DEFAULT};
 /// Length of a compressed packet's header.
 pub const HEADER_LEN: usize = 7;
 
-/// What is shorter is sent as it is (`MIN_COMPRESS_LENGTH`).
+/// Shorter content is sent uncompressed (`MIN_COMPRESS_LENGTH`).
 const COMPRESSED_BYTES_MIN: usize = 50;
 
-/// Most bytes that are put into one compressed packet. Longer ones become hardly smaller, and do not stay in
-/// the processor's cache.
+/// Maximum input per compressed packet. Larger blocks barely compress better, and do not fit in the
+/// CPU cache.
 pub const BLOCK_BYTES_MAX: usize = 128 << 10;
 
-/// Higher levels of zstd take long, and others wait for the same thread meanwhile. Clients that want them get
-/// blocks of this length, as from MySQL.
+/// Block size for high zstd levels, the same as MySQL's. Those levels are slow, and block other
+/// clients on the same thread.
 const SLOW_BLOCK_BYTES_MAX: usize = 16 << 10;
-/// The first of these levels.
+/// The lowest level that counts as slow.
 const SLOW_LEVEL_MIN: u8 = 10;
 
-/// The levels above it are for windows that are longer than any packet. All that they would bring here is a
-/// search of 200 ms through 16 KiB that repeat themselves.
+/// Higher levels are for windows larger than any packet. Here they would only spend 200 ms
+/// searching 16 KiB of repetitive data.
 const ZSTD_LEVEL_MAX: u8 = 19;
 
-/// About as small as zlib's own level 6, which MySQL uses, in a third of the time.
+/// Compresses about as well as zlib's level 6, which MySQL uses, in a third of the time.
 const DEFLATE_LEVEL: i32 = 5;
 
-// What the libraries work in. It holds nothing from one packet to the next, so one of each serves all
-// connections of a thread.
+// Scratch buffer and codec contexts. They keep no state between packets, so all connections of a
+// thread share them.
 thread_local! {
     static ROOM: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     static DEFLATE: RefCell<Compressor> = {
@@ -52,7 +53,7 @@ thread_local! {
 }
 
 impl Method {
-    /// Most bytes to be put into one compressed packet.
+    /// Returns the maximum input per compressed packet.
     pub fn block_bytes_max(self) -> usize {
         match self {
             Method::Zstd {
@@ -62,7 +63,7 @@ impl Method {
         }
     }
 
-    /// Compresses into `room`: the length there; None when it does not fit.
+    /// Compresses into `room` and returns the length; None if it does not fit.
     fn compress(self, plain: &[u8], room: &mut [u8]) -> Option<usize> {
         match self {
             Method::Zlib => DEFLATE.with_borrow_mut(|by| by.zlib_compress(plain, room).ok()),
@@ -75,7 +76,8 @@ impl Method {
         }
     }
 
-    /// Fills `room`; false when `packed` is malformed, or longer or shorter.
+    /// Decompresses into `room`. Returns false if `packed` is malformed or does not fill it
+    /// exactly.
     fn decompress(self, packed: &[u8], room: &mut [u8]) -> bool {
         let len = match self {
             Method::Zlib => INFLATE.with_borrow_mut(|by| by.zlib_decompress(packed, room).ok()),
@@ -87,8 +89,8 @@ impl Method {
     }
 }
 
-/// Appends `plain` to `out`, in as many compressed packets as it takes. `seq` is the number of the first one;
-/// it counts on with each, and wraps.
+/// Compresses `plain` into as many packets as needed and appends them to `out`. `seq` is the first
+/// sequence number; it is incremented for each packet, and wraps.
 pub fn pack(method: Method, seq: &mut u8, plain: &[u8], out: &mut Vec<u8>) {
     ROOM.with_borrow_mut(|room| {
         room.resize(compress_bound(BLOCK_BYTES_MAX), 0);
@@ -98,7 +100,8 @@ pub fn pack(method: Method, seq: &mut u8, plain: &[u8], out: &mut Vec<u8>) {
     });
 }
 
-/// The same in one compressed packet, which may be longer than a block. No slow level is used for it.
+/// Like [`pack`], but writes a single packet, which may exceed the block size. Slow levels are not
+/// used.
 pub fn pack_long(method: Method, seq: &mut u8, plain: &[u8], out: &mut Vec<u8>) {
     let method = match method {
         Method::Zstd { level } => Method::Zstd {
@@ -132,15 +135,15 @@ fn pack_one(method: Method, seq: &mut u8, block: &[u8], room: &mut [u8], out: &m
     *seq = seq.wrapping_add(1);
 }
 
-/// The stream is not one of compressed packets, or not one that is taken here. It cannot be read any further.
+/// An invalid or unacceptable compressed stream. The error is fatal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PackedError {
-    /// A compressed packet is longer than this side takes, as it came or as it says that it was.
+    /// The compressed or the declared uncompressed length exceeds the limit.
     TooLong {
-        /// Most bytes that are taken.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// Its content is not what the algorithm makes of so many bytes.
+    /// The content does not decompress to the declared length.
     Malformed,
 }
 
@@ -157,8 +160,8 @@ impl fmt::Display for PackedError {
 
 impl std::error::Error for PackedError {}
 
-/// Takes a compressed packet off the front of `input` and appends its content to `plain`; None when it is not
-/// all there. Nothing is allocated for one that is longer than `limit`, or says so.
+/// Consumes one compressed packet from `input` and appends its content to `plain`; None if it is
+/// incomplete. Allocates nothing if either length exceeds `limit`.
 pub fn unpack(
     method: Method,
     limit: usize,
@@ -176,7 +179,7 @@ pub fn unpack(
         return None;
     };
     if plain.is_empty() {
-        // The memory of a long one is not kept for short ones.
+        // Do not keep a large allocation for small packets.
         *plain = BytesMut::with_capacity(len.max(before));
     }
     if before == 0 {
@@ -211,7 +214,7 @@ mod tests {
         out
     }
 
-    /// The content of a stream that comes in pieces of these lengths, over and over.
+    /// Decompresses a stream that arrives in fragments, cycling through these lengths.
     fn unpacked(method: Method, mut stream: &[u8], pieces: &[usize]) -> Vec<u8> {
         let (mut input, mut plain) = (BytesMut::new(), BytesMut::new());
         let mut all = Vec::new();

@@ -1,10 +1,10 @@
-//! Which databases and tables a statement defines.
+//! Parses DDL far enough to tell which databases and tables it affects.
 
 use std::borrow::Cow;
 
 use super::tokens::{Cursor, Token, tokens};
 
-/// Tokens of a statement that are read: 4,096 columns and 8,192 partitions have fewer.
+/// Maximum tokens read per statement: enough for 4,096 columns and 8,192 partitions.
 const TOKENS_MAX: usize = 1 << 19;
 
 /// A database and a table in it.
@@ -17,11 +17,11 @@ pub struct Statement<'a> {
     pub database: Cow<'a, str>,
     /// The SQL.
     pub text: Cow<'a, str>,
-    /// `@@sql_mode`, a bit for each.
+    /// `@@sql_mode`, as a bit mask.
     pub sql_mode: u64,
     /// `@@character_set_server`.
     pub server_charset: Option<&'static str>,
-    /// It failed halfway, or is not known letter for letter.
+    /// Whether the statement failed partway or its exact text is unknown.
     pub is_doubtful: bool,
 }
 
@@ -31,12 +31,12 @@ impl Statement<'_> {
     }
 }
 
-/// What it does to databases and tables.
+/// The effect of a statement on databases and tables.
 #[derive(Debug)]
 pub(crate) enum Ddl<'a> {
-    /// Nothing.
+    /// No effect.
     Other,
-    /// Something, and it is not known to which.
+    /// DDL whose targets could not be determined.
     Unreadable,
     Database {
         name: String,
@@ -51,7 +51,7 @@ pub(crate) enum Ddl<'a> {
         like: Option<Name>,
         body: Cursor<'a>,
     },
-    /// Statements that name this table may mean a temporary one from now on.
+    /// A temporary table that may shadow this table in later statements.
     Shadow(Name),
     Alter {
         table: Name,
@@ -61,12 +61,12 @@ pub(crate) enum Ddl<'a> {
     DropKey(Name),
     Drop(Vec<Name>),
     Rename(Vec<(Name, Name)>),
-    /// It is about this table, whose columns stay.
+    /// Affects this table without changing its columns.
     Keep(Name),
 }
 
 impl<'a> Ddl<'a> {
-    /// Of a statement that ran with this default database.
+    /// Parses a statement that ran with this default database.
     pub(crate) fn parse(tokens: &'a [Token<'a>], database: &str) -> Ddl<'a> {
         match Ddl::read(Cursor(tokens), database) {
             Some(Ddl::Other) => Ddl::Other,
@@ -146,7 +146,8 @@ impl<'a> Ddl<'a> {
         })
     }
 
-    /// The binlog has the database that such a statement is about as its default one.
+    /// Parses database DDL. The binlog records the affected database as the statement's default
+    /// database.
     fn of_database(mut at: Cursor<'a>, database: &str) -> Option<Ddl<'a>> {
         let name = database.to_owned();
         if at.take_any(&["DROP DATABASE", "DROP SCHEMA"]) {
@@ -168,7 +169,7 @@ impl<'a> Ddl<'a> {
         })
     }
 
-    /// The tables that it makes, changes or drops.
+    /// Returns the tables that the statement creates, alters or drops.
     pub(crate) fn tables(&self) -> Vec<&Name> {
         match self {
             Ddl::Other | Ddl::Unreadable | Ddl::Database { .. } | Ddl::DropDatabase(_) => {

@@ -1,5 +1,6 @@
-//! A table's columns and its primary key, as CREATE TABLE and ALTER TABLE make them. `None` is the answer to
-//! everything that is not understood. These types are stored: see [`History::encode`](super::History).
+//! Derives a table's columns and primary key from CREATE TABLE and ALTER TABLE. Anything that is
+//! not understood yields `None`. These types are persisted: see
+//! [`History::encode`](super::History).
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::tokens::{Cursor, Token};
 
-/// What begins a part of a table that is no column. All are reserved words.
+/// Keywords that start a table element other than a column. All are reserved words.
 const NO_COLUMN: [&str; 10] = [
     "CONSTRAINT",
     "PRIMARY",
@@ -21,11 +22,11 @@ const NO_COLUMN: [&str; 10] = [
     "PARTITION",
 ];
 
-/// What a table map with MINIMAL metadata does not say of a table.
+/// The metadata of a table that a table map omits with MINIMAL row metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Definition {
     pub(crate) columns: Vec<Column>,
-    /// Of columns that name none.
+    /// The default for columns without their own.
     charset: Option<String>,
 }
 
@@ -35,16 +36,16 @@ pub(crate) struct Column {
     pub(crate) family: Family,
     pub(crate) unsigned: bool,
     pub(crate) charset: Option<String>,
-    /// Of an ENUM or a SET; empty where they are not known.
+    /// The members of an ENUM or SET; empty if unknown.
     pub(crate) values: Vec<String>,
-    /// Its place in the primary key.
+    /// Its position in the primary key.
     pub(crate) key: Option<u16>,
 }
 
-/// As much of a type as a table map can confirm.
+/// A column type, at the granularity that a table map can confirm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Family {
-    /// Of so many bytes.
+    /// An integer of this many bytes.
     Int(u8),
     Real,
     Decimal,
@@ -64,14 +65,14 @@ enum Position<'a> {
     After(&'a str),
 }
 
-/// A column that ALTER TABLE adds, or puts in the place of `old`.
+/// A column that ALTER TABLE adds, or that replaces `old`.
 struct Clause<'a> {
     old: Option<&'a str>,
     column: Column,
     position: Option<Position<'a>>,
 }
 
-/// The clauses of an ALTER TABLE. They name the columns as these were before any of them.
+/// The clauses of an ALTER TABLE. They all refer to columns by their names before the statement.
 #[derive(Default)]
 struct Alteration<'a> {
     columns: Vec<Clause<'a>>,
@@ -79,15 +80,15 @@ struct Alteration<'a> {
     drops_key: bool,
     key: Vec<&'a str>,
     charset: Option<String>,
-    /// The character set that all texts get.
+    /// The character set of CONVERT TO, applied to all text columns.
     converts: Option<String>,
 }
 
 impl Definition {
-    /// From what follows the name in CREATE TABLE, in a database with this character set.
+    /// Parses the part of CREATE TABLE after the name. `charset` is the database's default.
     pub(super) fn create(mut body: Cursor<'_>, charset: Option<&str>) -> Option<Definition> {
         let parts = body.group()?;
-        // A query brings columns of its own.
+        // A query can add columns.
         if body
             .0
             .iter()
@@ -108,7 +109,7 @@ impl Definition {
         empty.with(alteration, charset)
     }
 
-    /// After these clauses of ALTER TABLE.
+    /// Returns the definition after these ALTER TABLE clauses.
     pub(super) fn alter(&self, clauses: Cursor<'_>, charset: Option<&str>) -> Option<Definition> {
         let mut alteration = Alteration::default();
         clauses
@@ -127,8 +128,8 @@ impl Definition {
         )
     }
 
-    /// As the server does it: old columns go or change where they are; then new and moved ones find their
-    /// places, in the order of the clauses.
+    /// Applies an alteration as the server does: existing columns are dropped or changed in place,
+    /// then new and moved columns are positioned in clause order.
     fn with(&self, alteration: Alteration<'_>, of_database: Option<&str>) -> Option<Definition> {
         let named = |charset: String| match charset.as_str() {
             "default" => of_database.map(str::to_owned),
@@ -174,7 +175,8 @@ impl Definition {
         placed
             .into_iter()
             .try_for_each(|clause| clause.place_among(&mut columns))?;
-        // The key goes by the old names: of a renamed column and a new one with its name, it takes the first.
+        // The key refers to the old names. If a renamed column and a new one with its old name both
+        // match, the first wins.
         let mut taken = BTreeSet::new();
         for column in &mut columns {
             column.key = column.key.filter(|nth| taken.insert(*nth));
@@ -257,7 +259,7 @@ impl<'a> Alteration<'a> {
         Some(())
     }
 
-    /// A column, an index or a constraint.
+    /// Adds a column, an index or a constraint.
     fn add(&mut self, mut at: Cursor<'a>) -> Option<()> {
         if !NO_COLUMN
             .iter()
@@ -276,7 +278,7 @@ impl<'a> Alteration<'a> {
     }
 }
 
-/// A column's name, type and attributes.
+/// Parses a column's name, type and attributes.
 fn column<'a>(old: Option<&'a str>, mut at: Cursor<'a>) -> Option<Clause<'a>> {
     let name = at.name()?.to_owned();
     let _ = at.0.get(1).is_some_and(|second| second.is("VARBINARY")) && at.take("LONG");
@@ -332,7 +334,7 @@ fn values(list: Cursor<'_>) -> Option<Vec<String>> {
     list.list().map(value).collect()
 }
 
-/// The family of a type by its first word, and the character set that the word implies.
+/// Returns the family of a type keyword, and the character set that it implies.
 fn family(kind: &str) -> Option<(Family, Option<&'static str>)> {
     let family = match kind {
         "TINYINT" | "INT1" | "BOOL" | "BOOLEAN" => Family::Int(1),

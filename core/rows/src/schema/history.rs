@@ -1,4 +1,5 @@
-//! The definitions of all tables over time. Time is the number of a transaction, without its generation.
+//! Tracks the definitions of all tables over time. Time is the transaction number: the SCN without
+//! its generation.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -10,30 +11,31 @@ use serde::{Deserialize, Serialize};
 use super::ddl::{Ddl, Name, Statement};
 use super::definition::Definition;
 
-/// The first byte of the stored form.
+/// The format version, stored as the first byte.
 const FORM: u8 = 1;
 
-/// The stored form before it is compressed.
+/// Size limit of the stored format before compression.
 const PLAIN_BYTES_MAX: usize = 32 << 20;
 
-/// Tables that are followed; further ones are unknown.
+/// Maximum number of tracked tables; any others are unknown.
 const TABLES_MAX: usize = 100_000;
 
-/// Definitions of one table; the oldest go first.
+/// Maximum versions per table; the oldest are dropped first.
 const VERSIONS_MAX: usize = 1_000;
 
-/// What tables were, from the time when the source was read up to `until`.
+/// The table definitions from the time the source's schema was read up to `until`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The last transaction that it has followed.
+    /// The last applied transaction.
     pub until: u64,
     /// `lower_case_table_names` is not 0.
     folds_case: bool,
-    /// Whether what is not listed does not exist. Otherwise `IF NOT EXISTS` may have done nothing.
+    /// Whether unlisted tables are known not to exist. Otherwise `IF NOT EXISTS` may have had no
+    /// effect.
     is_complete: bool,
-    /// With their character sets, as they are at `until`.
+    /// Databases and their character sets, as of `until`.
     databases: BTreeMap<String, Option<String>>,
-    /// Each state counts from the transaction beside it on; ascending.
+    /// Each table's states in ascending order, with the transaction from which each applies.
     tables: BTreeMap<Name, Vec<(u64, State)>>,
 }
 
@@ -58,8 +60,8 @@ impl State {
 }
 
 impl History {
-    /// From `until` on, the source has these databases, each with its character set, and these tables, each
-    /// with its `SHOW CREATE TABLE`.
+    /// Loads the source's schema as of `until`: the databases with their character sets, and the
+    /// tables with their `SHOW CREATE TABLE`.
     pub fn read(
         &mut self,
         folds_case: bool,
@@ -68,7 +70,7 @@ impl History {
     ) {
         let number = self.until + 1;
         self.folds_case = folds_case;
-        // An account that sees this table sees all.
+        // An account that can see this table can see all tables.
         let is_complete = tables
             .iter()
             .any(|((database, table), _)| database == "mysql" && table == "user");
@@ -95,7 +97,7 @@ impl History {
                 Ddl::Create { body, .. } => Definition::create(body, None),
                 _ => None,
             };
-            // The server shows characters of four bytes as `?`.
+            // The server shows four-byte characters as `?`.
             for column in definition.iter_mut().flat_map(|known| &mut known.columns) {
                 if column.values.iter().any(|value| value.contains('?')) {
                     column.values.clear();
@@ -105,7 +107,7 @@ impl History {
         }
     }
 
-    /// A statement of the transaction with this number, which is behind `until`.
+    /// Applies a statement of transaction `number`, which is after `until`.
     pub fn follow(&mut self, number: u64, statement: &Statement<'_>) {
         let tokens = statement.tokens();
         let ddl = Ddl::parse(&tokens, &statement.database);
@@ -192,14 +194,14 @@ impl History {
         }
     }
 
-    /// Statements may have been missed before this transaction.
+    /// Marks all tables unknown, because statements before this transaction may have been missed.
     pub(crate) fn forget_all(&mut self, number: u64) {
         self.is_complete = false;
         self.databases.clear();
         self.set_all(number, None, &State::Unknown);
     }
 
-    /// Drops what only transactions before this one need.
+    /// Drops the versions that only earlier transactions need.
     pub fn forget_before(&mut self, number: u64) {
         self.tables.retain(|_, states| {
             let begun = states.partition_point(|(from, _)| *from <= number);
@@ -208,7 +210,8 @@ impl History {
         });
     }
 
-    /// The table as it is for a transaction, and the first transaction for which it is something else.
+    /// Returns the table's definition at a transaction, and the first transaction at which it
+    /// changes.
     pub(crate) fn at(&self, name: &Name, number: u64) -> (Option<&Definition>, u64) {
         let states = self
             .tables
@@ -219,7 +222,7 @@ impl History {
         (known, later.first().map_or(u64::MAX, |(from, _)| *from))
     }
 
-    /// The tables that there are, each with the names of its columns if those are known.
+    /// Returns the existing tables, each with its column names if known.
     pub fn tables(&self) -> impl Iterator<Item = (&Name, Option<Vec<&str>>)> {
         self.tables.iter().filter_map(|(name, states)| {
             let (_, state) = states.last().filter(|(_, state)| *state != State::Absent)?;
@@ -230,7 +233,8 @@ impl History {
         })
     }
 
-    /// For an entry of the log: a byte for the form, then postcard in zstd. None: it is too long for one.
+    /// Encodes the history for a Raft log entry: a format byte, then zstd-compressed postcard.
+    /// Returns None if it is too large for one entry.
     pub fn encode(&self) -> Option<Vec<u8>> {
         let plain = postcard::to_stdvec(self).expect("it has no type that cannot be encoded");
         let mut bytes = vec![FORM];
@@ -238,7 +242,7 @@ impl History {
         (plain.len() <= PLAIN_BYTES_MAX && bytes.len() <= CHUNK_BYTES_MAX).then_some(bytes)
     }
 
-    /// Reads what [`encode`](Self::encode) made.
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Option<History> {
         let packed = zstd::Decoder::new(bytes.strip_prefix(&[FORM])?).ok()?;
         let mut plain = Vec::new();
@@ -285,7 +289,7 @@ impl History {
         push(self.tables.entry(key).or_default(), number, state);
     }
 
-    /// All tables, or those of one database.
+    /// Sets the state of all tables, or of those in one database.
     fn set_all(&mut self, number: u64, database: Option<&str>, state: &State) {
         let database = database.map(|name| self.fold(name));
         for ((of, _), states) in &mut self.tables {
@@ -308,7 +312,7 @@ fn push(states: &mut Vec<(u64, State)>, number: u64, state: State) {
 mod tests {
     use super::*;
 
-    /// The table `d.t` behind these statements.
+    /// Returns the definition of `d.t` after these statements.
     fn after(texts: &[&str], is_doubtful: bool) -> Option<Definition> {
         let mut history = History::default();
         for (number, text) in (1..).zip(texts) {
@@ -374,7 +378,8 @@ mod tests {
         }
     }
 
-    /// What was read of a source, and the statements behind it. `mysql.user` shows that all was read.
+    /// Builds a history from a source's schema and later statements. `mysql.user` marks the schema
+    /// as complete.
     fn read(sees_all: bool, texts: &[&str]) -> History {
         let table = |database: &str, name: &str, columns: &str| {
             let name = (database.to_owned(), name.to_owned());

@@ -1,13 +1,13 @@
-//! The columns that tables had, for sources that do not write them into the binlog.
+//! Tracks table schemas for sources that do not write full column metadata to the binlog.
 //!
 //! ```text
 //! SHOW CREATE TABLE, once ──┐
 //!                           ├──> tokens ──> Ddl ──> History: each table's definitions, by transaction
-//! statements of the binlog ─┘    tokens.rs  ddl.rs  history.rs, definition.rs
+//! DDL in the binlog ────────┘
 //! ```
 //!
-//! Nothing is guessed. A statement that is not understood makes its tables unknown, and their columns go by
-//! position until the source is read again.
+//! Nothing is guessed. A statement that is not understood makes its tables unknown, and their
+//! columns are identified by position until the source's schema is read again.
 
 mod ddl;
 mod definition;

@@ -1,4 +1,4 @@
-//! The tokens of a statement that a server has accepted.
+//! Tokenizes a statement that a MySQL server has already accepted.
 
 use std::iter;
 
@@ -6,7 +6,7 @@ use std::iter;
 const ANSI_QUOTES: u64 = 1 << 2;
 const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
 
-/// A piece of a statement.
+/// A token of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Token<'a> {
     /// A keyword, a name without quotes, or a number.
@@ -24,7 +24,7 @@ impl Token<'_> {
         matches!(self, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
     }
 
-    /// What it names.
+    /// Returns the token as an identifier.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
             Token::Word(name) => Some(name),
@@ -34,8 +34,8 @@ impl Token<'_> {
     }
 }
 
-/// All of them, without comments. What stands in `/*! .. */` counts: a server takes the `!` out of those that
-/// it passed over before it writes the statement into the binlog.
+/// Tokenizes a statement, dropping comments. The content of `/*! .. */` is treated as SQL: the
+/// server removes the `!` from those it skipped before it writes the statement to the binlog.
 pub(crate) fn tokens(mut rest: &str, sql_mode: u64) -> impl Iterator<Item = Token<'_>> {
     let is_letter = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '$' || !c.is_ascii();
     iter::from_fn(move || {
@@ -95,12 +95,12 @@ fn quoted(rest: &mut &str, quote: char, escapes: bool) -> Option<String> {
     Some(text)
 }
 
-/// Tokens that are still to be read.
+/// A cursor over the remaining tokens.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'a>(pub(super) &'a [Token<'a>]);
 
 impl<'a> Cursor<'a> {
-    /// Takes these keywords, if they come next.
+    /// Consumes these keywords if they are next.
     pub(super) fn take(&mut self, keywords: &str) -> bool {
         let mut rest = self.0.iter();
         let are = keywords
@@ -112,7 +112,7 @@ impl<'a> Cursor<'a> {
         are
     }
 
-    /// Takes the first of these that comes next.
+    /// Consumes the first alternative that matches.
     pub(super) fn take_any(&mut self, choices: &[&str]) -> bool {
         choices.iter().any(|keywords| self.take(keywords))
     }
@@ -129,7 +129,8 @@ impl<'a> Cursor<'a> {
         Some(name)
     }
 
-    /// What stands in the parentheses that come next. One that is never closed takes the rest.
+    /// Consumes a parenthesized group and returns its content. An unclosed group extends to the
+    /// end.
     pub(super) fn group(&mut self) -> Option<Cursor<'a>> {
         self.symbol('(').then_some(())?;
         let mut depth = 1;
@@ -143,12 +144,12 @@ impl<'a> Cursor<'a> {
         Some(Cursor(inside))
     }
 
-    /// Passes over a token or a group. False: there is none.
+    /// Skips a token or a group; false at the end.
     pub(super) fn pass(&mut self) -> bool {
         self.group().is_some() || self.0.split_off_first().is_some()
     }
 
-    /// Goes behind these keywords, outside of parentheses. False: they do not come.
+    /// Advances past these keywords, ignoring parenthesized groups; false if they are not found.
     pub(super) fn seek(&mut self, keywords: &str) -> bool {
         while !self.take(keywords) {
             if !self.pass() {
@@ -158,7 +159,7 @@ impl<'a> Cursor<'a> {
         true
     }
 
-    /// The parts between commas.
+    /// Splits the tokens at top-level commas.
     pub(super) fn list(mut self) -> impl Iterator<Item = Cursor<'a>> {
         iter::from_fn(move || {
             let all = self.0;
@@ -170,7 +171,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// The character set that comes next, by its name or by a collation.
+    /// Consumes a character set or collation clause, and returns the character set.
     pub(super) fn charset(&mut self) -> Option<String> {
         self.take_any(&["CHARACTER SET", "CHAR SET", "CHARSET", "COLLATE"])
             .then_some(())?;
@@ -178,7 +179,7 @@ impl<'a> Cursor<'a> {
         Some(self.name()?.split('_').next()?.to_ascii_lowercase())
     }
 
-    /// The character set among these options.
+    /// Finds the character set among these options.
     pub(super) fn charset_option(mut self) -> Option<String> {
         loop {
             if let Some(charset) = self.charset() {

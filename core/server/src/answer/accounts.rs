@@ -1,4 +1,5 @@
-//! Statements about accounts: what the node is to do for them, and what they show.
+//! Handles account management statements: builds the request for the node, and the results of SHOW
+//! GRANTS and SHOW CREATE USER.
 
 use kingbus_protocol::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
 use kingbus_protocol::auth::crypt::SALT_LEN;
@@ -12,11 +13,12 @@ use crate::refusal;
 use crate::result::{ResultSet, SqlError};
 use crate::sql::{Identified, Spoken};
 
-/// Longest name of an account.
+/// Longest account name.
 const NAME_CHARACTERS_MAX: usize = 32;
 
 impl Conversation {
-    /// What is to be done for a statement. Error: the client may not do that, or it cannot be done.
+    /// Builds the node request for an account statement. Fails if privileges are missing or the
+    /// statement is invalid.
     pub(super) fn account_change(
         &self,
         name: Option<&String>,
@@ -109,7 +111,7 @@ impl Conversation {
         ))
     }
 
-    /// Another one for each password, and not to be known by others.
+    /// Derives a salt that differs for each password and is unpredictable to others.
     fn salt(&self, password: &str) -> [u8; SALT_LEN] {
         let digest = Sha256::new()
             .chain_update(self.seed)
@@ -124,7 +126,7 @@ impl Conversation {
         address.is_ok_and(|address| address.is_loopback())
     }
 
-    /// SHOW GRANTS, and SHOW CREATE USER.
+    /// Executes SHOW GRANTS or SHOW CREATE USER.
     pub(super) fn shown_account(
         &self,
         name: Option<&String>,
@@ -160,7 +162,7 @@ impl Conversation {
         Ok(self.table(&[(&heading, text(1024))], vec![row]))
     }
 
-    /// Whether the client may see this account: its own, or all.
+    /// Checks that the client may see this account: its own, or any if it is an admin.
     pub(super) fn may_see(&self, name: Option<&String>) -> Result<(), SqlError> {
         let is_own = name.is_none_or(|name| *name == self.user.0);
         match is_own || self.rights.admin {
@@ -170,7 +172,7 @@ impl Conversation {
     }
 }
 
-/// A row of SHOW GRANTS.
+/// Formats a row of SHOW GRANTS.
 fn grant(name: &str, rights: Rights) -> String {
     let names = [
         (rights.replicate, "REPLICATION SLAVE"),

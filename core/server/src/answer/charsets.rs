@@ -1,4 +1,4 @@
-//! SHOW CHARACTER SET and SHOW COLLATION: some drivers read them at each login.
+//! Implements SHOW CHARACTER SET and SHOW COLLATION, which some drivers run at each login.
 
 use mysql_common::collations::{Collation, CollationId, PadAttribute};
 
@@ -6,7 +6,7 @@ use super::Conversation;
 use super::columns::{Row, long, short, text};
 use crate::result::ResultSet;
 
-/// Character sets of MySQL and its descriptions of them.
+/// MySQL's character sets and their descriptions.
 const CHARSETS: [(&str, &str); 41] = [
     ("armscii8", "ARMSCII-8 Armenian"),
     ("ascii", "US ASCII"),
@@ -51,7 +51,7 @@ const CHARSETS: [(&str, &str); 41] = [
     ("utf8mb4", "UTF-8 Unicode"),
 ];
 
-/// The last number that MySQL gave to a collation is below it.
+/// Exclusive upper bound of MySQL's collation IDs.
 const COLLATION_IDS_END: u16 = 1024;
 
 impl Conversation {

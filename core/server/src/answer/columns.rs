@@ -1,4 +1,4 @@
-//! Columns as MySQL declares them.
+//! Builds column definitions that match MySQL's.
 
 use super::Conversation;
 use crate::result::{Column, ResultSet, column_flag, column_type};
@@ -8,7 +8,7 @@ pub(super) type Row = Vec<Option<String>>;
 
 /// Collation of numbers (`binary`).
 const BINARY: u16 = 63;
-/// `decimals` of texts: there is no fixed number.
+/// The `decimals` of text columns: not fixed.
 const NOT_FIXED: u8 = 31;
 /// Length that MySQL gives the text of a user variable: 201326580 bytes of utf8mb4.
 const LONG_TEXT_CHARACTERS: u32 = 201_326_580 / 4;
@@ -18,19 +18,19 @@ const LONG_TEXT_CHARACTERS: u32 = 201_326_580 / 4;
 pub(super) enum Shape {
     /// LONGLONG: digits with the sign, and flags besides BINARY.
     Number { length: u32, flags: u16 },
-    /// LONG, the same way.
+    /// LONG, with the same fields.
     Short { length: u32, flags: u16 },
     /// VAR_STRING: the longest value in characters, and whether it is NOT NULL.
     Text { characters: u32, not_null: bool },
     /// DATETIME.
     Time,
-    /// NEWDECIMAL: characters, and how many of them come behind the point.
+    /// NEWDECIMAL: length in characters, and digits after the point.
     Decimal { length: u32, decimals: u8 },
     /// LONG_BLOB, for user variables.
     LongText,
 }
 
-/// A text that is never NULL.
+/// A NOT NULL text column.
 pub(super) const fn text(characters: u32) -> Shape {
     Shape::Text {
         characters,
@@ -38,7 +38,7 @@ pub(super) const fn text(characters: u32) -> Shape {
     }
 }
 
-/// A text that may be NULL.
+/// A nullable text column.
 pub(super) const fn text_or_null(characters: u32) -> Shape {
     Shape::Text {
         characters,
@@ -46,7 +46,7 @@ pub(super) const fn text_or_null(characters: u32) -> Shape {
     }
 }
 
-/// A number without sign, of 64 bits.
+/// An unsigned 64-bit column.
 pub(super) const fn long(length: u32) -> Shape {
     Shape::Number {
         length,
@@ -54,7 +54,7 @@ pub(super) const fn long(length: u32) -> Shape {
     }
 }
 
-/// A number without sign, of 32 bits.
+/// An unsigned 32-bit column.
 pub(super) const fn short(length: u32) -> Shape {
     Shape::Short {
         length,
@@ -63,7 +63,7 @@ pub(super) const fn short(length: u32) -> Shape {
 }
 
 impl Conversation {
-    /// Rows with columns of these names and shapes.
+    /// Builds a result set with columns of these names and types.
     pub(super) fn table(&self, columns: &[(&str, Shape)], rows: Vec<Row>) -> ResultSet {
         let columns = columns
             .iter()
@@ -75,7 +75,7 @@ impl Conversation {
         }
     }
 
-    /// Variables of a table of the performance schema.
+    /// Builds a result set of variables, as if from a performance schema table.
     pub(super) fn of_schema(&self, table: &'static str, rows: Vec<Row>) -> ResultSet {
         let column = |name: &str, characters: u32, flags: u16| Column {
             name: name.to_owned(),
@@ -100,7 +100,7 @@ impl Conversation {
         }
     }
 
-    /// A column that belongs to no table.
+    /// Builds a column that belongs to no table.
     pub(super) fn column(&self, name: String, shape: Shape) -> Column {
         let text = |characters: u32| characters.saturating_mul(self.charset.bytes);
         let collation = self.charset.collation;

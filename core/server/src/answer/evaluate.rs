@@ -1,4 +1,4 @@
-//! SELECT: the values of expressions, and how MySQL declares columns with them.
+//! Evaluates the expressions of a SELECT and derives their column types as MySQL does.
 
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
@@ -16,7 +16,7 @@ use crate::variables::{Kind, Origin, Value, Variable};
 /// Longest text of a system variable.
 const VARIABLE_CHARACTERS: u32 = 21_845;
 
-/// Whether a value is one that only the node knows.
+/// Whether evaluating the expression requires the node's status.
 pub(super) fn needs_status(expression: &Expression) -> bool {
     match expression {
         Expression::System(name) => Variable::named(name)
@@ -31,16 +31,17 @@ pub(super) fn needs_status(expression: &Expression) -> bool {
     }
 }
 
-/// WAIT_FOR_EXECUTED_GTID_SET ends after so many seconds, also where MySQL would wait on.
+/// WAIT_FOR_EXECUTED_GTID_SET times out after this many seconds, even where MySQL would keep
+/// waiting.
 const WAIT_SECONDS_MAX: f64 = IDLE_SECONDS_MAX as f64;
 
-/// A GTID set as MySQL prints it: a line for each UUID.
+/// Formats a GTID set as MySQL does, one line per UUID.
 pub(super) fn lines(set: &GtidSet) -> String {
     set.to_string().replace(',', ",\n")
 }
 
 impl Known<'_> {
-    /// The node's status, which was asked for.
+    /// Returns the node's status, if it was requested.
     pub(super) fn status(&self) -> Option<&Status> {
         match self.told {
             Some(Told::Status(status)) => Some(status),
@@ -65,7 +66,7 @@ impl Conversation {
         })
     }
 
-    /// What is to be waited for before these values are there: the first that says so.
+    /// Returns the wait request of the first WAIT_FOR_EXECUTED_GTID_SET in the select list, if any.
     pub(super) fn waits(
         &self,
         items: &[Item],
@@ -86,13 +87,13 @@ impl Conversation {
             None => None,
         };
         let seconds = seconds.and_then(|text| text.parse::<f64>().ok());
-        // 0 is for ever, as no value.
+        // 0 means no timeout, like an omitted argument.
         let seconds = seconds.filter(|seconds| *seconds > 0.0);
         let ms = seconds.unwrap_or(WAIT_SECONDS_MAX).min(WAIT_SECONDS_MAX) * 1000.0;
         Ok(Some(Question::Wait(gtids, ms as u64)))
     }
 
-    /// The value of an expression, and how MySQL declares a column with it.
+    /// Returns the value of an expression and the column type that MySQL gives it.
     pub(super) fn evaluate(
         &self,
         expression: &Expression,
@@ -148,7 +149,7 @@ impl Conversation {
                     length: 21,
                     flags: column_flag::UNSIGNED,
                 };
-                // A source of a version to come may say something else.
+                // A future source version may report a non-numeric value.
                 (Value::Integer(value.parse().unwrap_or(0)), shape)
             }
             Kind::Text => (Value::Text(value), text_or_null(VARIABLE_CHARACTERS)),
@@ -169,7 +170,7 @@ impl Conversation {
         !is_own || self.source.is_empty() || self.source.contains_key(variable.name)
     }
 
-    /// The value of a system variable as SHOW has it.
+    /// Returns the value of a system variable as SHOW prints it.
     pub(super) fn value_of(&self, variable: &Variable, known: Known<'_>) -> String {
         if let Some(value) = self.session.get(variable) {
             return value.to_owned();
@@ -251,7 +252,7 @@ impl Conversation {
         })
     }
 
-    /// The GTID set that an argument is; None for NULL.
+    /// Evaluates an argument as a GTID set; None for NULL.
     fn gtids(&self, argument: &Expression, known: Known<'_>) -> Result<Option<GtidSet>, SqlError> {
         let Some(text) = self.evaluate(argument, known)?.0.text() else {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! What statements are answered with.
+//! Executes parsed SQL statements and builds their results.
 
 mod accounts;
 mod charsets;
@@ -21,25 +21,23 @@ use super::session::Identity;
 use super::sql::{Assignment, Condition, Show, Shown, Statement};
 use super::variables::{Charset, SessionVariables, UserVariables, Variable, is_like};
 
-/// The answer to a statement that was understood.
+/// The result of a successful statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// OK.
     Ok,
-    /// Rows.
     Rows(ResultSet),
 }
 
-/// What a statement is answered from, besides the conversation.
+/// The inputs of a statement besides the session state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Known<'a> {
     /// Now, in seconds since 1970.
     pub(super) unix_time: u64,
-    /// The answer to [`Conversation::question`], if there was one.
+    /// The node's reply to [`Conversation::question`], if any.
     pub(super) told: Option<&'a Told>,
 }
 
-/// All that statements read and change.
+/// The session state that statements read and change.
 #[derive(Debug)]
 pub(super) struct Conversation {
     identity: Identity,
@@ -53,28 +51,28 @@ pub(super) struct Conversation {
     session: SessionVariables,
     /// User and host.
     user: (String, String),
-    /// What the account may do.
+    /// The account's privileges.
     pub(super) rights: Rights,
-    /// The accounts of the configuration.
+    /// Names of the accounts defined in the configuration.
     configured: Vec<String>,
-    /// Random, and another one for each connection.
+    /// Random and unique per connection.
     seed: [u8; 32],
     /// `DATABASE()`.
     pub(super) database: Option<String>,
-    /// Version of TLS and the cipher suite.
+    /// TLS version and cipher suite.
     pub(super) encryption: Option<(String, String)>,
     /// `CONNECTION_ID()`.
     connection_id: u32,
     /// The charset at login, for SET NAMES DEFAULT.
     charset_at_login: Charset,
-    /// The charset now.
+    /// The current charset.
     charset: Charset,
-    /// Between BEGIN and COMMIT: a status bit.
+    /// True between BEGIN and COMMIT; only affects a status flag.
     in_transaction: bool,
 }
 
 impl Conversation {
-    /// Before the login.
+    /// Creates the state of a session that has not logged in.
     pub(super) fn new(identity: Identity, greeting: Option<&Greeting>) -> Conversation {
         let charset = Charset::of_collation(0);
         Conversation {
@@ -99,14 +97,14 @@ impl Conversation {
         }
     }
 
-    /// Who is there, from where, and with which collation.
+    /// Sets the user, host and collation at login.
     pub(super) fn logs_in(&mut self, user: &str, host: &str, collation: u8) {
         self.user = (user.to_owned(), host.to_owned());
         self.charset_at_login = Charset::of_collation(collation);
         self.charset = self.charset_at_login;
     }
 
-    /// What the account that logs in may do, and which accounts the configuration has.
+    /// Sets the account's privileges and the names of the accounts in the configuration.
     pub(super) fn may(&mut self, rights: Rights, configured: Vec<String>) {
         (self.rights, self.configured) = (rights, configured);
     }
@@ -116,7 +114,7 @@ impl Conversation {
         !self.binlog_checksum.eq_ignore_ascii_case("NONE")
     }
 
-    /// Server status for OK and EOF packets.
+    /// Returns the server status flags for OK and EOF packets.
     pub(super) fn status(&self) -> u16 {
         let autocommit = Variable::named("autocommit").expect("of the table");
         let autocommit = match self.session.get(autocommit) {
@@ -130,7 +128,7 @@ impl Conversation {
         autocommit | in_transaction
     }
 
-    /// Forgets all that was set since the login.
+    /// Resets everything that was set since the login.
     pub(super) fn reset(&mut self) {
         self.user_variables.clear();
         self.session.clear();
@@ -138,7 +136,8 @@ impl Conversation {
         self.in_transaction = false;
     }
 
-    /// What the node is to be asked before this statement is answered. Error: it is refused.
+    /// Returns the request that the node must answer before this statement can be executed, or an
+    /// error if the statement is rejected.
     pub(super) fn question(
         &self,
         statement: &Statement,
@@ -195,7 +194,7 @@ impl Conversation {
         })
     }
 
-    /// Carries out a statement.
+    /// Executes a statement.
     pub(super) fn answer(
         &mut self,
         statement: &Statement,
@@ -246,7 +245,7 @@ impl Conversation {
         }
     }
 
-    /// The rows of a SHOW that are wanted.
+    /// Executes a SHOW and applies its LIKE or WHERE filter.
     fn show(&self, show: &Show, known: Known<'_>) -> Result<ResultSet, SqlError> {
         let mut set = self.shown(&show.what, known)?;
         if let Some(condition) = &show.filter {
@@ -257,7 +256,7 @@ impl Conversation {
     }
 }
 
-/// `ER_UNKNOWN_ERROR`, for texts of our own.
+/// `ER_UNKNOWN_ERROR`, for kingbus-specific messages.
 const NO_NUMBER: u16 = 1105;
 
 /// Whether a condition holds for a row with columns of these names.

@@ -1,4 +1,4 @@
-//! Statements by which operators change something: what the shell is to do for them.
+//! Translates administrative statements into requests for the shell.
 
 use super::{Conversation, Known};
 use crate::question::{NewSource, Question, Secret};
@@ -6,19 +6,21 @@ use crate::result::SqlError;
 use crate::sql::{Expression, Operation};
 use crate::time;
 
-/// Options of CHANGE REPLICATION SOURCE TO that say what is the case here anyway.
+/// Options of CHANGE REPLICATION SOURCE TO that are accepted and ignored, because kingbus already
+/// behaves that way.
 const HARMLESS: &str =
     "SOURCE_AUTO_POSITION SOURCE_CONNECT_RETRY SOURCE_RETRY_COUNT SOURCE_HEARTBEAT_PERIOD";
 
 impl Conversation {
-    /// What is to be done for a statement. Error: the account may not do that, or it cannot be done.
+    /// Builds the request for an administrative statement. Fails if privileges are missing or the
+    /// statement is invalid.
     pub(super) fn operation(
         &self,
         operation: &Operation,
         unix_time: u64,
     ) -> Result<Question, SqlError> {
         let (question, privilege, instead) = match operation {
-            // Of connections of the same user.
+            // Limited to connections of the same user.
             Operation::Kill(id) => return Ok(Question::Kill(*id)),
             Operation::PurgeTo(file) => {
                 let question = Question::PurgeTo(file.clone());
@@ -59,7 +61,7 @@ impl Conversation {
         Err(SqlError::new(1227, "42000", text))
     }
 
-    /// Seconds since 1970 of a time in a statement.
+    /// Evaluates a datetime expression to seconds since 1970.
     fn moment(&self, time: &Expression, unix_time: u64) -> Result<u64, SqlError> {
         let known = Known {
             unix_time,
@@ -97,7 +99,7 @@ impl Conversation {
                 }
                 "SOURCE_COMPRESSION_ALGORITHMS" => new.compression_algorithms = Some(value),
                 "SOURCE_ZSTD_COMPRESSION_LEVEL" => {
-                    // What is no level is refused with those that there are.
+                    // An invalid level becomes 0, which is later rejected with the valid range.
                     new.zstd_compression_level = Some(value.parse().unwrap_or(0));
                 }
                 "SOURCE_SSL" => new.ssl = Some(value != "0"),

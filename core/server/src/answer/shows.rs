@@ -1,4 +1,4 @@
-//! What SHOW shows, but for the connection to the source.
+//! Builds the results of SHOW statements, except SHOW REPLICA STATUS.
 
 use kingbus_api::search::Sought;
 use kingbus_api::status::Status;
@@ -13,12 +13,12 @@ use crate::sql::Shown;
 use crate::time;
 use crate::variables::{Scope, VARIABLES};
 
-/// A row of texts and numbers.
+/// Builds a row from strings and numbers.
 macro_rules! row {
     ($($value:expr),* $(,)?) => { vec![$(Some($value.to_string())),*] };
 }
 
-/// What SHOW BINLOG TRANSACTION looks for.
+/// Parses the search key of SHOW BINLOG TRANSACTION.
 pub(super) fn sought(which: &str) -> Result<Sought, SqlError> {
     let scn = which.parse().ok().map(|scn| Sought::Scn(Scn(scn)));
     let gtid = which.parse().ok().map(Sought::Gtid);
@@ -30,7 +30,7 @@ pub(super) fn sought(which: &str) -> Result<Sought, SqlError> {
 }
 
 impl Conversation {
-    /// All rows.
+    /// Returns the unfiltered result.
     pub(super) fn shown(&self, what: &Shown, known: Known<'_>) -> Result<ResultSet, SqlError> {
         Ok(match what {
             Shown::Variables { global } => self.variables(*global, known),
@@ -51,7 +51,7 @@ impl Conversation {
                 ],
                 Vec::new(),
             ),
-            // What an account sees that may see no tables.
+            // What MySQL shows to an account without table privileges.
             Shown::Databases => {
                 self.table(&[("Database", text(64))], vec![row!["information_schema"]])
             }
@@ -146,7 +146,7 @@ impl Conversation {
         )
     }
 
-    /// Command, state and statement of a client, in MySQL's words.
+    /// Returns a client's `Command`, `State` and `Info` columns, with MySQL's wording.
     fn doing(&self, client: &Client) -> (&'static str, &'static str, Option<&'static str>) {
         match &client.dump {
             Some(dump) => {
@@ -277,7 +277,7 @@ static NO_CLIENTS: Clients = Clients {
     uptime_s: 0,
 };
 
-/// What was asked for by [`Conversation::question`].
+/// Accessors for the node's reply to [`Conversation::question`].
 impl<'a> Known<'a> {
     fn clients(&self) -> &'a Clients {
         match self.told {
@@ -301,7 +301,7 @@ impl<'a> Known<'a> {
     }
 }
 
-/// The answer to COM_STATISTICS.
+/// Formats the response to COM_STATISTICS.
 pub(crate) fn statistics(clients: &Clients) -> String {
     let Clients {
         all,

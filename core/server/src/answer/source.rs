@@ -1,4 +1,5 @@
-//! SHOW REPLICA STATUS: the store as a replica of its source, in the columns that monitoring reads.
+//! Implements SHOW REPLICA STATUS, which presents kingbus as a replica of its source to monitoring
+//! tools.
 
 use kingbus_api::status::Status;
 
@@ -7,9 +8,9 @@ use super::evaluate::lines;
 use super::{Conversation, Known};
 use crate::result::ResultSet;
 
-/// What came last is new as long as nothing came for this time: a source with nothing to send has sent all.
+/// After this long without new events the lag is reported as 0: an idle source has sent everything.
 const NEW_MS: u64 = 1_000;
-/// MySQL's number for an I/O thread that cannot connect.
+/// MySQL's error code for an I/O thread that cannot connect.
 const IO_ERROR: u32 = 2003;
 
 /// The columns of MySQL 9.7, and where their values come from.
@@ -127,7 +128,7 @@ impl Conversation {
                 "Connecting",
             ),
             "paused" => ("", "No"),
-            // This node has it from the leader, which knows more.
+            // This node replicates from the leader, which has the details.
             _ if status.leader.is_some() => ("The leader of the cluster follows the source", "Yes"),
             _ => ("Waiting for a leader of the cluster", "Connecting"),
         };
@@ -162,7 +163,8 @@ impl Conversation {
     }
 }
 
-/// How long ago the source committed what the store got last, while more comes.
+/// Returns the lag in seconds: the age of the last commit received while events keep arriving,
+/// otherwise 0.
 fn behind_s(status: &Status, unix_time: u64) -> u64 {
     match status.last_commit_us {
         Some(committed) if status.quiet_ms < NEW_MS => {

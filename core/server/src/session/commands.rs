@@ -1,4 +1,4 @@
-//! What a client asks for once it has logged in.
+//! Executes the commands of a logged-in client.
 
 use kingbus_api::dump::DumpRequest;
 
@@ -12,12 +12,12 @@ use super::super::result::SqlError;
 use super::super::sql::{self, Operation, Statement};
 use super::{Asking, Output, Phase, Session, printable};
 
-/// Shortest pause between heartbeats.
+/// Shortest heartbeat interval.
 const HEARTBEAT_MS_MIN: u64 = 1;
 const NS_PER_MS: u64 = 1_000_000;
 
 impl Session {
-    /// Answers what a client asks for once it has logged in.
+    /// Executes one command.
     pub(super) fn command(&mut self, payload: &[u8], unix_time: u64) {
         let query_attributes = self.agreed & capability::QUERY_ATTRIBUTES != 0;
         match command::parse(payload, query_attributes) {
@@ -82,7 +82,7 @@ impl Session {
         }
     }
 
-    /// Answers a statement, at once or when the node has spoken.
+    /// Executes a statement, immediately or after the node's reply.
     fn carry_out(&mut self, statement: Statement, binary: bool, unix_time: u64) {
         match self.conversation.question(&statement, unix_time) {
             Ok(Some(question)) => {
@@ -104,7 +104,7 @@ impl Session {
         self.outputs.push_back(Output::Ask(question));
     }
 
-    /// Goes on with what was asked for.
+    /// Resumes the pending command with the node's reply.
     pub(super) fn told(&mut self, told: &Told, unix_time: u64) {
         let asking = match std::mem::replace(&mut self.phase, Phase::Commands) {
             Phase::Asking(asking) => asking,

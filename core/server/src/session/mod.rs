@@ -1,4 +1,4 @@
-//! One client connection: greeting, login, commands, dump.
+//! Implements the state machine of one client connection: greeting, login, commands and dump.
 
 mod commands;
 mod packets;
@@ -27,16 +27,16 @@ use super::result::{STATUS_AUTOCOMMIT, SqlError, Writer};
 use super::sql::Statement;
 use super::{command, refusal, semi_sync};
 
-/// Number of the error in place of the greeting: `ER_SERVER_SHUTDOWN`. It is among the few that a replica of
-/// every version takes for a lost connection (`is_network_error` of `sql/rpl_replica.cc`): it tries again, or
-/// the next of its sources. Any other stops it for good.
+/// The error sent instead of the greeting: `ER_SERVER_SHUTDOWN`. It is one of the few that replicas
+/// of every version treat as a lost connection (`is_network_error` in `sql/rpl_replica.cc`), so
+/// they retry or move to their next source. Any other error stops replication.
 const NOT_SERVING: u16 = 1053;
-/// A client without a dump says something in this time.
+/// Idle timeout of a client without a dump.
 pub const IDLE_SECONDS_MAX: u64 = 600;
-/// Longest name of a user in MySQL.
+/// Longest user name in MySQL.
 const USER_CHARACTERS_MAX: usize = 32;
 
-/// Who kingbus is to its replicas, the same on all nodes of a cluster.
+/// The server identity that kingbus presents to replicas, the same on all nodes of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// `@@server_id`.
@@ -45,140 +45,140 @@ pub struct Identity {
     pub server_uuid: Uuid,
 }
 
-/// What comes in.
+/// An input to a [`Session`].
 #[derive(Clone, Debug)]
 pub enum Input<'a> {
     /// Bytes from the client.
     Received {
-        /// The bytes, cut anywhere.
+        /// May be split anywhere.
         bytes: &'a [u8],
         /// Seconds since 1970, for `UNIX_TIMESTAMP()`.
         unix_time: u64,
     },
-    /// The node refuses or ends the dump: send this error, then close.
+    /// The node rejects or aborts the dump: send this error, then close.
     Refuse {
         /// MySQL's error number.
         code: u16,
         /// MySQL's SQL state, five characters.
         state: &'static str,
-        /// The text; what is over 511 bytes is cut off.
+        /// The message; truncated to 511 bytes.
         text: String,
     },
-    /// The dump is at its end: send EOF, then close.
+    /// The dump is complete: send EOF, then close.
     Eof,
-    /// The connection is encrypted now, after [`Output::Encrypt`].
+    /// The TLS handshake that [`Output::Encrypt`] requested is complete.
     Encrypted {
         /// Such as `TLSv1.3`.
         version: String,
         /// The name of the cipher suite.
         cipher: String,
-        /// Whom the client's certificate is for, if it showed one, which was verified. As MySQL writes it:
+        /// The subject of the client's verified certificate, if any, in MySQL's format:
         /// `/O=shop/CN=replica 1`.
         subject: Option<String>,
     },
-    /// The answer to [`Output::LogIn`].
+    /// The reply to [`Output::LogIn`].
     Admitted {
-        /// Whether there is a place for the client; if not, it gets error 1040.
+        /// Whether a connection slot is free; if not, the client gets error 1040.
         has_place: bool,
         /// Seconds since 1970.
         unix_time: u64,
     },
-    /// The answer to [`Output::Ask`].
+    /// The reply to [`Output::Ask`].
     Told {
-        /// It.
         told: Told,
         /// Seconds since 1970.
         unix_time: u64,
     },
 }
 
-/// What is to be done.
+/// An action for the shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send to the client.
     Send(Bytes),
-    /// Encrypt the connection. These bytes of the client have come already.
+    /// Start TLS. These bytes of the client's handshake have already been received.
     Encrypt(Bytes),
-    /// The client has shown who it is. Answer with [`Input::Admitted`], and give nothing else before.
+    /// The client has authenticated. The next input must be [`Input::Admitted`].
     LogIn,
-    /// The client has not shown who it says it is, and is told so next. The text says more, for the log.
+    /// Authentication failed, and the error is sent next. The text gives details for the server
+    /// log.
     Denied(String),
     /// Ask the node for a dump; its events go through [`Session::frame`].
     Dump(DumpRequest),
-    /// Answer with [`Input::Told`], and give nothing else before.
+    /// A request to the node. The next input must be [`Input::Told`].
     Ask(Question),
-    /// The client, a semi-synchronous replica, has everything up to this place.
+    /// A semi-sync replica has acknowledged everything up to this position.
     Acknowledged(Coordinate),
-    /// Close the connection once everything is sent. The text says why, for the log.
+    /// Close the connection once everything is sent. The text is the reason, for the server log.
     Close(String),
 }
 
-/// One client connection. [`Session::poll`] has something new after [`Session::new`] and after
+/// One client connection. Call [`Session::poll`] after [`Session::new`] and after each
 /// [`Session::step`].
 #[derive(Debug)]
 pub struct Session {
     phase: Phase,
-    /// Whether the client has asked for encryption.
+    /// Whether the client has requested TLS.
     encrypted: bool,
-    /// Whom its certificate is for.
+    /// The subject of the client's certificate.
     subject: Option<String>,
     account: Arc<Account>,
     key: Option<Arc<ServerKey>>,
     greeting: Option<Greeting>,
     /// The client's address, with its port.
     peer: String,
-    /// Who has logged in.
     user: String,
     registration: Option<Registration>,
     conversation: Conversation,
     prepared: Prepared,
-    /// Statements since the last look.
+    /// Statements since the last call of `take_questions`.
     questions: u64,
     /// Capabilities that both sides have.
     agreed: u32,
-    /// Number of the next packet in either direction, until the login is over.
+    /// Sequence number of the next packet in either direction, until the login is complete.
     seq: u8,
     framer: Framer,
-    /// How the client will compress once it has logged in.
+    /// The compression that takes effect after the login.
     compression: Option<Method>,
-    /// Its compressed packets, from then on.
+    /// The compression state, after the login.
     packed: Option<Packed>,
     input: BytesMut,
-    /// Bound and state of the payload that is coming in.
+    /// Size limit and state of the payload being received.
     inbound: Option<Inbound>,
     outputs: VecDeque<Output>,
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// The greeting is sent.
+    /// The greeting has been sent.
     Greeted,
-    /// The login takes more than one packet.
+    /// Authentication needs more packets.
     Login(Login),
-    /// Waits for a place, and for what the client is told then.
+    /// Authenticated and waiting for a connection slot; the result is sent then.
     Entering { fast: bool },
-    /// Answers commands.
+    /// Ready for commands.
     Commands,
-    /// Waits for what the node says.
+    /// Waiting for the node's reply.
     Asking(Asking),
-    /// Events go out.
+    /// Streaming events.
     Dumping,
-    /// `Output::Close` was given.
+    /// `Output::Close` has been emitted.
     Closed,
 }
 
-/// What is answered when the node has spoken.
+/// The command that is waiting for the node's reply.
 #[derive(Debug)]
 enum Asking {
-    /// A statement, with rows in the binary protocol or not.
+    /// A statement, and whether its rows use the binary protocol.
     Statement(Box<Statement>, bool),
     /// COM_STATISTICS.
     Statistics,
 }
 
 impl Session {
-    /// A new connection from `peer` (address and port). It is greeted, or refused with the text.
-    /// Without `key` a wrong answer to the challenge is final, which is no loss.
+    /// Creates a session for a connection from `peer` (address and port), and queues the greeting
+    /// or an error with the given text. Without `key`, a wrong challenge response fails the login
+    /// with no fallback to RSA.
     pub fn new(
         identity: Identity,
         account: Arc<Account>,
@@ -226,13 +226,13 @@ impl Session {
         session
     }
 
-    /// What the replica told of itself with COM_REGISTER_SLAVE.
+    /// Returns the data from the replica's COM_REGISTER_SLAVE.
     pub fn registration(&self) -> Option<&Registration> {
         self.registration.as_ref()
     }
 
-    /// Takes an input. While a dump runs, what the client sends is ignored, but for COM_QUIT and for the
-    /// acknowledgements of a semi-synchronous replica.
+    /// Processes an input. During a dump, client packets are ignored except for COM_QUIT and
+    /// semi-sync acknowledgements.
     pub fn step(&mut self, input: Input<'_>) {
         match input {
             Input::Received { bytes, unix_time } => {
@@ -276,12 +276,12 @@ impl Session {
         }
     }
 
-    /// Logins from now on go by this account.
+    /// Replaces the accounts used for later logins.
     pub fn set_account(&mut self, account: Arc<Account>) {
         self.account = account;
     }
 
-    /// Whether the client has shown that it may be here.
+    /// Whether the client has logged in.
     pub fn is_logged_in(&self) -> bool {
         matches!(
             self.phase,
@@ -289,22 +289,22 @@ impl Session {
         )
     }
 
-    /// Who has logged in; empty before.
+    /// Returns the user name; empty before the login.
     pub fn user(&self) -> &str {
         if self.is_logged_in() { &self.user } else { "" }
     }
 
-    /// How many statements came since the last time.
+    /// Returns the number of statements since the last call.
     pub fn take_questions(&mut self) -> u64 {
         std::mem::take(&mut self.questions)
     }
 
-    /// What is to be done next; None when there is nothing until the next input.
+    /// Returns the next output; None until the next input if there is none.
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Takes whole payloads off the input, and off the compressed packets behind it.
+    /// Processes all complete payloads, including those in pending compressed packets.
     fn read_all(&mut self, unix_time: u64) {
         self.read(unix_time);
         while self.unpack() {
@@ -312,7 +312,7 @@ impl Session {
         }
     }
 
-    /// Takes whole payloads off the input.
+    /// Processes the complete payloads in the input buffer.
     fn read(&mut self, unix_time: u64) {
         while !matches!(
             self.phase,
@@ -336,7 +336,7 @@ impl Session {
         }
     }
 
-    /// Bound for the payload that begins here; None while too little of it is there to tell.
+    /// Returns the size limit of the next payload; None until enough has arrived to determine it.
     fn payload_bytes_max(&self) -> Option<usize> {
         match self.phase {
             Phase::Greeted | Phase::Login(_) => Some(command::LOGIN_BYTES_MAX),
@@ -365,7 +365,7 @@ impl Session {
             PacketError::Sequence => refusal::out_of_order(),
         };
         if !matches!(self.phase, Phase::Dumping) {
-            // The answer's number follows that of the packet whose header was read last.
+            // The response's sequence number follows that of the last header read.
             let seq = packet::parse_header(&self.input).map_or(self.seq, |(_, seq)| seq);
             self.seq = seq.wrapping_add(1);
             self.write(|writer| writer.error(&sql_error));
@@ -373,7 +373,7 @@ impl Session {
         self.close(error.to_string());
     }
 
-    /// A whole payload has come.
+    /// Handles a complete payload.
     fn payload(&mut self, seq: u8, payload: &[u8], unix_time: u64) {
         match self.phase {
             Phase::Greeted | Phase::Login(_) => {
@@ -398,7 +398,7 @@ impl Session {
         }
     }
 
-    /// Only the last acknowledgement counts, however many have come at once.
+    /// Handles an acknowledgement. Of several that arrive together, only the last is reported.
     fn acknowledged(&mut self, payload: &[u8]) {
         let Some(at) = semi_sync::acknowledged(payload) else {
             return;
@@ -417,7 +417,7 @@ impl Session {
         let greeting = self.greeting.as_ref().expect("a greeted client");
         if !self.encrypted && handshake::asks_for_tls(payload, greeting) {
             self.encrypted = true;
-            // What comes behind the request is the client's part of the TLS handshake.
+            // Bytes after the request are the start of the client's TLS handshake.
             let begun = self.input.split().freeze();
             return self.outputs.push_back(Output::Encrypt(begun));
         }
@@ -436,7 +436,7 @@ impl Session {
         }
     }
 
-    /// A login begins, the first one or that of another user.
+    /// Starts a login, initially or for COM_CHANGE_USER.
     fn log_in(&mut self, response: &Response<'_>) {
         let greeting = self.greeting.as_ref().expect("a greeted client");
         self.agreed = response.agreed;
@@ -488,7 +488,7 @@ impl Session {
         self.fail(SqlError::new(1045, "28000", text));
     }
 
-    /// Ends the login of a client that has shown who it is.
+    /// Completes the login of an authenticated client.
     fn admitted(&mut self, has_place: bool) {
         let Phase::Entering { fast } = self.phase else {
             return;
@@ -513,7 +513,7 @@ impl Session {
         self.phase = Phase::Commands;
     }
 
-    /// Ends the dump with a last packet, if one can be sent: not in the middle of an event.
+    /// Ends the dump, with a final packet unless an event is partly sent.
     fn end_dump(&mut self, last: impl FnOnce(&mut Writer<'_>), reason: String) {
         if !matches!(self.phase, Phase::Dumping) {
             return;
@@ -557,7 +557,8 @@ impl Session {
     }
 }
 
-/// A foreign name for texts and logs: at most as long as MySQL's user names.
+/// Sanitizes a client-supplied name for messages and logs, truncating it to MySQL's user name
+/// length.
 fn printable(name: &[u8]) -> String {
     let name = String::from_utf8_lossy(name);
     name.chars()
@@ -566,7 +567,7 @@ fn printable(name: &[u8]) -> String {
         .collect()
 }
 
-/// The address without its port.
+/// Strips the port from an address.
 fn host(peer: &str) -> &str {
     let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')

@@ -1,4 +1,4 @@
-//! What is in the client's packets: the events of a dump, and all that is compressed.
+//! Frames dump events for a session, and handles protocol compression.
 
 use kingbus_protocol::compression::Method;
 
@@ -8,14 +8,15 @@ use super::super::refusal;
 use super::{Phase, Session};
 
 impl Session {
-    /// Puts `events` into packets in `room`, which has at least
-    /// [`PACKETS_ROOM_MIN`](crate::PACKETS_ROOM_MIN) bytes: 4 bytes of header, status byte 0, the
-    /// event (for a semi-synchronous replica two bytes are before it); split after 16 MiB - 1. Stops when
-    /// there is no more room, and before a long piece of an event, which is not copied. To be called with
-    /// what is left until it is done. The stream of events may be cut anywhere but inside the 19-byte header
-    /// of one. When no dump runs (any more), nothing is filled, and nothing left.
+    /// Frames `events` as packets in `room`, which must have at least
+    /// [`PACKETS_ROOM_MIN`](crate::PACKETS_ROOM_MIN) bytes. A packet is a 4-byte header, status
+    /// byte 0, two more bytes for a semi-sync replica, and the event; it is split at 16 MiB - 1.
+    ///
+    /// Stops when the buffer is full, and before a long event fragment, which is not copied. Call
+    /// it again with the rest until it is done. The stream may be split anywhere except inside a
+    /// 19-byte event header. If no dump is running, the events are discarded.
     pub fn frame<'a>(&mut self, events: &'a [u8], room: &mut [u8]) -> Framed<'a> {
-        // The client may have quit while these were on their way.
+        // The client may have quit while these events were in flight.
         match self.phase {
             Phase::Dumping => self.framer.frame(events, room),
             Phase::Greeted
@@ -31,7 +32,8 @@ impl Session {
         }
     }
 
-    /// How the client compresses. What [`frame`](Self::frame) makes goes to it through [`pack`](Self::pack).
+    /// Returns the client's compression method. If set, the output of [`frame`](Self::frame) must
+    /// go through [`pack`](Self::pack).
     pub fn compression(&self) -> Option<Method> {
         self.packed.as_ref().map(Packed::method)
     }
@@ -52,29 +54,29 @@ impl Session {
         }
     }
 
-    /// Whether what was framed is to be packed before more is: the last event asks a semi-synchronous replica
-    /// for its answer.
+    /// Whether the framed packets must be compressed before more are framed, because the last event
+    /// requests a semi-sync acknowledgement.
     pub fn ends_block(&self) -> bool {
         self.framer.ends_block()
     }
 
-    /// Sequence number of the dump's next packet, if an event begins there and is put into it as for others:
-    /// not for a semi-synchronous replica.
+    /// Returns the sequence number of the dump's next packet if shared packets can be sent there:
+    /// between events, and not to a semi-sync replica.
     pub fn next_event_seq(&self) -> Option<u8> {
         let dumps = matches!(self.phase, Phase::Dumping) && self.framer.between_events();
         (dumps && !self.framer.is_semi_sync()).then(|| self.framer.seq())
     }
 
-    /// So many [`Packets`](crate::Packets) go to the client, the first with the number
+    /// Records that this many [`Packets`](crate::Packets) were sent, numbered from
     /// [`next_event_seq`](Self::next_event_seq).
     pub fn passed(&mut self, packets: usize) {
         self.framer.passed(packets);
     }
 
-    /// Adds what is in the client's next compressed packet to the input; false when it is not all there.
+    /// Decompresses the client's next packet into the input buffer; false if it is incomplete.
     pub(super) fn unpack(&mut self) -> bool {
         if matches!(self.phase, Phase::Closed) {
-            // Nobody would take it off the input again.
+            // The input buffer would never be drained.
             return false;
         }
         let dumps = matches!(self.phase, Phase::Dumping);
@@ -82,7 +84,7 @@ impl Session {
             let seq = packed.seq();
             let unpacked = packed.unpack(&mut self.input);
             if dumps {
-                // Acknowledgements come whenever they do, and do not count.
+                // Acknowledgements arrive asynchronously and do not advance the sequence number.
                 packed.number_from(seq);
             }
             unpacked

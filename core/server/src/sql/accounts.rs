@@ -1,4 +1,4 @@
-//! Statements about accounts.
+//! Parses account management statements.
 
 use kingbus_protocol::accounts::{Requires, Rights};
 use kingbus_protocol::auth::Plugin;
@@ -9,12 +9,13 @@ use super::token::Kind;
 use crate::question::Secret;
 use crate::result::SqlError;
 
-/// Rights that people grant readers, and that mean nothing here: there are no tables.
+/// Privileges commonly granted to binlog readers that have no effect, because kingbus has no
+/// tables.
 const OF_TABLES: &str = "USAGE, SELECT, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, TRIGGER, SHOW VIEW, \
     BACKUP_ADMIN, REPLICATION_APPLIER";
 
 impl Parser<'_> {
-    /// A statement about an account.
+    /// Parses an account management statement.
     pub(super) fn of_account(&mut self) -> Result<Option<Statement>, SqlError> {
         if self.words(&["grant"]) {
             return self.grant("to");
@@ -81,7 +82,7 @@ impl Parser<'_> {
             true => {
                 let password = self.identified()?;
                 if self.word("replace") {
-                    // Whoever is logged in knows it.
+                    // The current password is not checked: the client has already logged in.
                     self.text()?;
                 }
                 Some((password, self.retains()))
@@ -104,7 +105,7 @@ impl Parser<'_> {
         self.words(&["retain", "current", "password"])
     }
 
-    /// A user with its host, which can be `%` alone; the inner None is USER().
+    /// Parses a user, whose host may only be `%`. The inner None means USER().
     pub(super) fn user(&mut self) -> Option<Option<String>> {
         let at = self.at;
         let is_current = self.word("current_user");
@@ -113,7 +114,7 @@ impl Parser<'_> {
             if is_current || called {
                 return Some(None);
             }
-            // Somebody is called so.
+            // An account that is literally named `user`.
             self.at = at;
         }
         let name = self.name()?.to_owned();
@@ -125,7 +126,7 @@ impl Parser<'_> {
         Some(Some(name))
     }
 
-    /// IDENTIFIED, which has to be there.
+    /// Parses a required IDENTIFIED clause.
     fn identified(&mut self) -> Option<Identified> {
         self.word("identified").then_some(())?;
         let plugin = match self.word("with") {
@@ -147,7 +148,7 @@ impl Parser<'_> {
         })
     }
 
-    /// `0x...`, as SHOW CREATE USER has it with `print_identified_with_as_hex`.
+    /// Parses `0x...`, as SHOW CREATE USER prints it with `print_identified_with_as_hex`.
     fn hexadecimal(&mut self) -> Option<String> {
         self.at += 1;
         let Kind::Word(word) = self.next()? else {
@@ -162,7 +163,7 @@ impl Parser<'_> {
         String::from_utf8(bytes.collect::<Option<Vec<u8>>>()?).ok()
     }
 
-    /// REQUIRE, if it is there.
+    /// Parses an optional REQUIRE clause.
     fn requires(&mut self) -> Option<Option<Requires>> {
         if !self.word("require") {
             return Some(None);
@@ -178,7 +179,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What SHOW CREATE USER prints at its end, if nothing of it is special.
+    /// Skips the default options that SHOW CREATE USER prints at the end.
     fn defaults(&mut self) {
         const WORDS: &str =
             "password expire default account unlock history reuse interval require current";
@@ -191,7 +192,7 @@ impl Parser<'_> {
         }
     }
 
-    /// GRANT or REVOKE.
+    /// Parses GRANT or REVOKE.
     fn grant(&mut self, of: &str) -> Result<Option<Statement>, SqlError> {
         let mut rights = Rights::default();
         loop {

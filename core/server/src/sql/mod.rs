@@ -1,4 +1,4 @@
-//! SQL text into a [`Statement`]: the shapes that are answered, and errors for the rest.
+//! Parses SQL text into a [`Statement`], and returns MySQL-style errors for anything unsupported.
 
 mod accounts;
 mod operate;
@@ -16,14 +16,14 @@ pub(super) use self::statement::{
 use self::token::{Kind, Token, tokens};
 use super::result::SqlError;
 
-/// First words of statements that MySQL knows and kingbus does not answer.
+/// First keywords of MySQL statements, used to tell unsupported statements from syntax errors.
 const KNOWN: &str = "alter analyze binlog cache call change check checksum clone create deallocate delete \
     desc describe do drop execute explain flush get grant handler help import insert \
     install kill load lock optimize prepare purge release rename repair replace reset \
     resignal restart revoke savepoint select set show shutdown signal start stop table \
     truncate uninstall unlock update values with xa";
 
-/// Matches a statement. Error: what to tell the client instead.
+/// Parses a statement, or returns the error for the client.
 pub(super) fn parse(sql: &str) -> Result<Statement, SqlError> {
     let tokens = tokens(sql).map_err(|at| syntax_error(sql, at))?;
     let mut parser = Parser {
@@ -42,14 +42,14 @@ pub(super) fn parse(sql: &str) -> Result<Statement, SqlError> {
     }
 }
 
-/// How many `?` there are in a statement.
+/// Counts the `?` placeholders in a statement.
 pub(super) fn parameters(sql: &str) -> usize {
     let tokens = tokens(sql).unwrap_or_default();
     let is = |token: &&Token| token.kind == Kind::Symbol('?');
     tokens.iter().filter(is).count()
 }
 
-/// MySQL's text for a statement that it cannot read from `at` on.
+/// Builds MySQL's error for a syntax error at offset `at`.
 fn syntax_error(sql: &str, at: usize) -> SqlError {
     let near = sql[at..].trim_end();
     let near = &near[..near.floor_char_boundary(80)];
@@ -61,12 +61,12 @@ fn syntax_error(sql: &str, at: usize) -> SqlError {
     SqlError::new(1064, "42000", text)
 }
 
-/// Walks over the tokens. Its methods answer None where the text is none of the shapes looked for.
+/// A cursor over the tokens. Its methods return None if the text does not match.
 struct Parser<'a> {
     sql: &'a str,
     tokens: &'a [Token],
     at: usize,
-    /// `?` so far.
+    /// Number of `?` seen so far.
     parameters: usize,
 }
 
@@ -91,7 +91,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// What clients put around their statements out of habit.
+    /// Parses transaction control statements, which clients routinely send.
     fn habit(&mut self) -> Option<Statement> {
         self.at = 0;
         let begins = self.word("begin") || self.words(&["start", "transaction"]);
@@ -103,7 +103,7 @@ impl<'a> Parser<'a> {
         Some(Statement::Transaction(begins))
     }
 
-    /// Whether MySQL would know this statement.
+    /// Whether the statement starts like a MySQL statement.
     fn is_known(&self) -> bool {
         match &self.tokens[0].kind {
             Kind::Word(word) => KNOWN
@@ -114,7 +114,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// What a client is told about a statement that is not answered.
+    /// Builds the error for an unsupported statement.
     fn unsupported(&self) -> SqlError {
         let words: Vec<String> = self
             .tokens
@@ -141,20 +141,20 @@ impl<'a> Parser<'a> {
         self.token().map(|token| &token.kind)
     }
 
-    /// Takes the next token.
+    /// Consumes the next token.
     fn next(&mut self) -> Option<&'a Kind> {
         self.at += 1;
         self.tokens.get(self.at - 1).map(|token| &token.kind)
     }
 
-    /// Takes this keyword, if it is the next token.
+    /// Consumes this keyword if it is next.
     fn word(&mut self, keyword: &str) -> bool {
         let is = matches!(self.peek(), Some(Kind::Word(w)) if w.eq_ignore_ascii_case(keyword));
         self.at += usize::from(is);
         is
     }
 
-    /// Takes these keywords, if they are the next tokens.
+    /// Consumes these keywords if they are next.
     fn words(&mut self, keywords: &[&str]) -> bool {
         let at = self.at;
         let are = keywords.iter().all(|keyword| self.word(keyword));
@@ -164,14 +164,14 @@ impl<'a> Parser<'a> {
         are
     }
 
-    /// Takes this character, if it is the next token.
+    /// Consumes this character if it is next.
     fn symbol(&mut self, symbol: char) -> bool {
         let is = self.peek() == Some(&Kind::Symbol(symbol));
         self.at += usize::from(is);
         is
     }
 
-    /// A name or a text.
+    /// Consumes an identifier or a string.
     fn name(&mut self) -> Option<&'a str> {
         match self.next()? {
             Kind::Word(name) | Kind::Quoted(name) | Kind::Text(name) => Some(name),
@@ -195,14 +195,14 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Whether the statement ends here, perhaps with a semicolon.
+    /// Whether the statement ends here, apart from semicolons.
     fn at_end(&self) -> bool {
         let rest = self.tokens.get(self.at..).unwrap_or(&[]);
         rest.iter().all(|token| token.kind == Kind::Symbol(';'))
     }
 }
 
-/// `GLOBAL.x` into `GLOBAL` and `x`; the scope is empty where there is none.
+/// Splits `GLOBAL.x` into `GLOBAL` and `x`; the scope is empty if absent.
 fn scope_and_name(variable: &str) -> (&str, &str) {
     variable.split_once('.').unwrap_or(("", variable))
 }

@@ -1,11 +1,11 @@
-//! Statements by which operators change something.
+//! Parses administrative statements: PURGE, KILL and replication control.
 
 use super::Parser;
 use super::statement::{Expression, Operation};
 use super::token::Kind;
 
 impl Parser<'_> {
-    /// An operator's statement, old words too.
+    /// Parses an administrative statement, in current or legacy syntax.
     pub(super) fn operation(&mut self) -> Option<Operation> {
         if self.word("purge") {
             let _ = self.word("binary") || self.word("master");
@@ -29,7 +29,7 @@ impl Parser<'_> {
             if !self.replica() {
                 return None;
             }
-            // The source is followed by one connection: its threads are started and stopped together.
+            // There is only one connection to the source, so both threads start and stop together.
             while self.word("io_thread") || self.word("sql_thread") || self.symbol(',') {}
             self.channel()?;
             return Some(Operation::Follow(starts));
@@ -51,7 +51,7 @@ impl Parser<'_> {
         self.word("replica") || self.word("slave")
     }
 
-    /// FOR CHANNEL, whatever its name: there is one.
+    /// Skips FOR CHANNEL. The name is ignored, because there is only one channel.
     fn channel(&mut self) -> Option<()> {
         if self.words(&["for", "channel"]) {
             self.name()?;
@@ -59,7 +59,7 @@ impl Parser<'_> {
         Some(())
     }
 
-    /// After CHANGE REPLICATION SOURCE TO.
+    /// Parses the options after CHANGE REPLICATION SOURCE TO.
     fn change(&mut self) -> Option<Operation> {
         let mut options = Vec::new();
         loop {

@@ -1,11 +1,12 @@
-//! SELECT, and the expressions in it.
+//! Parses SELECT statements and expressions.
 
 use super::statement::{Expression, Function, Item, Statement};
 use super::token::Kind;
 use super::{Parser, scope_and_name};
 
 impl Parser<'_> {
-    /// After SELECT: columns without a table; LIMIT is let through, there is one row.
+    /// Parses the rest of a SELECT without a table. LIMIT is accepted and ignored, since there is
+    /// one row.
     pub(super) fn select(&mut self) -> Option<Statement> {
         let mut items = Vec::new();
         loop {
@@ -78,7 +79,7 @@ impl Parser<'_> {
     }
 }
 
-/// A function by its name, and how many arguments it may have.
+/// Looks up a function by name and returns it with its allowed argument counts.
 fn function(name: &str) -> Option<(Function, std::ops::RangeInclusive<usize>)> {
     Some(match name.to_ascii_lowercase().as_str() {
         "version" => (Function::Version, 0..=0),

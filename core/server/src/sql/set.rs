@@ -1,4 +1,4 @@
-//! SET.
+//! Parses SET statements.
 
 use super::statement::{Assignment, Expression, Statement};
 use super::token::Kind;
@@ -6,7 +6,7 @@ use super::{Parser, scope_and_name};
 use crate::result::SqlError;
 
 impl Parser<'_> {
-    /// After SET.
+    /// Parses the assignments after SET.
     pub(super) fn set(&mut self) -> Result<Option<Statement>, SqlError> {
         let mut assignments = Vec::new();
         loop {
@@ -25,7 +25,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Whether a variable of the server is about to be set.
+    /// Whether the next assignment has global scope.
     fn sets_globally(&self) -> bool {
         match self.peek() {
             Some(Kind::Word(word)) => ["global", "persist", "persist_only"]
@@ -76,12 +76,12 @@ impl Parser<'_> {
         if matches!(self.peek(), None | Some(Kind::Symbol(',' | ';'))) && value.is_some() {
             return Some(Assignment::System(name, value?));
         }
-        // An expression of another kind: nothing here depends on it.
+        // An unsupported expression; nothing in kingbus depends on its value.
         self.at = start;
         self.skip_value().then_some(Assignment::Ignored)
     }
 
-    /// The value of a system variable: words stand for texts. The inner None is DEFAULT.
+    /// Parses the value of a system variable. Bare words are strings; the inner None means DEFAULT.
     fn value(&mut self) -> Option<Option<Expression>> {
         let next = self.tokens.get(self.at + 1);
         let calls = next.is_some_and(|next| next.kind == Kind::Symbol('('));
@@ -98,13 +98,13 @@ impl Parser<'_> {
         }
     }
 
-    /// `=` or `:=`.
+    /// Consumes `=` or `:=`.
     pub(super) fn assign(&mut self) -> Option<()> {
         let _ = self.symbol(':');
         self.symbol('=').then_some(())
     }
 
-    /// After SET NAMES and SET CHARACTER SET.
+    /// Parses the rest of SET NAMES or SET CHARACTER SET.
     fn names(&mut self) -> Option<Assignment> {
         if self.word("default") {
             return Some(Assignment::Names(None));
@@ -116,7 +116,7 @@ impl Parser<'_> {
         Some(Assignment::Names(Some(charset)))
     }
 
-    /// Steps over any value, up to the next comma outside of parentheses; false if there is none.
+    /// Skips a value up to the next comma outside parentheses; false if the value is empty.
     fn skip_value(&mut self) -> bool {
         let start = self.at;
         let mut depth = 0_u32;

@@ -1,11 +1,11 @@
-//! SHOW.
+//! Parses SHOW statements.
 
 use super::Parser;
 use super::statement::{Condition, Events, Show, Shown, Statement};
 use super::token::Kind;
 
 impl Parser<'_> {
-    /// After SHOW.
+    /// Parses the rest of a SHOW.
     pub(super) fn show(&mut self) -> Option<Statement> {
         let what = self.shown()?;
         let filter = if self.word("like") {
@@ -83,7 +83,7 @@ impl Parser<'_> {
         self.word("processlist").then_some(Shown::Processes)
     }
 
-    /// After SHOW REPLICA or SHOW SLAVE: there is one channel.
+    /// Parses the rest of SHOW REPLICA or SHOW SLAVE. There is only one channel.
     fn source(&mut self, old: bool) -> Option<Shown> {
         if !self.word("status") {
             return None;
@@ -94,7 +94,7 @@ impl Parser<'_> {
         Some(Shown::Source { old })
     }
 
-    /// After SHOW BINLOG EVENTS.
+    /// Parses the rest of SHOW BINLOG EVENTS.
     fn events(&mut self) -> Option<Events> {
         let mut events = Events::default();
         if self.word("in") {
@@ -110,7 +110,7 @@ impl Parser<'_> {
         Some(events)
     }
 
-    /// LIMIT, if it is there: rows to leave out, and rows to show.
+    /// Parses an optional LIMIT clause into offset and row count.
     fn limit(&mut self) -> Option<Option<(u64, u64)>> {
         if !self.word("limit") {
             return Some(None);
@@ -125,7 +125,7 @@ impl Parser<'_> {
         }))
     }
 
-    /// Conditions with OR between them.
+    /// Parses conditions joined by OR.
     fn any(&mut self) -> Option<Condition> {
         let mut any = vec![self.all()?];
         while self.word("or") || self.symbols("||") {
@@ -137,7 +137,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Conditions with AND between them.
+    /// Parses conditions joined by AND.
     fn all(&mut self) -> Option<Condition> {
         let mut all = vec![self.condition()?];
         while self.word("and") || self.symbols("&&") {
@@ -193,7 +193,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Takes these characters, if they are the next tokens.
+    /// Consumes these characters if they are next.
     fn symbols(&mut self, symbols: &str) -> bool {
         let at = self.at;
         let are = symbols.chars().all(|symbol| self.symbol(symbol));

@@ -1,4 +1,4 @@
-//! The statements that are answered.
+//! Defines the syntax tree of the supported SQL statements.
 
 use kingbus_protocol::accounts::{Requires, Rights};
 use kingbus_protocol::auth::Plugin;
@@ -16,20 +16,19 @@ pub(crate) enum Statement {
     Show(Show),
     /// USE.
     Use(String),
-    /// BEGIN and START TRANSACTION, or what ends a transaction.
+    /// True for BEGIN and START TRANSACTION, false for COMMIT and ROLLBACK.
     Transaction(bool),
-    /// Changes something.
+    /// An administrative statement.
     Operate(Operation),
-    /// Changes an account; without a name the client's own.
+    /// An account management statement; without a name, for the client's own account.
     Account(Option<String>, Spoken),
 }
 
-/// What becomes of an account.
+/// An account management statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Spoken {
     /// CREATE USER.
     Create {
-        /// Its password.
         password: Identified,
         /// REQUIRE.
         requires: Requires,
@@ -38,7 +37,7 @@ pub(crate) enum Spoken {
     },
     /// ALTER USER, SET PASSWORD.
     Alter {
-        /// Its password, and whether RETAIN CURRENT PASSWORD is said.
+        /// The new password, and whether RETAIN CURRENT PASSWORD was given.
         password: Option<(Identified, bool)>,
         /// DISCARD OLD PASSWORD.
         discard_old: bool,
@@ -63,7 +62,7 @@ pub(crate) struct Identified {
     pub(crate) plugin: Option<Plugin>,
     /// BY, or AS.
     pub(crate) text: Secret,
-    /// Whether it is AS: what another server keeps of the password.
+    /// True for AS: the text is a password hash from another server.
     pub(crate) copied: bool,
 }
 
@@ -76,7 +75,7 @@ pub(crate) enum Assignment {
     System(String, Option<Expression>),
     /// `NAMES charset`, None for DEFAULT.
     Names(Option<String>),
-    /// A value that is not understood, or what has no effect.
+    /// An unsupported value, or a setting that has no effect.
     Ignored,
 }
 
@@ -85,7 +84,6 @@ pub(crate) enum Assignment {
 pub(crate) struct Item {
     /// Its heading: the alias, or the text of the expression.
     pub(crate) name: String,
-    /// What it is.
     pub(crate) value: Expression,
 }
 
@@ -96,7 +94,7 @@ pub(crate) enum Expression {
     Integer(i128),
     /// A number with a decimal point, as it was written.
     Decimal(String),
-    /// A text.
+    /// A string.
     Text(String),
     /// NULL.
     Null,
@@ -110,14 +108,14 @@ pub(crate) enum Expression {
     Function(Function, Vec<Expression>),
 }
 
-/// The functions that are answered.
+/// The supported functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Function {
     /// `VERSION()`.
     Version,
     /// `UNIX_TIMESTAMP()`.
     UnixTimestamp,
-    /// `NOW()` and `UTC_TIMESTAMP()`: times are those of UTC.
+    /// `NOW()` and `UTC_TIMESTAMP()`, both in UTC.
     Now,
     /// `CONNECTION_ID()`.
     ConnectionId,
@@ -129,21 +127,20 @@ pub(crate) enum Function {
     GtidSubset,
     /// `GTID_SUBTRACT(set, set)`.
     GtidSubtract,
-    /// `WAIT_FOR_EXECUTED_GTID_SET(set, seconds)`: 0 when the store has them, 1 when it took too long.
+    /// `WAIT_FOR_EXECUTED_GTID_SET(set, seconds)`: 0 once the GTIDs are stored, 1 on timeout.
     WaitForGtids,
 }
 
-/// What SHOW shows, and which rows of it.
+/// A SHOW statement with its row filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Show {
-    /// What.
     pub(crate) what: Shown,
     /// LIKE or WHERE.
     pub(crate) filter: Option<Condition>,
 }
 
-/// What can be shown. `old` is for statements in the words of before 8.0.22, whose columns have old names
-/// too.
+/// The kinds of SHOW. `old` marks the syntax from before 8.0.22, which also uses the old column
+/// names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shown {
     /// System variables.
@@ -164,7 +161,7 @@ pub(crate) enum Shown {
     Charsets,
     /// COLLATION.
     Collations,
-    /// BINLOG TRANSACTION, which is our own: by its GTID, its number or a time.
+    /// BINLOG TRANSACTION, a kingbus extension: by GTID, SCN or time.
     Transaction(String),
     /// GRANTS of an account; without a name the client's own.
     Grants(Option<String>),
@@ -190,35 +187,35 @@ pub(crate) enum Shown {
     },
 }
 
-/// Which events are shown.
+/// The arguments of SHOW BINLOG EVENTS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Events {
     /// The file; None: the first one.
     pub file: Option<String>,
-    /// Where in it.
+    /// The start position.
     pub from: Option<u64>,
-    /// So many are left out first.
+    /// Number of rows to skip.
     pub offset: u64,
-    /// So many are shown; None: all.
+    /// Maximum number of rows; None: all.
     pub rows: Option<u64>,
 }
 
-/// Which rows are shown.
+/// A row filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
-    /// The column of this name, or without one the first, is one of these.
+    /// The named column, or the first one if unnamed, equals one of these values.
     Is(Option<String>, Vec<String>),
-    /// It is LIKE this.
+    /// The column matches this LIKE pattern.
     Like(Option<String>, String),
-    /// Not that.
+    /// NOT.
     Not(Box<Condition>),
-    /// All of these.
+    /// AND.
     All(Vec<Condition>),
-    /// One of these.
+    /// OR.
     Any(Vec<Condition>),
 }
 
-/// What an operator may ask for.
+/// An administrative statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     /// PURGE BINARY LOGS TO.
@@ -229,7 +226,7 @@ pub(crate) enum Operation {
     Follow(bool),
     /// RESET REPLICA ALL.
     Forget,
-    /// CHANGE REPLICATION SOURCE TO: names in today's words and upper case.
+    /// CHANGE REPLICATION SOURCE TO, with option names normalized to upper-case `SOURCE_...`.
     Change(Vec<(String, Expression)>),
     /// KILL.
     Kill(u32),

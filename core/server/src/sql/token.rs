@@ -1,12 +1,11 @@
-//! SQL text into tokens.
+//! Splits SQL text into tokens.
 
-/// No statement that is answered with more than an error has more tokens.
+/// No supported statement has more tokens.
 const TOKENS_MAX: usize = 512;
 
-/// A token and where it stands in the text.
+/// A token and its position in the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::sql) struct Token {
-    /// What it is.
     pub(in crate::sql) kind: Kind,
     /// Its first byte.
     pub(in crate::sql) start: usize,
@@ -14,16 +13,16 @@ pub(in crate::sql) struct Token {
     pub(in crate::sql) end: usize,
 }
 
-/// Kinds of tokens. Names are as written; compare them without case.
+/// Kinds of tokens. Names are kept as written; compare them case-insensitively.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::sql) enum Kind {
     /// A keyword or name.
     Word(String),
     /// A name in back-quotes.
     Quoted(String),
-    /// A text in single or double quotes.
+    /// A string in single or double quotes.
     Text(String),
-    /// Digits, perhaps with a point.
+    /// Digits, optionally with a decimal point.
     Number(String),
     /// `@name`.
     UserVariable(String),
@@ -33,9 +32,10 @@ pub(in crate::sql) enum Kind {
     Symbol(char),
 }
 
-/// The tokens of a statement, without comments. `/*! ... */` counts as what is in it, as in MySQL.
+/// Tokenizes a statement, dropping comments. The content of `/*! ... */` is treated as SQL, as in
+/// MySQL.
 ///
-/// Error: where the text stops making sense (an open quote, too many tokens).
+/// On error (an unclosed quote, too many tokens), returns the offset.
 pub(in crate::sql) fn tokens(sql: &str) -> Result<Vec<Token>, usize> {
     let mut lexer = Lexer {
         sql,
@@ -83,7 +83,7 @@ impl<'a> Lexer<'a> {
         Some(c)
     }
 
-    /// The next token, None at the end. Error: where a quote was left open.
+    /// Returns the next token, or None at the end. The error is the offset of an unclosed quote.
     fn token(&mut self) -> Result<Option<Kind>, usize> {
         let Some(first) = self.peek() else {
             return Ok(None);
@@ -112,7 +112,7 @@ impl<'a> Lexer<'a> {
         Ok(Some(kind))
     }
 
-    /// The characters from here for which `belongs` holds.
+    /// Consumes characters while `belongs` holds.
     fn run(&mut self, belongs: fn(char) -> bool) -> String {
         let rest = self.rest();
         let len = rest.find(|c| !belongs(c)).unwrap_or(rest.len());
@@ -120,7 +120,8 @@ impl<'a> Lexer<'a> {
         rest[..len].to_owned()
     }
 
-    /// A quoted text, with doubled quotes and (not for names) backslashes resolved.
+    /// Consumes a quoted string, resolving doubled quotes and, except in identifiers, backslash
+    /// escapes.
     fn quoted(&mut self) -> Result<String, usize> {
         let start = self.at;
         let quote = self.next().ok_or(start)?;
@@ -149,7 +150,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Steps over white space and comments.
+    /// Skips white space and comments.
     fn skip_blank(&mut self) {
         loop {
             let rest = self.rest();

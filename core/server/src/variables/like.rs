@@ -1,10 +1,10 @@
-//! LIKE.
+//! Implements SQL LIKE pattern matching.
 
 /// SQL's LIKE with the escape character `\`: `%` is any number of characters, `_` one.
 pub(crate) fn is_like(text: &str, pattern: &str) -> bool {
     let (text, pattern) = (text.to_lowercase(), pattern.to_lowercase());
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    // Where to go on when a match fails: after the last `%`, one character of the text later.
+    // Backtracking point: after the last `%`, one character further in the text.
     let mut retry: Option<(usize, usize)> = None;
     let (mut t, mut p) = (0, 0);
     while t < text.len() {

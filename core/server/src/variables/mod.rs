@@ -1,4 +1,4 @@
-//! What a client can ask for with `@@name`, `@name` and SHOW.
+//! Implements the system and user variables that clients read with `@@name`, `@name` and SHOW.
 
 mod like;
 mod session;

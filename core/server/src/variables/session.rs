@@ -1,4 +1,4 @@
-//! What a client has set for its session: its character set, and values of system variables.
+//! Stores a session's character set and its values of system variables.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +8,19 @@ use crate::result::SqlError;
 /// Longest value of a variable.
 const VALUE_BYTES_MAX: usize = 4096;
 
-/// The character set of a connection: it decides on the lengths of columns.
+/// The character set of a connection, which determines column lengths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Charset {
-    /// Collation for texts.
+    /// Collation ID of text columns.
     pub(crate) collation: u16,
-    /// Most bytes of a character.
+    /// Maximum bytes per character.
     pub(crate) bytes: u32,
-    /// Its name.
     pub(crate) name: &'static str,
-    /// The collation's name.
     pub(crate) collation_name: &'static str,
 }
 
-/// Character sets that a client may use, each with its default collation. In all of them, ASCII is what it is
-/// in UTF-8: texts are sent as they are.
+/// The character sets that a client may use, each with its default collation. All are
+/// ASCII-compatible, so text is sent without conversion.
 const CHARSETS: [(&str, u16, u32, &str); 27] = [
     ("utf8mb4", 255, 4, "utf8mb4_0900_ai_ci"),
     ("utf8mb3", 33, 3, "utf8mb3_general_ci"),
@@ -65,7 +63,7 @@ impl Charset {
         }
     }
 
-    /// By the collation that a client begins with.
+    /// Returns the character set of the collation in a client's handshake.
     pub(crate) fn of_collation(collation: u8) -> Charset {
         let id = u16::from(collation);
         let default = CHARSETS.iter().find(|(_, default, ..)| *default == id);
@@ -84,7 +82,7 @@ impl Charset {
         }
     }
 
-    /// By its name in SET NAMES.
+    /// Looks up a character set by its name in SET NAMES.
     pub(crate) fn named(name: &str) -> Result<Charset, SqlError> {
         let wanted = match name.to_ascii_lowercase().as_str() {
             "utf8" => "utf8mb3".to_owned(),
@@ -105,12 +103,12 @@ impl Charset {
 pub(crate) struct SessionVariables(BTreeMap<&'static str, String>);
 
 impl SessionVariables {
-    /// What the client set.
+    /// Returns the session value, if set.
     pub(crate) fn get(&self, variable: &Variable) -> Option<&str> {
         self.0.get(variable.name).map(String::as_str)
     }
 
-    /// Sets a variable, or with None forgets that it was set.
+    /// Sets a variable, or resets it to the default with None.
     pub(crate) fn set(
         &mut self,
         variable: &'static Variable,
@@ -141,7 +139,6 @@ impl SessionVariables {
         Ok(())
     }
 
-    /// Forgets all.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }

@@ -1,70 +1,68 @@
-//! The system variables.
+//! Lists the supported system variables.
 
 /// A system variable.
 #[derive(Debug)]
 pub(crate) struct Variable {
     /// Its name, in lower case.
     pub(crate) name: &'static str,
-    /// What SELECT makes of it.
+    /// Its type in a SELECT.
     pub(crate) kind: Kind,
-    /// Where it is.
     pub(crate) scope: Scope,
-    /// What it is.
     pub(crate) origin: Origin,
 }
 
 /// The type of a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A number without sign.
+    /// An unsigned integer.
     Number,
-    /// A text.
+    /// A string.
     Text,
     /// `ON` and `OFF` in SHOW, 1 and 0 in SELECT.
     Switch,
 }
 
-/// Where a variable is.
+/// The scope of a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// One for all: a client cannot set it.
+    /// Global only: a client cannot set it.
     Global,
-    /// Each session has one of its own, too.
+    /// Both global and per session.
     Both,
-    /// Only sessions have it.
+    /// Per session only.
     Session,
 }
 
 /// Where the value of a variable comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// It is always this, until a client sets it.
+    /// A fixed default, which a client may override.
     Is(&'static str),
-    /// The source's own; this where it does not tell.
+    /// The source's value, with this fallback.
     Source(&'static str),
     /// `@@server_id` of the cluster.
     ServerId,
     /// `@@server_uuid` of the cluster.
     ServerUuid,
-    /// The version that replicas are greeted with.
+    /// The version in the greeting.
     Version,
     /// `CRC32` or `NONE`.
     Checksum,
-    /// All GTIDs of the store.
+    /// The executed GTID set.
     Executed,
-    /// The GTIDs that it has no more.
+    /// The purged GTID set.
     Purged,
     /// The name of the node's machine.
     Hostname,
     /// The port that the client is connected to.
     Port,
-    /// Number of the connection.
+    /// The connection ID.
     ConnectionId,
     /// Seconds since 1970.
     Now,
     /// The longest command.
     PacketBytesMax,
-    /// A client without a dump is closed after so many seconds without a word.
+    /// The idle timeout of a client without a dump, in seconds.
     IdleSeconds,
     /// The connection's character set.
     Charset,
@@ -72,7 +70,7 @@ pub(crate) enum Origin {
     Collation,
 }
 
-/// All that are answered, in the order of their names.
+/// All supported variables, sorted by name.
 pub(crate) const VARIABLES: &[Variable] = {
     use Kind::{Number, Switch, Text};
     use Origin::{Is, Source};
@@ -198,7 +196,7 @@ pub(crate) const VARIABLES: &[Variable] = {
 };
 
 impl Variable {
-    /// The variable of this name, in any case.
+    /// Looks up a variable by name, case-insensitively.
     pub(crate) fn named(name: &str) -> Option<&'static Variable> {
         let name = name.to_ascii_lowercase();
         let found = VARIABLES.binary_search_by(|variable| variable.name.cmp(&name));

@@ -1,12 +1,12 @@
-//! User variables: what a client sets with `SET @name = ...`.
+//! Stores the user variables that a client sets with `SET @name = ...`.
 
 use std::collections::BTreeMap;
 
 use crate::result::SqlError;
 
-/// A connection holds at most so many user variables ...
+/// Maximum number of user variables per connection.
 const USER_VARIABLES_MAX: usize = 64;
-/// ... with values of at most this length.
+/// Maximum size of one user variable, name included.
 const USER_VARIABLE_BYTES_MAX: usize = 4096;
 
 /// A value of a user variable.
@@ -14,14 +14,14 @@ const USER_VARIABLE_BYTES_MAX: usize = 4096;
 pub(crate) enum Value {
     /// A number.
     Integer(i128),
-    /// A text.
+    /// A string.
     Text(String),
-    /// NULL; a variable that was never set is it too.
+    /// NULL; also the value of an unset variable.
     Null,
 }
 
 impl Value {
-    /// As it is sent; None for NULL.
+    /// Converts the value to its wire text; None for NULL.
     pub(crate) fn text(self) -> Option<String> {
         match self {
             Value::Integer(number) => Some(number.to_string()),
@@ -61,12 +61,11 @@ impl UserVariables {
         Ok(())
     }
 
-    /// Forgets all.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// The text of the first of these that is set.
+    /// Returns the first of these variables that holds a string.
     pub(crate) fn text(&self, names: [&str; 2]) -> Option<&str> {
         names.into_iter().find_map(|name| match self.get(name) {
             Value::Text(text) => Some(text.as_str()),
@@ -74,7 +73,8 @@ impl UserVariables {
         })
     }
 
-    /// The number of the first of these that is set, or 0; texts count as what they begin with.
+    /// Returns the first of these variables that is set as a number, or 0. Strings are parsed, and
+    /// yield 0 if invalid.
     pub(crate) fn number(&self, names: [&str; 2]) -> u64 {
         let number = names.into_iter().find_map(|name| match self.get(name) {
             Value::Integer(number) => Some(u64::try_from(*number).unwrap_or(0)),

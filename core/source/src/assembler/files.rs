@@ -1,4 +1,5 @@
-//! The files of the source: which of them the store has, and what their heads say of the history before.
+//! Matches the source's binlog files to the stored ones, and validates their header events against
+//! the stored history.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_binlog::event::{
@@ -14,23 +15,23 @@ use super::Assembler;
 /// Position of the first event in a binlog file.
 pub(super) const FIRST_POSITION: u64 = 4;
 
-/// What becomes of FORMAT_DESCRIPTION and PREVIOUS_GTIDS at the head of the file.
+/// The status of the current file's FORMAT_DESCRIPTION and PREVIOUS_GTIDS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileHeader {
-    /// The store has them.
+    /// They were stored before this connection.
     Stored,
-    /// The store has this file, and a later one: nothing in it is new.
+    /// This file and a later one are already stored, so nothing in it is new.
     Before,
     /// The format description is to be stored.
     Wanted,
-    /// It is in the chunk being filled, which is not given out before the event that follows: a
-    /// connection that breaks in between would leave the store without that one.
+    /// The format description is in the current chunk, which is held back until the next event.
+    /// Otherwise a lost connection could leave the stored file without PREVIOUS_GTIDS.
     Begun,
-    /// Both are stored.
+    /// Both have been added.
     Done,
 }
 
-/// Events at the head of a file.
+/// The header events of a file.
 #[derive(Debug, Default)]
 pub(super) struct FileHead {
     pub(super) format: Vec<u8>,
@@ -38,7 +39,8 @@ pub(super) struct FileHead {
 }
 
 impl Assembler {
-    /// Goes on with the stored file, if this is the source's name for it, or with one behind it.
+    /// Continues the stored file if `file` is the source's name for it, or starts a new one after
+    /// it.
     pub(super) fn begin_file(&mut self, file: &str) -> FileHeader {
         match &self.stored {
             Some(last) if self.is_before(file, last) => return FileHeader::Before,
@@ -51,14 +53,15 @@ impl Assembler {
         FileHeader::Wanted
     }
 
-    /// Whether the source begins with a file before the last one of the store, which it did not end.
+    /// Whether the source starts with a file that precedes the last stored one and has not ended
+    /// yet.
     pub(super) fn is_before(&self, file: &str, last: &StoredFile) -> bool {
         let name = raised(file, last.raise);
         let waits = self.last.is_some() || self.header == FileHeader::Before;
         waits && last.of_source && number(&name) < number(&last.name)
     }
 
-    /// What comes is of a file that the store does not have, behind the last one that it has.
+    /// Registers a new file after the last stored one.
     pub(super) fn name_file(&mut self, file: &str) {
         let (ordinal, raise) = match &self.stored {
             Some(last) => {
@@ -86,7 +89,7 @@ impl Assembler {
         self.stored.as_ref().map_or(0, |stored| stored.raise)
     }
 
-    /// Chunks are of the file at hand from now on.
+    /// Assigns the following chunks to the current file.
     pub(super) fn say_file(&mut self, checksum: Checksum) {
         let stored = self.stored.as_ref().expect("a ROTATE names the file");
         let has_checksums = checksum == Checksum::Crc32;
@@ -94,7 +97,7 @@ impl Assembler {
             .file(&stored.name, stored.ordinal, has_checksums);
     }
 
-    /// The file's first event goes into the store.
+    /// Stores the file's format description.
     pub(super) fn put_format(&mut self) {
         self.chunks.begin_event(FIRST_POSITION, None);
         self.chunks.begins_file(self.raise());
@@ -102,7 +105,7 @@ impl Assembler {
         self.chunks.end_event(false);
     }
 
-    /// The ROTATE at the end of a file, with the name that the next one has in the store.
+    /// Rewrites the ROTATE at the end of a file with the stored name of the next file.
     pub(super) fn raised_rotate(
         &self,
         event: &[u8],
@@ -117,8 +120,8 @@ impl Assembler {
         ))
     }
 
-    /// The head of the file is here: whether what the store has is the source's still, and whether nothing is
-    /// missing in between.
+    /// Validates a complete file header: the stored history must still be the source's, with
+    /// nothing missing in between.
     pub(super) fn judge_head(&mut self) -> Result<(), Failure> {
         let first = std::mem::take(&mut self.first);
         let known = self.stored.as_ref().map(|stored| stored.mark);
@@ -134,7 +137,7 @@ impl Assembler {
         }
         let names = parse_previous_gtids(&self.head.previous, self.checksum()?)
             .map_err(|error| self.wrong(&format!("PREVIOUS_GTIDS: {error}")))?;
-        // Within a connection a source loses nothing.
+        // A source cannot lose transactions during a connection.
         if first && self.of_source && !goes_on {
             let lost = self.history.lost(&names);
             if !lost.is_empty() {
@@ -159,8 +162,8 @@ impl Assembler {
         Ok(())
     }
 
-    /// The source has another file of this name, and has lost nothing: it was reset before its first
-    /// transaction, or lost a file without any.
+    /// Handles a source that has a different file with this name, but lost no transactions: it was
+    /// reset before its first transaction, or lost an empty file.
     pub(super) fn replace_file(&mut self) -> Result<(), Failure> {
         let file = self.file.clone().expect("a ROTATE names the file");
         self.name_file(&file);
@@ -176,7 +179,7 @@ impl Assembler {
 }
 
 impl FileHead {
-    /// Takes bytes of an event, if it is one of these.
+    /// Appends the bytes if the event is PREVIOUS_GTIDS.
     pub(super) fn add(&mut self, head: &Header, bytes: &[u8]) {
         if head.kind == kind::PREVIOUS_GTIDS {
             self.previous.extend_from_slice(bytes);

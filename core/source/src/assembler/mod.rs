@@ -1,4 +1,5 @@
-//! From events to chunks: checks each event and finds files, positions and transactions.
+//! Assembles events into chunks, validating each event and tracking files, positions and
+//! transactions.
 
 mod files;
 
@@ -21,40 +22,40 @@ use super::history::{Finding, History};
 use super::stored::StoredFile;
 use super::{Failure, lost_text};
 
-/// Longest event that must be given in one piece.
+/// Events up to this length must be passed whole.
 pub const WHOLE_EVENT_BYTES_MAX: usize = 128 * 1024;
-/// Bytes of a longer event that must be given at once, from its header on.
+/// Minimum size of the first piece of a longer event, including its header.
 pub const PREFIX_BYTES: usize = 66 * 1024;
 
-/// Makes chunks of the events of one connection. After an error it takes no more events.
+/// Assembles the events of one connection into chunks. It accepts no more events after an error.
 #[derive(Debug)]
 pub struct Assembler {
-    /// The source's file.
+    /// The current file, under the source's name.
     file: Option<String>,
-    /// The last file that the store has, or will have.
+    /// The last stored file, including pending chunks.
     stored: Option<StoredFile>,
-    /// Behind the last event, in the file.
+    /// The file position after the last event.
     position: u64,
-    /// Known from the file's format description on.
+    /// Known once the file's format description has been read.
     checksum: Option<Checksum>,
     header: FileHeader,
-    /// The file's head, as much of it as was read: FORMAT_DESCRIPTION and PREVIOUS_GTIDS.
+    /// The file's FORMAT_DESCRIPTION and PREVIOUS_GTIDS, as far as they have been read.
     head: FileHead,
     history: History,
-    /// No head of a file was read on this connection.
+    /// True until the first file header of this connection has been read.
     first: bool,
-    /// The last file of the store is the source's.
+    /// Whether the last stored file came from this source.
     of_source: bool,
-    /// The transaction that must come first, as the store has it.
+    /// The last stored transaction, which the source must resend first.
     last: Option<LastTransaction>,
-    /// It is coming.
+    /// Whether that transaction is being received and skipped.
     passes_over: bool,
     boundary: Boundary,
     long: Option<Long>,
     chunks: Chunks,
 }
 
-/// An event of which not all bytes are here.
+/// A partly received event.
 #[derive(Debug)]
 struct Long {
     head: Header,
@@ -66,7 +67,7 @@ struct Long {
 }
 
 impl Assembler {
-    /// For one connection, and a store whose last binlog file is `stored`.
+    /// Creates an assembler for one connection. `stored` is the last stored binlog file.
     pub fn new(epoch: Epoch, stored: Option<StoredFile>, history: History) -> Assembler {
         Assembler {
             file: None,
@@ -86,12 +87,12 @@ impl Assembler {
         }
     }
 
-    /// Whether more events are taken; else not until enough is committed.
+    /// Whether more events are accepted. If not, more chunks must be committed first.
     pub fn wants_input(&self) -> bool {
         self.chunks.wants_input()
     }
 
-    /// File and position behind the last event.
+    /// Returns the file and position after the last event.
     pub fn place(&self) -> (&str, u64) {
         (self.file.as_deref().unwrap_or(""), self.position)
     }
@@ -101,7 +102,8 @@ impl Assembler {
         self.chunks.in_transaction()
     }
 
-    /// Number of the chunk that has, or will have, the last event. No transaction is open.
+    /// Returns the sequence number of the chunk that holds, or will hold, the last event. No
+    /// transaction may be open.
     pub fn last_seq(&self) -> u64 {
         self.chunks.last_seq()
     }
@@ -111,18 +113,19 @@ impl Assembler {
         self.chunks.settled()
     }
 
-    /// The next chunk, with its number. To be asked until None after events and after `committed`.
+    /// Returns the next chunk with its sequence number. Call it until None after new events and
+    /// after `committed`.
     pub fn poll(&mut self) -> Option<(u64, Bytes)> {
         let hold_back = self.header == FileHeader::Begun && !planted(Bug::FileHeaderAlone);
         self.chunks.poll(hold_back)
     }
 
-    /// All chunks up to and with `seq` are committed.
+    /// Records that all chunks up to and including `seq` are committed.
     pub fn committed(&mut self, seq: u64) {
         self.chunks.committed(seq);
     }
 
-    /// Takes a whole event, of any length.
+    /// Processes a complete event of any length.
     pub fn event(&mut self, event: &[u8]) -> Result<(), Failure> {
         assert!(self.long.is_none(), "the event before is whole");
         let Some(head) = Header::parse(event).filter(|head| head.len as usize == event.len())
@@ -140,8 +143,8 @@ impl Assembler {
         }
     }
 
-    /// Takes the first bytes, at least [`PREFIX_BYTES`], of an event that is longer than
-    /// [`WHOLE_EVENT_BYTES_MAX`].
+    /// Starts an event longer than [`WHOLE_EVENT_BYTES_MAX`] with its first bytes, at least
+    /// [`PREFIX_BYTES`].
     pub fn begin_long(&mut self, prefix: &[u8]) -> Result<(), Failure> {
         assert!(self.long.is_none(), "the event before is whole");
         let head = Header::parse(prefix).expect("the caller has seen the header");
@@ -149,7 +152,7 @@ impl Assembler {
         self.start_long(&head, prefix)
     }
 
-    /// Takes further bytes of the long event.
+    /// Processes more bytes of the long event.
     pub fn go_on(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let long = self.long.as_mut().expect("a long event was begun");
         long.pass(bytes, &mut self.head);
@@ -159,14 +162,14 @@ impl Assembler {
         self.behind_piece()
     }
 
-    /// Where the next bytes of the long event can be put, at most `len`, so that they need not be copied.
-    /// To be followed by [`arrived`](Self::arrived). None for an event that the store has.
+    /// Returns a buffer for up to `len` more bytes of the long event, to avoid a copy. Call
+    /// [`arrived`](Self::arrived) afterwards. Returns None if the event is already stored.
     pub fn memory(&mut self, len: usize) -> Option<Limit<&mut Vec<u8>>> {
         let long = self.long.as_ref().expect("a long event was begun");
         long.stored.then(|| self.chunks.memory(len))
     }
 
-    /// Takes what was put there, and returns how much that is.
+    /// Processes the bytes written to that buffer, and returns their count.
     pub fn arrived(&mut self) -> Result<usize, Failure> {
         let long = self.long.as_mut().expect("a long event was begun");
         let bytes = self.chunks.arrived();
@@ -184,7 +187,7 @@ impl Assembler {
         }
     }
 
-    /// The file that the events to come are from.
+    /// Handles the artificial ROTATE that names the file of the following events.
     fn rotate(&mut self, event: &[u8]) -> Result<(), Failure> {
         let rotate = Rotate::parse(event, crc::of_made_up(event))
             .map_err(|error| self.wrong(&format!("malformed ROTATE: {error}")))?;
@@ -198,7 +201,7 @@ impl Assembler {
         Ok(())
     }
 
-    /// Where the source is now; stands also for transactions that it leaves out.
+    /// Updates the position from a heartbeat, which also stands in for skipped transactions.
     fn heartbeat(&mut self, head: &Header, event: &[u8]) -> Result<(), Failure> {
         let beat = Heartbeat::parse(event, crc::of_made_up(event))
             .map_err(|error| self.wrong(&format!("malformed heartbeat: {error}")))?;
@@ -228,7 +231,7 @@ impl Assembler {
         self.step(head, event, Checksum::Crc32)?;
         self.checksum = Some(format.checksum);
         self.say_file(format.checksum);
-        // One that is made up, where a dump begins inside of a file, ends at position 0.
+        // An artificial one, sent when a dump starts mid-file, has end position 0.
         if self.header == FileHeader::Wanted && head.next_position != 0 {
             if self.position != FIRST_POSITION {
                 return Err(self.wrong("a new file begins elsewhere than at position 4"));
@@ -242,7 +245,7 @@ impl Assembler {
         Ok(())
     }
 
-    /// An event of the file that is here as a whole.
+    /// Handles a complete event that belongs to the file.
     fn of_file(&mut self, head: &Header, event: &[u8]) -> Result<(), Failure> {
         let checksum = self.checksum()?;
         let start = self.locate(head)?;
@@ -266,7 +269,7 @@ impl Assembler {
         self.behind(head, start)
     }
 
-    /// Whether the store has this event. A file that it has in part goes on behind that part.
+    /// Whether this event is already stored. A partly stored file continues after the stored part.
     fn is_in_store(&mut self, head: &Header, step: Step, start: u64) -> Result<bool, Failure> {
         if self.is_last(step)? {
             return Ok(true);
@@ -275,7 +278,7 @@ impl Assembler {
             if step == Step::Control {
                 return Ok(true);
             }
-            // The source lost nothing but files without a transaction, and has given their names again.
+            // The source only lost files without transactions, and has reused their names.
             self.replace_file()?;
         }
         match &self.stored {
@@ -286,8 +289,8 @@ impl Assembler {
         }
     }
 
-    /// Whether this is of the transaction that the store has and the source was to send once more. Nothing
-    /// may come before it.
+    /// Whether the event belongs to the last stored transaction, which the source was asked to
+    /// resend. No other transaction may precede it.
     fn is_last(&mut self, step: Step) -> Result<bool, Failure> {
         if let Step::Begin {
             gtid,
@@ -312,7 +315,7 @@ impl Assembler {
         let step = self.step(head, prefix, checksum)?;
         let stored = !self.is_in_store(head, step, start)?;
         let len = head.len as usize;
-        // The head of a file lies in one chunk.
+        // A file's header events must fit in one chunk.
         let before = match self.header {
             FileHeader::Begun => start as usize,
             FileHeader::Stored | FileHeader::Before | FileHeader::Wanted | FileHeader::Done => 0,
@@ -351,7 +354,7 @@ impl Assembler {
         self.behind(&long.head, long.start)
     }
 
-    /// The event is dealt with.
+    /// Finishes an event and advances the position.
     fn behind(&mut self, head: &Header, start: u64) -> Result<(), Failure> {
         if head.kind == kind::PREVIOUS_GTIDS {
             self.judge_head()?;
@@ -379,8 +382,8 @@ impl Assembler {
         Ok(step)
     }
 
-    /// Where the event begins. The source says where it ends, modulo 2^32. That is farther on where
-    /// transactions were left out, which cannot be inside of one.
+    /// Returns the event's start position. The header has the end position modulo 2^32. It skips
+    /// ahead where transactions were omitted, which must not happen inside a transaction.
     fn locate(&self, head: &Header) -> Result<u64, Failure> {
         let counted = self.position + u64::from(head.len);
         let end = at_or_after(counted, head.next_position);
@@ -410,7 +413,7 @@ impl Assembler {
         format!("cannot follow the source's binlog after {file}:{position}: {what}").into()
     }
 
-    /// The source is not what it was.
+    /// Builds the failure for a source whose history has diverged.
     fn lost(&self, seen: &str, lost: GtidSet) -> Failure {
         let text = self.wrong(&format!("{seen}: {}", lost_text(&lost))).text;
         Failure {
@@ -421,7 +424,7 @@ impl Assembler {
 }
 
 impl Long {
-    /// Its next bytes.
+    /// Accounts for the next bytes of the event.
     fn pass(&mut self, bytes: &[u8], file: &mut FileHead) {
         assert!(bytes.len() <= self.left, "bytes of one event only");
         self.left -= bytes.len();
@@ -442,8 +445,8 @@ fn begins(step: Step) -> Option<(kingbus_binlog::gtid::Gtid, u64)> {
     }
 }
 
-/// The first position from `position` on that an event's 32-bit field can mean; `position` itself
-/// where the field is 0, as in made-up events.
+/// Expands a 32-bit position field to the first matching position at or after `position`. Returns
+/// `position` if the field is 0, as in artificial events.
 fn at_or_after(position: u64, field: u32) -> u64 {
     match field {
         0 => position,

@@ -1,19 +1,19 @@
-//! Clocks that jump or stand still, and nodes that die while they start.
+//! Generates clock jumps, stopped clocks, and crashes during startup.
 
 use super::super::{Fault, Hardware, IndexLoss, Moment, Settings, What};
 use crate::rng::Rng;
 
-/// Schedules with any of these faults.
+/// The share of schedules with each of these two kinds of fault.
 const CLOCKS_PPM: u64 = 250_000;
 const STARTS_PPM: u64 = 250_000;
 
-/// Such faults in one schedule at most.
+/// The maximum number of faults of each kind per schedule.
 const FAULTS_MAX: u64 = 4;
 
 /// How far a clock jumps, in milliseconds.
 const JUMPS_MS: [u64; 5] = [30, 300, 900, 2_500, 12_000];
 
-/// Faults of clocks and starts.
+/// Generates the clock and startup faults for a seed.
 pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "clocks", 0);
     let clocks = if rng.chance(CLOCKS_PPM) {
@@ -48,7 +48,8 @@ fn clock(rng: &mut Rng, nodes: u64, world: &Settings) -> Fault {
     }
 }
 
-/// A node dies, and again while it starts; often so early that it makes its first segment.
+/// Crashes a node, then crashes it again during startup. Often this is early enough that the node
+/// is still creating its first segment.
 fn start(rng: &mut Rng, nodes: u64, world: &Settings) -> Vec<Fault> {
     let young = rng.chance(400_000);
     let at_ms = match young {

@@ -1,32 +1,35 @@
-//! Disks that fail: what was durable goes bad, reads go wrong, `fdatasync` does not come back.
+//! Generates disk faults: corruption of durable data, bad reads, and a hung `fdatasync`.
 
 use super::super::{
     BadReads, Fault, Hardware, Harm, IndexLoss, Moment, Settings, Structure, Target, What,
 };
 use crate::rng::Rng;
 
-/// Faults of this kind in one schedule at most.
+/// The maximum number of disk faults per schedule.
 const FAULTS_MAX: u64 = 6;
 
-/// Schedules with any of them.
+/// The share of schedules with disk faults.
 const SCHEDULES_PPM: u64 = 400_000;
 
-/// Schedules in which single structures go bad, and how many at most.
+/// The share of schedules that corrupt individual structures, and the maximum number of such
+/// faults.
 const ATLAS_PPM: u64 = 150_000;
 const ROTS_MAX: u64 = 16;
 
-/// Schedules in which bodies are long that elsewhere are not.
+/// The share of schedules with a lower size threshold for block-aligned bodies.
 const PADDED_PPM: u64 = 300_000;
 
-/// Schedules with what a crash left behind a lost record, and how long that takes.
+/// The share of schedules in which a crash leaves stale records after a lost one, and the duration
+/// of that scenario.
 const GHOSTS_PPM: u64 = 60_000;
 const GHOSTS_MS: u64 = 9_000;
 
-/// Schedules with a leader's disk that is stuck for so long.
+/// The share of schedules in which the leader's disk hangs, and the duration of the hang.
 const STUCK_PPM: u64 = 30_000;
 const STUCK_MS: u64 = 11_000;
 
-/// How much of what was written is read from memory, what is padded, and whether there is an archive.
+/// Chooses how much written data is cached in memory, which bodies are padded, and whether there is
+/// an archive.
 pub(super) fn settings(seed: u64, settings: &mut Settings) {
     let rng = &mut Rng::new(seed, "hot", 0);
     settings.hot_bytes = *rng.pick(&[0, 0, 4 << 10, 64 << 10, 32 << 20]);
@@ -38,8 +41,8 @@ pub(super) fn settings(seed: u64, settings: &mut Settings) {
     }
 }
 
-/// Now and then a leader's disk is stuck for long and nothing else happens, so that it shows what the
-/// others make of it.
+/// Occasionally hangs the leader's disk for a long time with no other fault, to isolate how the
+/// other nodes react.
 pub(super) fn only_stuck(seed: u64, settings: &mut Settings, faults: &mut Vec<Fault>) {
     let rng = &mut Rng::new(seed, "stuck", 0);
     if !rng.chance(STUCK_PPM) {
@@ -57,10 +60,12 @@ pub(super) fn only_stuck(seed: u64, settings: &mut Settings, faults: &mut Vec<Fa
     settings.faults_ms = at_ms + STUCK_MS;
 }
 
-/// Now and then two leaders die one after the other while there is nothing to store, and a third node has a
-/// disk so slow that its records of both are on their way when it dies: votes and first entries, of one
-/// length all. The first of them is lost and those behind it survive. Then it writes another vote in that
-/// place, and dies before anything else is durable: what follows on the disk does not belong to it.
+/// Occasionally generates stale records after a torn tail. Two leaders crash in succession while
+/// the source is down. A third node's disk is so slow that its records for both elections (votes
+/// and first entries, all the same length) are still unsynced when it crashes. The first record is
+/// lost and the later ones survive. The node then writes a different vote at that offset and
+/// crashes before anything else is durable, so the records that follow on disk do not belong to its
+/// log.
 pub(super) fn ghosts(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "ghosts", 0);
     if nodes < 3 || !rng.chance(GHOSTS_PPM) {
@@ -99,7 +104,7 @@ pub(super) fn ghosts(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Faul
     ]
 }
 
-/// Now and then structures of any kind go bad, on any of the nodes.
+/// Occasionally corrupts random structures on random nodes.
 pub(super) fn atlas(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "atlas", 0);
     if !rng.chance(ATLAS_PPM) {
@@ -130,7 +135,7 @@ pub(super) fn atlas(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault
     drawn.collect()
 }
 
-/// Faults of disks.
+/// Generates the disk faults for a seed.
 pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "disks", 0);
     if !rng.chance(SCHEDULES_PPM) {
@@ -145,7 +150,8 @@ pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
             }
         })
         .collect();
-    // Most of the damage is on one node, or too much of it would have to be left out.
+    // Concentrate corruption on one node. Otherwise the loss budget would drop too many of the
+    // faults.
     let sick = Target::Node(rng.range(1, nodes));
     let count = rng.range(1, FAULTS_MAX);
     let drawn = (0..count).flat_map(|number| {
@@ -198,7 +204,7 @@ fn fault(rng: &mut Rng, weights: &[u64], sick: Target, nodes: u64, world: &Setti
     }
 }
 
-/// The same, and perhaps the node dies soon after and reads its log.
+/// Returns `fault`, in half of the cases followed by a crash that makes the node read its log.
 fn then_crash(rng: &mut Rng, fault: Fault, target: Target) -> Vec<Fault> {
     let index = *rng.pick(&[IndexLoss::Kept, IndexLoss::Suffix, IndexLoss::Lost]);
     let crash = Fault {

@@ -1,15 +1,15 @@
-//! An operator has the leader hand over, often to stop it then.
+//! Generates leadership transfers, often followed by stopping the old leader.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, IndexLoss, Moment, Settings, Target, What};
 
-/// In one schedule at most.
+/// The maximum number of transfers per schedule.
 const HAND_OVERS_MAX: u64 = 4;
 
-/// A node that is stopped after it was asked goes so much later, in ms.
+/// The maximum delay between a transfer request and stopping the node, in milliseconds.
 const STOPPED_MS_MAX: u64 = 50;
 
-/// Hand-overs, in a third of the schedules.
+/// Generates leadership transfers in a third of the schedules.
 pub(super) fn faults(seed: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "hand-over", 0);
     let mut faults = Vec::new();

@@ -1,24 +1,25 @@
-//! Links that are slow, flap, heal in one direction first, and connections that die.
+//! Generates network faults: slow links, flapping links, partitions that heal in one direction
+//! first, and broken connections.
 
 use super::super::{Fault, Hardware, Moment, Settings, Sides, Target, What};
 use crate::rng::Rng;
 
-/// Schedules with any of these faults.
+/// The share of schedules with network faults.
 const SCHEDULES_PPM: u64 = 400_000;
 
-/// Such faults in one schedule at most.
+/// The maximum number of network faults per schedule.
 const FAULTS_MAX: u64 = 5;
 
 const KINDS: usize = 5;
 
-/// How long messages take.
+/// Chooses tail latency and bandwidth.
 pub(super) fn settings(seed: u64, settings: &mut Settings) {
     let rng = &mut Rng::new(seed, "links", 0);
     settings.tail_ppm = *rng.pick(&[0, 0, 0, 0, 100_000, 300_000, 500_000]);
     settings.link_kib_s = *rng.pick(&[0, 0, 0, 0, 0, 32, 256, 1_000, 10_000]);
 }
 
-/// Faults of links and connections.
+/// Generates the link and connection faults for a seed.
 pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "links", 1);
     if nodes == 1 || !rng.chance(SCHEDULES_PPM) {
@@ -64,7 +65,7 @@ fn fault(rng: &mut Rng, kind: usize, nodes: u64, world: &Settings) -> Vec<Fault>
             let dies = What::Hardware(Hardware::Disconnect { from, to, moment });
             vec![one(at_ms, unnoticed_ms, dies)]
         }
-        // It goes and comes back, again and again.
+        // A flapping link.
         2 => {
             let (down_ms, up_ms) = (rng.range(20, 800), rng.range(20, 800));
             let times = rng.range(2, 8);
@@ -75,7 +76,7 @@ fn fault(rng: &mut Rng, kind: usize, nodes: u64, world: &Settings) -> Vec<Fault>
             };
             (0..times).map(flap).collect()
         }
-        // Cut off in both directions, and back in one before the other.
+        // A partition that heals in one direction before the other.
         3 => {
             let (first, then) = if rng.chance(500_000) {
                 (Sides::In, Sides::Out)
@@ -86,7 +87,7 @@ fn fault(rng: &mut Rng, kind: usize, nodes: u64, world: &Settings) -> Vec<Fault>
             let later_ms = lasts_ms + rng.range(100, 3_000);
             vec![isolate(first, lasts_ms), isolate(then, later_ms)]
         }
-        // Two nodes do not see each other; the others see both.
+        // A partial partition: two nodes cannot reach each other, but the others reach both.
         _ => {
             let cut = |from, to| one(at_ms, lasts_ms, What::Cut { from, to });
             vec![cut(from, to), cut(to, from)]

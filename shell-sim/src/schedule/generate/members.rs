@@ -1,15 +1,15 @@
-//! How many nodes there are, and what the operator does with them.
+//! Generates the cluster size and the operator's membership changes.
 
 use super::super::{Change, Fault, IndexLoss, NODES_MAX, Settings, Target, What};
 use crate::rng::Rng;
 
-/// Stories about members in one schedule at most.
+/// The maximum number of membership change sequences per schedule.
 const STORIES_MAX: u64 = 4;
 
-/// How often a voter that leaves misses how it left.
+/// The probability that a departing voter misses its own removal.
 const MISSED_PPM: u64 = 500_000;
 
-/// Nodes of a schedule that is free to choose: mostly three voters, often a spare or a learner.
+/// Chooses the number of nodes: usually three voters, often with a spare or a learner.
 pub(super) fn nodes(seed: u64, settings: &mut Settings) -> u64 {
     let rng = &mut Rng::new(seed, "nodes", 0);
     let voters = *rng.pick(&[3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 1, 2, 4, 5, 5, 7]);
@@ -24,7 +24,7 @@ pub(super) fn nodes(seed: u64, settings: &mut Settings) -> u64 {
     voters + settings.learners + settings.spares
 }
 
-/// What the operator does with the members: nothing in most schedules without a spare or a learner.
+/// Generates membership changes. Most schedules without a spare or a learner have none.
 pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "members", 0);
     let moves = settings.spares + settings.learners > 0;
@@ -41,7 +41,8 @@ pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     (1..=stories).flat_map(story).chain(missed).collect()
 }
 
-/// The majority is lost for good, now and then twice; mostly where there are nodes to join the survivor.
+/// Generates permanent quorum loss, occasionally twice, mostly in schedules with spares that can
+/// join the survivor.
 pub(super) fn recoveries(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "recoveries", 0);
     if !rng.chance(if settings.spares > 0 { 150_000 } else { 10_000 }) {
@@ -57,8 +58,8 @@ pub(super) fn recoveries(seed: u64, nodes: u64, settings: &Settings) -> Vec<Faul
     all.collect()
 }
 
-/// All voters but one are replaced by the spares. One that goes sleeps through that, gets the whole change
-/// at once when it wakes up, and everything crashes soon after.
+/// Replaces all voters but one with the spares. One departing voter is paused throughout and
+/// receives the whole change at once when it resumes. All nodes crash soon afterwards.
 fn missed(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "members missed", 0);
     let voters = nodes - settings.spares - settings.learners;
@@ -106,7 +107,7 @@ fn story(rng: &mut Rng, at_ms: u64, nodes: u64, settings: &Settings) -> Vec<Faul
     let later = rng.range(50, 3_000);
     let one = |change, target| vec![(change, target)];
     let steps = match rng.below(6) {
-        // Somebody comes, and somebody goes.
+        // Replace one member with another.
         0 | 1 => vec![
             one(Change::Add, any),
             vec![(Change::Promote, any), (Change::Remove, voter)],
@@ -121,7 +122,7 @@ fn story(rng: &mut Rng, at_ms: u64, nodes: u64, settings: &Settings) -> Vec<Faul
             vec![one(Change::Remove, voter), one(comes, voter)]
         }
         4 => vec![one(Change::Demote, voter), one(Change::Promote, voter)],
-        // All voters are replaced by all others.
+        // Replace all voters with the other nodes.
         _ => {
             let others = (voters + 1..=nodes).map(Target::Node);
             let mut steps: Vec<_> = others.clone().map(|node| one(Change::Add, node)).collect();

@@ -1,13 +1,13 @@
-//! A node is away for longer than any time-out, under steady load.
+//! Generates an outage of one node that outlasts every timeout, under steady load.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, IndexLoss, Moment, Schedule, Sides, What};
 
-/// Schedules that end so. They take three times as long as others.
+/// The share of schedules that end with such an outage. They run three times as long as others.
 const SCHEDULES_PPM: u64 = 20_000;
 
 impl Schedule {
-    /// Makes a generated schedule longer.
+    /// Occasionally extends a generated schedule with an outage.
     pub(super) fn generate_outage(&mut self) {
         let rng = &mut Rng::new(self.seed, "outage", 0);
         if !rng.chance(SCHEDULES_PPM) {

@@ -1,12 +1,12 @@
-//! Nodes are upgraded one by one.
+//! Generates rolling upgrades.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, Settings, Target, What};
 
-/// Schedules in which some nodes begin with the program before.
+/// The share of schedules in which some nodes start with the previous binary.
 const SCHEDULES_PPM: u64 = 250_000;
 
-/// Of these nodes, those that are upgraded before all faults are over.
+/// The share of those nodes that are upgraded during the fault phase.
 const UPGRADED_PPM: u64 = 850_000;
 
 pub(super) fn faults(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault> {

@@ -1,12 +1,12 @@
-//! Purges: an operator's, and those that a bound on the log's size or age makes.
+//! Generates purges, both requested by an operator and triggered by size or age limits.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, IndexLoss, Moment, Settings, Sides, Target, What};
 
-/// An operator's purges in one schedule at most.
+/// The maximum number of operator purges per schedule.
 const PURGES_MAX: u64 = 8;
 
-/// Settings of a world in which something is purged, half of the time.
+/// Chooses settings that cause purges, in half of the schedules.
 pub(super) fn settings(seed: u64, settings: &mut Settings) {
     let rng = &mut Rng::new(seed, "purge settings", 0);
     if rng.chance(500_000) {
@@ -25,7 +25,7 @@ pub(super) fn settings(seed: u64, settings: &mut Settings) {
     }
 }
 
-/// Purges, some of them while a node is behind.
+/// Generates operator purges, some of them while a node lags.
 pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "purges", 0);
     let most = *rng.pick(&[0, 0, 3, PURGES_MAX]);
@@ -49,7 +49,8 @@ fn purge(rng: &mut Rng, at_ms: u64) -> Fault {
     }
 }
 
-/// A node misses what is purged meanwhile, and may die while it is brought up.
+/// Purges entries that an unavailable node has not received. The node may also crash while it
+/// catches up.
 fn behind(rng: &mut Rng, at_ms: u64, nodes: u64, faults: &mut Vec<Fault>) {
     let target = Target::Node(rng.range(1, nodes));
     let for_ms = rng.range(1_000, 4_000);

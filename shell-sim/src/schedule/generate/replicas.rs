@@ -1,12 +1,13 @@
-//! Replicas that lack something from long ago, and have what came later.
+//! Generates GTID gaps on replicas: old transactions are missing while later ones are present.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, Settings, What};
 
-/// In one schedule at most.
+/// The maximum number of gaps per schedule.
 const HOLES_MAX: u64 = 4;
 
-/// Holes, in a third of the schedules; late, so that there is much behind them.
+/// Generates gaps in a third of the schedules, late in the run so that many transactions follow
+/// them.
 pub(super) fn faults(seed: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "holes", 0);
     if !rng.chance(330_000) {

@@ -1,9 +1,9 @@
-//! A server that can take the source's place, and a source that is gone for long enough.
+//! Generates a failover candidate and source outages long enough to trigger a failover.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, Settings, What};
 
-/// A standby, in some of the schedules.
+/// Adds a standby to some schedules.
 pub(super) fn settings(seed: u64, settings: &mut Settings) {
     let rng = &mut Rng::new(seed, "standby", 0);
     settings.standby = u64::from(rng.chance(150_000));
@@ -11,12 +11,13 @@ pub(super) fn settings(seed: u64, settings: &mut Settings) {
     settings.standby *= *rng.pick(&[1, 1, 2]);
     if settings.standby > 0 {
         settings.order_trouble_ppm = *rng.pick(&[0, 50_000, 300_000]);
-        // A switch that cannot succeed is given up after a minute, and tried again half a minute later.
+        // A failover that cannot succeed is abandoned after a minute and retried 30 s later.
         settings.heal_ms_max += 90_000;
     }
 }
 
-/// Sources that die for longer than that, and some that are only started again.
+/// Generates switchovers and source crashes, some longer than the failover delay and some only
+/// brief restarts.
 pub(super) fn faults(seed: u64, settings: &Settings) -> Vec<Fault> {
     if settings.standby == 0 {
         return Vec::new();

@@ -1,19 +1,19 @@
-//! Nothing goes wrong, under steady load; now and then for longer than any time-out.
+//! Generates fault-free schedules under steady load, some of them longer than every timeout.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, Schedule, Settings, Target, What};
 
-/// Schedules that are replaced by such a one.
+/// The share of schedules that are replaced by a fault-free one.
 const SCHEDULES_PPM: u64 = 20_000;
 
-/// Those of them in which one disk is slow, where a majority can do without it.
+/// The share of those with one slow disk, if the other nodes form a quorum.
 const SLOW_PPM: u64 = 500_000;
 
-/// When it becomes slow.
+/// When the disk becomes slow.
 const SLOW_AT_MS: u64 = 8_500;
 
 impl Schedule {
-    /// Takes all faults out of a generated schedule, and all that is slow.
+    /// Occasionally removes all faults and slow settings from a generated schedule.
     pub(super) fn generate_steady(&mut self) {
         let rng = &mut Rng::new(self.seed, "steady", 0);
         if !rng.chance(SCHEDULES_PPM) {

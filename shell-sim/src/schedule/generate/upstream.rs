@@ -1,16 +1,16 @@
-//! What happens on the source's side and to replicas' connections in a generated schedule. Draws are of
-//! their own, so that they move no other.
+//! Generates events on the source's side and lost replica connections. Uses its own random streams,
+//! so that it does not affect the rest of the schedule.
 
 use crate::rng::Rng;
 use crate::schedule::{Fault, IndexLoss, Schedule, Settings, Upstream, What};
 
-/// Things in one schedule at most.
+/// The maximum number of such events per schedule.
 const HAPPENINGS_MAX: u64 = 6;
 
 const KINDS: usize = 9;
 
 impl Schedule {
-    /// Adds to a generated schedule.
+    /// Adds source-side settings and events to a generated schedule.
     pub(super) fn generate_upstream(&mut self) {
         let rng = &mut Rng::new(self.seed, "upstream", 0);
         self.settings.after_commit = u64::from(rng.chance(300_000));
@@ -37,7 +37,8 @@ impl Schedule {
     }
 }
 
-/// The source is restored, reset, or given GTIDs, in a third of the schedules; often when no node reads it.
+/// Restores the source, resets it, or adds to its `gtid_purged`, in a third of the schedules, often
+/// while all nodes are down.
 fn rewritten(seed: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "rewritten", 0);
     if !rng.chance(330_000) {
@@ -89,12 +90,12 @@ fn happening(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u64) -> Vec<Fault
             let transactions = rng.range(1, 12);
             let mut faults = upstream(Upstream::LoseTail { transactions }, lasts);
             if rng.chance(500_000) {
-                // The whole of its last file, so that another one gets its name.
+                // Lose the whole last file, so that a new file reuses its name.
                 let before_ms = at_ms - rng.range(10, 100);
                 faults.push(at(before_ms, 0, What::Rotate));
             }
             if rng.chance(500_000) {
-                // Exactly that: the other one has the same head.
+                // Lose exactly that file, so that the new one has the same header.
                 faults[0].what = What::Upstream(Upstream::LoseFile);
             }
             faults
@@ -113,7 +114,7 @@ fn happening(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u64) -> Vec<Fault
     }
 }
 
-/// A replica of the source takes over; now and then it gets what it lacks, or the old one comes back.
+/// Promotes a replica of the source. Sometimes it later catches up, or the old source returns.
 fn promoted(rng: &mut Rng, at_ms: u64, lag: u64) -> Vec<Fault> {
     let errant = *rng.pick(&[0, 0, 1, 3]);
     let dead = rng.chance(700_000);
@@ -124,7 +125,7 @@ fn promoted(rng: &mut Rng, at_ms: u64, lag: u64) -> Vec<Fault> {
     };
     let mut faults = vec![fault(at_ms, Upstream::Promote { lag, errant, dead })];
     if rng.chance(400_000) {
-        // What the old source still sends is on its way when the other one is named.
+        // Data from the old source is still in flight when the new one is configured.
         faults.push(Fault {
             at_ms: at_ms - rng.range(1, 60),
             for_ms: 0,
@@ -142,7 +143,7 @@ fn promoted(rng: &mut Rng, at_ms: u64, lag: u64) -> Vec<Fault> {
     faults
 }
 
-/// Nobody reads, the source goes on, begins new files and purges.
+/// While all nodes are down, the source commits, rotates and purges.
 fn purged_meanwhile(rng: &mut Rng, at_ms: u64, lasts: u64) -> Vec<Fault> {
     let index = *rng.pick(&[IndexLoss::Kept, IndexLoss::Suffix]);
     let fault = |at_ms, for_ms, what| Fault {

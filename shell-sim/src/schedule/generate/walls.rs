@@ -1,10 +1,10 @@
-//! Nodes that do not reach the source, while others do.
+//! Generates partitions between the source and some of the nodes.
 
 use super::{Fault, Target, What};
 use crate::rng::Rng;
 use crate::schedule::Settings;
 
-/// Now and then the leader loses its way to the source for a while, or a node has none.
+/// Occasionally cuts off the leader or another node from the source for a while.
 pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let mut rng = Rng::new(seed, "walls", 0);
     if !rng.chance(150_000) {

@@ -1,16 +1,17 @@
-//! Nodes that lose their disks and come again with empty ones.
+//! Generates disk wipes: nodes that lose their disks and restart with empty ones.
 
 use super::super::{Fault, Hardware, IndexLoss, Moment, Schedule, Settings, Sides, Target, What};
 use crate::rng::Rng;
 
-/// Schedules with such a node.
+/// The share of schedules with a wiped node.
 const SCHEDULES_PPM: u64 = 200_000;
 
-/// Those of them in which it meets nodes that lag; those of these that missed the very beginning.
+/// The share of those in which other nodes also lag, and the share of these in which they missed
+/// the cluster's bootstrap.
 const STORIES_PPM: u64 = 500_000;
 const BEGINNINGS_PPM: u64 = 400_000;
 
-/// Those in which it comes back; those of these in which it loses its disk once more.
+/// The share in which the node rejoins, and the share of these in which it is wiped again.
 const REJOINS_PPM: u64 = 400_000;
 const AGAIN_PPM: u64 = 400_000;
 
@@ -33,14 +34,15 @@ pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
 }
 
 impl Schedule {
-    /// Lets nodes with an emptied disk come back. Some lose the new disk, too, while they do or soon after.
+    /// Lets wiped nodes rejoin. Some lose the new disk too, during the rejoin or soon after.
     pub(super) fn generate_rejoin(&mut self) {
         let rng = &mut Rng::new(self.seed, "rejoin", 0);
         if self.wipes() == 0 || !rng.chance(REJOINS_PPM) {
             return;
         }
         self.settings.rejoins = 1;
-        // A node is missed after some seconds, and its way back is to meet faults.
+        // A node is declared unreachable after a few seconds. Time the next fault to hit its
+        // rejoin.
         let later_ms = rng.range(4_000, 12_000);
         let is_wipe = |fault: &&Fault| matches!(fault.what, What::Hardware(Hardware::Wipe { .. }));
         let first = self
@@ -79,8 +81,8 @@ fn wipe(at_ms: u64, for_ms: u64, target: Target) -> Fault {
     }
 }
 
-/// Some nodes hear nothing. One of those that go on without them loses its disk, the others of them die. Then
-/// those that lag and the one that knows nothing are alone, and would be a majority.
+/// Partitions some nodes so that they lag. One of the remaining nodes is wiped and the rest crash.
+/// Only the lagging nodes and the empty one are left, and together they would form a quorum.
 fn meets_lagging(rng: &mut Rng, voters: u64) -> Vec<Fault> {
     let begins = rng.chance(BEGINNINGS_PPM);
     let (from_ms, to_ms) = if begins { (850, 1_350) } else { (900, 3_000) };
@@ -100,7 +102,7 @@ fn meets_lagging(rng: &mut Rng, voters: u64) -> Vec<Fault> {
         let sides = if begins { Sides::In } else { Sides::Both };
         faults.push(fault(deaf_ms, lasts_ms, What::Isolate { target, sides }));
         if begins {
-            // A vote of theirs is long on its way, so that they miss what it brings.
+            // Delay their votes so that they miss the result of the election.
             let by_ms = rng.range(250, 350);
             faults.push(fault(1, 2_000, What::SlowDisk { target, by_ms }));
         }

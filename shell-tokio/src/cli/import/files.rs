@@ -1,4 +1,4 @@
-//! The files that are to be imported.
+//! Finds and reads the binlog files to import.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -14,13 +14,14 @@ use crate::archive::{Bucket, Download};
 use crate::cli::archive::{EMPTY, listed, open};
 use crate::config::{self, Config};
 
-/// Read at once.
+/// Read size.
 const READ_BYTES: u64 = 1 << 20;
 
-/// At least one, in the order of the log.
+/// The files to import: at least one, in binlog order.
 pub(super) struct Files {
     pub(super) all: Vec<File>,
-    /// What their manifests say that the store has to do without. None: the head of the first file says it.
+    /// The purged GTID set according to the manifests. If `None`, the first file's header provides
+    /// it.
     purged: Option<GtidSet>,
 }
 
@@ -41,7 +42,7 @@ pub(super) enum Reader {
 }
 
 impl Files {
-    /// As the command line names them.
+    /// Resolves the files, directory or URL given on the command line.
     pub(super) async fn named(
         said: &[String],
         config: &Config,
@@ -65,7 +66,7 @@ impl Files {
                 }
                 folder.display().to_string()
             }
-            // `binlog.*` names the list of the files, too.
+            // The glob `binlog.*` also matches the index file.
             _ => {
                 return Files::plain(
                     said.iter()
@@ -89,7 +90,7 @@ impl Files {
         }
     }
 
-    /// The last file of the configured archive.
+    /// Selects the last file of the configured archive.
     pub(super) async fn end_of_archive(
         config: &Config,
         key_file: Option<&Path>,
@@ -160,7 +161,8 @@ impl Files {
         }
     }
 
-    /// What a source with these files would say of itself. Files do not name their server, so it has no UUID.
+    /// Returns what a source with these files would report. The files do not identify their server,
+    /// so the UUID is nil.
     pub(super) async fn facts(&self) -> Result<SourceFacts, String> {
         let first = self.all[0].head().await?;
         let format = self.all[self.all.len() - 1]
@@ -213,7 +215,7 @@ impl File {
         })
     }
 
-    /// Reads until its first two events are known.
+    /// Reads the file's first two events.
     async fn head(&self) -> Result<Survey, String> {
         let read = async {
             let (mut reader, mut survey) = (self.open()?, Survey::verifying());
@@ -222,7 +224,7 @@ impl File {
                     .next()
                     .await?
                     .ok_or("it has no head with GTIDs: leave it out")?;
-                // What is wrong behind the head is said when the import gets there.
+                // Errors after the header are reported when the import reaches them.
                 survey
                     .take(&bytes)
                     .or_else(|text| survey.previous.as_ref().map(|_| ()).ok_or(text))?;
@@ -235,7 +237,7 @@ impl File {
 }
 
 impl Reader {
-    /// None: the file has ended.
+    /// Returns the next block, or `None` at the end of the file.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
         match self {
             Reader::Archived(download) => Ok(download.next().await?),

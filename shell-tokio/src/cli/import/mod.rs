@@ -1,5 +1,5 @@
-//! `kingbus import`: a store from binlog files or from an archive. A node without ports follows the files
-//! as it would follow a source.
+//! Implements `kingbus import`, which builds a store from binlog files or an archive. An offline
+//! node ingests the files as if they came from a source.
 
 mod files;
 mod offline;
@@ -36,7 +36,7 @@ pub struct ImportArgs {
 }
 
 impl ImportArgs {
-    /// Does it. Error: one text for the user.
+    /// Runs the command. The error is a message for the user.
     pub fn run(&self) -> Result<(), String> {
         os::keep_files_private();
         let config = Config::load(&self.config).map_err(|error| error.to_string())?;
@@ -66,7 +66,7 @@ impl ImportArgs {
     }
 }
 
-/// Goes on with the file that the store ends in.
+/// Imports the files, resuming with the one in which the store ends.
 async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> Result<(), String> {
     let from = match stored {
         Some(stored) if number(&all[0].name) <= number(&stored) => {

@@ -1,4 +1,4 @@
-//! A node with a disk and nothing else, whose source is an [`Import`].
+//! Runs a node that has a disk but no network, with an [`Import`] as its source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +26,11 @@ use crate::disk::{Cache, Disk, Reader};
 use crate::node::identity::Identity;
 use crate::serve;
 
-/// The node gets on in this time.
+/// The import fails if the node makes no progress for this long.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What the log names as the source meanwhile, and the status after an import that was killed. Nothing can
-/// connect to it.
+/// The placeholder source host during an import. The status still shows it after a killed import.
+/// It cannot be connected to.
 const HOST: &str = "an unfinished import";
 
 pub(super) struct OfflineNode {
@@ -38,17 +38,17 @@ pub(super) struct OfflineNode {
     disk: Disk,
     answers: UnboundedReceiver<DiskInput>,
     status: Option<Box<Status>>,
-    /// The connection that the node wants.
+    /// The source connection that the node has requested.
     epoch: Option<Epoch>,
     import: Option<Import>,
-    /// Chunks that the node was given, and has committed.
+    /// Number of chunks given to the node, and number committed.
     given: u64,
     committed: u64,
     failure: Option<String>,
 }
 
 impl OfflineNode {
-    /// The only member of a store that has nothing but what was imported.
+    /// Opens the node as the sole member of a store that contains only imported data.
     pub(super) fn open(config: &Config, folder: &Folder) -> Result<OfflineNode, String> {
         let identity = Identity::find(config, folder)?;
         let mut given = serve::node_config(config, &identity);
@@ -94,7 +94,7 @@ impl OfflineNode {
         })
     }
 
-    /// Has the node ask for binlog. Returns the file that the store ends in.
+    /// Makes the node request a dump. Returns the file in which the store ends.
     pub(super) async fn begin(&mut self, mut facts: SourceFacts) -> Result<Option<String>, String> {
         self.until(|this| {
             let status = this.status();
@@ -137,7 +137,7 @@ impl OfflineNode {
         self.import.as_mut().expect("it has begun")
     }
 
-    /// Takes bytes of the file, and waits until there is room for more.
+    /// Ingests bytes of the file and waits until the node can accept more.
     pub(super) async fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.import().take(bytes)?;
         self.until(|this| this.import().wants_input()).await
@@ -148,7 +148,7 @@ impl OfflineNode {
         self.until(|this| this.committed == this.given).await
     }
 
-    /// Leaves the store without a source. Returns what it has.
+    /// Removes the source, stops the disk and returns the executed GTID set.
     pub(super) async fn end(mut self) -> Result<GtidSet, String> {
         let settled = self.settle().await;
         self.epoch = None;
@@ -235,7 +235,7 @@ impl OfflineNode {
                 Effect::Source(SourceEffect::Disconnect { .. }) if self.epoch.is_some() => {
                     self.failure = Some("the log does not take it".to_owned());
                 }
-                // There is nobody else to tell anything.
+                // There are no peers or clients to notify.
                 _ => {}
             }
         }

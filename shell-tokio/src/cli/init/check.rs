@@ -1,4 +1,5 @@
-//! Tries the source out, and says what a person should know of it before the node runs.
+//! Tests the connection to a source and reports what the operator should know before starting the
+//! node.
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::binlog::gtid::Uuid;
@@ -7,17 +8,19 @@ use kingbus_core::log::state::catalog::SourceDefinition;
 use crate::secret::Keys;
 use crate::{os, source};
 
-/// Statements that set `gtid_mode` without a restart, since MySQL 5.7.6.
+/// Statements that enable `gtid_mode` without a restart, since MySQL 5.7.6.
 const GTIDS_ON: &str = "SET PERSIST enforce_gtid_consistency = ON; SET PERSIST gtid_mode = OFF_PERMISSIVE; \
                         SET PERSIST gtid_mode = ON_PERMISSIVE; SET PERSIST gtid_mode = ON;";
 
-/// Connects as a node would, and says what was found. Error: what is missing, and which statement mends it.
+/// Connects as a node would and describes the source. The error names the problem and the statement
+/// that fixes it.
 pub async fn check(
     source: &SourceDefinition,
     keys: &Keys,
 ) -> Result<(String, SourceFacts), String> {
     let identity = source::Identity {
-        // High ones are seldom taken by another replica, which the source would throw out for it.
+        // A high ID is unlikely to collide with another replica's, which the source would then
+        // disconnect.
         server_id: os::random::<u32>() | 1 << 31,
         server_uuid: Uuid(os::random()),
         port: 0,
@@ -57,14 +60,15 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
     out
 }
 
-/// Whether semi-sync speaks of sources there: since 8.0.26.
+/// Whether the semi-sync plugin uses "source" rather than "master" in its names, as it does since
+/// 8.0.26.
 fn has_new_names(version: &str) -> bool {
     let numbers = version.split(|c: char| !c.is_ascii_digit());
     let numbers: Vec<u32> = numbers.take(3).flat_map(str::parse).collect();
     numbers >= vec![8, 0, 26]
 }
 
-/// What the connection says is wrong, and the statement that mends it.
+/// Appends the statement that fixes a connection error, if one is known.
 fn with_remedy(text: &str, user: &str) -> String {
     let text = text.replace(" with `kingbus source set`", "");
     let grant = |account: &str| format!("GRANT REPLICATION SLAVE ON *.* TO {account};");
@@ -86,7 +90,8 @@ fn with_remedy(text: &str, user: &str) -> String {
     format!("{text}\n  On the source: {remedy}")
 }
 
-/// The account that MySQL names in an error: `Access denied for user 'kb'@'%' (using password: YES)`.
+/// Extracts the account from a MySQL error such as `Access denied for user 'kb'@'%' (using
+/// password: YES)`.
 fn account(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("denied for user ")?;
     let (account, _) = rest.split_once(" (")?;

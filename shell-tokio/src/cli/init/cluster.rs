@@ -1,4 +1,4 @@
-//! The nodes of a new cluster: their addresses, and what differs between those that share a machine.
+//! Parses the node addresses of a new cluster, and separates nodes that share a machine.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -7,19 +7,20 @@ use super::text::Answers;
 use crate::config::typed;
 use crate::secret::Secret;
 
-/// Where nodes reach each other, unless said.
+/// Default peer port.
 const PEERS_PORT: u16 = 7307;
 
-/// The nodes that keep one store.
+/// The nodes of a new cluster.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// Where each reaches the others: host and port. They are numbered from 1.
+    /// Each node's peer host and port. Node IDs start at 1.
     pub nodes: Vec<(String, u16)>,
-    /// Their secret, from which they make the identity that replicas see.
+    /// The cluster secret, from which the identity shown to replicas is derived.
     pub secret: Secret,
 }
 
-/// Addresses with commas or spaces between them. Of several on one host without ports, each gets its own.
+/// Parses addresses separated by commas or spaces. Nodes on the same host without an explicit port
+/// get distinct ports.
 pub fn parse(text: &str) -> Result<Vec<(String, u16)>, String> {
     let mut nodes: Vec<(String, u16)> = Vec::new();
     let is_between = |c: char| c == ',' || c == ';' || c.is_whitespace();
@@ -33,7 +34,8 @@ pub fn parse(text: &str) -> Result<Vec<(String, u16)>, String> {
 }
 
 impl Answers {
-    /// What counts for one node, from 1: nodes on one machine share no folder and no port.
+    /// Returns the settings of node `id`, starting at 1. Nodes on the same machine get distinct
+    /// directories and ports.
     pub fn of_node(&self, id: usize) -> Answers {
         let mut own = self.clone();
         let nodes = self.cluster.as_ref().map_or(&[][..], |c| &c.nodes);
@@ -50,7 +52,7 @@ impl Answers {
     }
 }
 
-/// The next port at this address. What is none stays, and is refused when it is read.
+/// Adds `more` to the port of an address. An invalid address is left unchanged and rejected later.
 fn plus(address: &str, more: u16) -> String {
     let parts = address.rsplit_once(':');
     let parts = parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
@@ -59,14 +61,14 @@ fn plus(address: &str, more: u16) -> String {
     })
 }
 
-/// `a/kingbus.toml` as `a/kingbus-2.toml`.
+/// Turns `a/kingbus.toml` into `a/kingbus-2.toml`.
 pub fn with_number(path: &Path, id: usize) -> PathBuf {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let end = path.extension().map(|end| format!(".{}", end.display()));
     path.with_file_name(format!("{stem}-{id}{}", end.unwrap_or_default()))
 }
 
-/// Whether this machine has that address.
+/// Whether `host` is an address of this machine.
 pub fn is_here(host: &str) -> bool {
     TcpListener::bind(format!("{host}:0")).is_ok()
 }

@@ -1,4 +1,5 @@
-//! `kingbus convert`: `kingbus init` with the answers that a configuration of kingbus 0.8 has.
+//! Implements `kingbus convert`, which runs `kingbus init` with the answers taken from a kingbus
+//! 0.8 configuration.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +29,7 @@ pub struct ConvertArgs {
     init: InitArgs,
 }
 
-/// An answer of the old node.
+/// A response of the kingbus 0.8 API.
 #[derive(Deserialize)]
 struct Answer<T> {
     data: T,
@@ -48,7 +49,8 @@ struct Server {
 }
 
 impl ConvertArgs {
-    /// Takes what there is, and goes on as `kingbus init`. Error: one text for the user.
+    /// Applies the old settings and continues as `kingbus init`. The error is a message for the
+    /// user.
     pub fn run(self) -> Result<(), String> {
         let mut init = self.init;
         let text = text_of(&self.old, "OLD.YAML")?;
@@ -80,7 +82,7 @@ impl ConvertArgs {
     }
 }
 
-/// Takes one key of the old configuration; returns what a person should know of it.
+/// Applies one key of the old configuration. Returns a note for the user, if any.
 fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, String> {
     let said = match key {
         "name" | "peer-url" => return Ok(None),
@@ -123,7 +125,7 @@ fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, S
     Ok(Some(said))
 }
 
-/// The address in `name=http://host:port`.
+/// Extracts the address from `name=http://host:port`.
 fn url_of(node: &str) -> &str {
     let url = node.rsplit_once('=').map_or(node, |(_, url)| url).trim();
     let url = url.rsplit_once("://").map_or(url, |(_, rest)| rest);
@@ -132,7 +134,7 @@ fn url_of(node: &str) -> &str {
 
 fn answer<T: DeserializeOwned>(file: &Path, option: &str, route: &str) -> Result<T, String> {
     let text = text_of(file, option)?;
-    // What cannot be read may hold a password: the error shows where, and not what.
+    // The file may contain a password, so the error gives only the line number.
     let wrong = |error: serde_json::Error| {
         format!(
             "{option} {}: line {} is not what GET {route} answers",

@@ -1,4 +1,5 @@
-//! `kingbus init`: writes the configuration of a new node or cluster, after it has tried the source.
+//! Implements `kingbus init`, which tests the source and writes the configuration of a new node or
+//! cluster.
 
 pub mod check;
 mod cluster;
@@ -68,7 +69,8 @@ struct PortArgs {
 }
 
 impl InitArgs {
-    /// Asks, tries, writes, and says what comes next. Error: one text for the user.
+    /// Prompts for settings, tests the source, writes the files and prints the next steps. The
+    /// error is a message for the user.
     pub fn run(self) -> Result<(), String> {
         let owner = self.place.owner()?;
         let file = self.place.file(owner.as_ref())?;
@@ -112,7 +114,7 @@ impl InitArgs {
 }
 
 impl PortArgs {
-    /// The account for replicas, and whether its password was made here.
+    /// Returns the replication account, and whether its password was generated.
     fn account(&self, questions: &Questions) -> Result<(Account, bool), String> {
         let user = questions.text(
             self.replicas_user.clone(),
@@ -141,7 +143,8 @@ impl PortArgs {
 }
 
 impl Outcome {
-    /// Tries the source until it can be followed, or a person has it written as it is.
+    /// Tests the source until the test passes or the user chooses to write the configuration
+    /// anyway.
     fn try_source(&mut self, args: &SourceArgs, questions: &Questions) -> Result<(), String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -184,7 +187,7 @@ impl Outcome {
     }
 }
 
-/// Random bytes as hexadecimal digits.
+/// Generates a random hexadecimal secret.
 fn new_secret<const BYTES: usize>() -> Secret {
     let digits = (0..BYTES).map(|_| format!("{:02x}", os::random::<u8>()));
     Secret::new(digits.collect::<String>())

@@ -1,7 +1,7 @@
-//! The configuration of kingbus 0.8: YAML with one `key: value` a line, and lists at most below a key. What
-//! is more than that is refused, with its line.
+//! Parses a kingbus 0.8 configuration: a YAML subset with one `key: value` per line and flat lists.
+//! Anything else is rejected with its line number.
 
-/// Keys with their texts, in the order of the file. The items of a list have commas between them.
+/// Returns the keys and values in file order. List items are joined with commas.
 pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut found: Vec<(String, String)> = Vec::new();
     let mut list_below: Option<usize> = None;
@@ -50,7 +50,8 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     Ok(found)
 }
 
-/// The line up to a `#` that begins a comment: one outside of quotes, at the beginning or behind a space.
+/// Strips a comment, which starts with an unquoted `#` at the start of the line or after
+/// whitespace.
 fn without_comment(line: &str) -> &str {
     let mut quote = None;
     let mut before = ' ';
@@ -68,7 +69,7 @@ fn without_comment(line: &str) -> &str {
     line
 }
 
-/// A text with or without quotes.
+/// Parses a quoted or unquoted scalar.
 fn scalar(text: &str) -> Result<String, String> {
     let text = text.trim();
     let inside = |quote: char| {

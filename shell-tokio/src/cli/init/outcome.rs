@@ -1,4 +1,5 @@
-//! What `kingbus init` and `kingbus convert` leave: configurations, and what is to be done with them.
+//! Writes the configurations produced by `kingbus init` and `kingbus convert`, and prints the next
+//! steps.
 
 use std::fmt::Write as _;
 use std::io::IsTerminal as _;
@@ -17,17 +18,17 @@ use crate::os;
 /// A new node or cluster, ready to be written.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The configuration of this machine's node.
+    /// Path of the local node's configuration.
     pub file: PathBuf,
-    /// Who will run it.
+    /// The user that will run the node.
     pub owner: Option<Owner>,
-    /// What is in it.
+    /// The settings.
     pub answers: Answers,
-    /// The password for replicas was made here, and nobody knows it yet.
+    /// Whether the replication password was generated, and so must be shown.
     pub made_password: bool,
 }
 
-/// One node's part of it.
+/// One node of the new cluster and its configuration file.
 struct Node {
     id: usize,
     host: String,
@@ -36,7 +37,7 @@ struct Node {
 }
 
 impl Outcome {
-    /// As `kingbus serve` will read it, so that a wrong answer is found now.
+    /// Parses the configuration as `kingbus serve` will, to catch a bad answer now.
     pub fn read(&self) -> Result<Config, String> {
         let config = Config::parse(&self.file, &self.answers.text(1), &|_| None);
         config.map_err(|error| match error.key.as_str() {
@@ -45,8 +46,8 @@ impl Outcome {
         })
     }
 
-    /// Writes the files, and says what comes next: to the person, and the statements for replicas to standard
-    /// output.
+    /// Writes the files. Prints the next steps to standard error and the statements for replicas to
+    /// standard output.
     pub fn write(&self) -> Result<(), String> {
         let config = self.read()?;
         let nodes = self.nodes();
@@ -71,7 +72,8 @@ impl Outcome {
         say(&replica::statements(&reached, &account.user, password))
     }
 
-    /// The first node of this machine has the file that was named, the others have files beside it.
+    /// Lists the nodes. The first local one gets the requested file name, and the others get
+    /// numbered files next to it.
     fn nodes(&self) -> Vec<Node> {
         let Some(cluster) = &self.answers.cluster else {
             return vec![Node {
@@ -103,7 +105,7 @@ impl Outcome {
         nodes.collect()
     }
 
-    /// Refuses data of another cluster, whose passwords the new secret does not open.
+    /// Rejects existing data of another cluster, whose passwords the new secret cannot decrypt.
     fn check_new(&self, nodes: &[Node]) -> Result<(), String> {
         let here = nodes.iter().filter(|node| node.is_here);
         let mut folders = here.map(|node| self.answers.of_node(node.id).data);
@@ -118,7 +120,7 @@ impl Outcome {
         }
     }
 
-    /// Where replicas reach each node.
+    /// Returns the address at which replicas reach each node.
     fn reached(&self, config: &Config, nodes: &[Node]) -> Result<Vec<(String, u16)>, String> {
         let each = nodes.iter().map(|node| {
             let listen = self.answers.of_node(node.id).listen;
@@ -197,7 +199,8 @@ impl Outcome {
         out + ":\n\n"
     }
 
-    /// A command that brings a file to its machine, for the right user alone.
+    /// Returns a shell command that installs a file on its machine, readable only by the right
+    /// user.
     fn copy(&self, node: &Node) -> String {
         let (login, mode) = match &self.owner {
             Some(owner) => ("root@", format!("640 -g {}", owner.name)),
@@ -209,9 +212,10 @@ impl Outcome {
     }
 }
 
-/// The address of this machine that replicas most likely reach: the one on the way to the source.
+/// Returns the local address that replicas can most likely reach: the one on the route to the
+/// source.
 fn own_address(config: &Config) -> String {
-    // Nothing is sent by that.
+    // Connecting a UDP socket sends nothing.
     let on_the_way = |any| {
         let source = config.source.as_ref()?;
         let socket = UdpSocket::bind((any, 0)).ok()?;

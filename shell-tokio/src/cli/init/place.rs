@@ -1,4 +1,5 @@
-//! Where configurations go, whose they are, and how they get there: whole, and never over another file.
+//! Chooses the paths and owner of new configuration files, and writes them atomically without
+//! overwriting existing ones.
 
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write as _};
@@ -14,7 +15,7 @@ use super::terminal::WRITING;
 use crate::config::typed;
 use crate::os;
 
-/// What packages make for the service: its user, its configuration and its folder.
+/// The user, configuration file and data directory that the packages set up for the service.
 const SERVICE_USER: &str = "kingbus";
 pub const SERVICE_CONFIG: &str = "/etc/kingbus/kingbus.toml";
 pub const SERVICE_DATA: &str = "/var/lib/kingbus";
@@ -36,14 +37,14 @@ pub struct PlaceArgs {
 }
 
 impl PlaceArgs {
-    /// The user that will run the node, where that is another one.
+    /// Returns the user that will run the node, if it is not the current one.
     pub fn owner(&self) -> Result<Option<Owner>, String> {
         let config = self.config.as_deref();
         let is_service = config.is_none_or(|file| file == Path::new(SERVICE_CONFIG));
         Owner::find(self.owner.as_deref(), is_service)
     }
 
-    /// The configuration, which is not there yet.
+    /// Returns the path of the configuration file, which must not exist yet.
     pub fn file(&self, owner: Option<&Owner>) -> Result<PathBuf, String> {
         let usual = owner.map_or("kingbus.toml", |_| SERVICE_CONFIG);
         let file = self.config.as_deref().unwrap_or(Path::new(usual));
@@ -52,7 +53,7 @@ impl PlaceArgs {
         Ok(file)
     }
 
-    /// The folder for the log.
+    /// Returns the data directory.
     pub fn data(&self, questions: &Questions, owner: Option<&Owner>) -> Result<PathBuf, String> {
         let given = self.data.as_ref().map(|data| data.display().to_string());
         let usual = whole(Path::new(owner.map_or("data", |_| SERVICE_DATA)))?;
@@ -67,23 +68,22 @@ impl PlaceArgs {
     }
 }
 
-/// The path from the root: a node may be started in another folder.
+/// Makes a path absolute, since the node may be started from another directory.
 fn whole(path: &Path) -> Result<PathBuf, String> {
     let path = typed::path(path, std::env::var("HOME").ok())?;
     std::path::absolute(&path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// The user that will run the node, where that is not the one that runs this command.
+/// The user that will run the node, when it differs from the one running this command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// Its name.
     pub name: String,
     uid: u32,
     gid: u32,
 }
 
 impl Owner {
-    /// The user of this name or, where root sets up the service, that of the service, if there is one.
+    /// Looks up the named user or, when root sets up the service, the service user if it exists.
     fn find(named: Option<&str>, is_service: bool) -> Result<Option<Owner>, String> {
         let is_root = rustix::process::geteuid().is_root();
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -99,7 +99,7 @@ impl Owner {
         }
     }
 
-    /// Makes the folder for the log, which this user could not make everywhere.
+    /// Creates the data directory, which the owner may lack permission to create.
     pub fn make_data(&self, folder: &Path) -> Result<(), String> {
         if folder.is_dir() {
             return Ok(());
@@ -112,7 +112,7 @@ impl Owner {
     }
 }
 
-/// Of the text of `/etc/passwd`, see passwd(5).
+/// Finds a user in the content of `/etc/passwd`. See passwd(5).
 fn of_users(users: &str, name: &str) -> Option<Owner> {
     let mut fields = users.lines().map(|line| line.split(':'));
     let mut user = fields.find(|user| user.clone().next() == Some(name))?;
@@ -123,7 +123,7 @@ fn of_users(users: &str, name: &str) -> Option<Owner> {
     })
 }
 
-/// Refuses a file that is there.
+/// Fails if the file exists.
 pub fn check_free(file: &Path) -> Result<(), String> {
     match file.symlink_metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -136,7 +136,7 @@ pub fn check_free(file: &Path) -> Result<(), String> {
     }
 }
 
-/// Writes all the files or none. Beside this user, only the group of the one that runs the node reads them.
+/// Writes all the files or none. They are readable only by this user and the owner's group.
 pub fn write(files: &[(PathBuf, String)], owner: Option<&Owner>) -> Result<(), String> {
     let _not_interrupted = WRITING.lock();
     for (at, (file, text)) in files.iter().enumerate() {
@@ -158,7 +158,7 @@ fn write_one(file: &Path, text: &str, owner: Option<&Owner>) -> io::Result<()> {
     let folder = file.parent().ok_or(ErrorKind::IsADirectory)?;
     fs::create_dir_all(folder)?;
     let new = file.with_added_extension(format!("{}.new", std::process::id()));
-    // What an earlier process of this number left is in the way.
+    // Remove a leftover from an earlier process with the same PID.
     let _ = fs::remove_file(&new);
     let written = || {
         let mut options = OpenOptions::new();
@@ -173,7 +173,7 @@ fn write_one(file: &Path, text: &str, owner: Option<&Owner>) -> io::Result<()> {
         }
         out.write_all(text.as_bytes())?;
         out.sync_all()?;
-        // Unlike a rename, this fails where another process has just made such a file.
+        // Unlike a rename, this fails if another process has just created the file.
         fs::hard_link(&new, file)
     };
     let written = written();

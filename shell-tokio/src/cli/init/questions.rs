@@ -1,14 +1,15 @@
-//! What no flag says: asked for at a terminal. Elsewhere a default counts, or an error names the flag.
+//! Prompts for settings that no flag provides. Without a terminal, the default applies or an error
+//! names the flag.
 
 use super::terminal::Terminal;
 use crate::secret::Secret;
 
-/// Where answers come from.
+/// The source of answers: a terminal, if there is one.
 #[derive(Debug)]
 pub struct Questions(pub Option<Terminal>);
 
 impl Questions {
-    /// What `flag` says, or the answer to `question`, or the default.
+    /// Returns the value of `flag`, the answer to `question`, or the default.
     pub fn text<T>(
         &self,
         given: Option<String>,
@@ -25,7 +26,7 @@ impl Questions {
         }
     }
 
-    /// The same for a password.
+    /// Returns the given password or prompts for one.
     pub fn password(
         &self,
         given: Option<Secret>,

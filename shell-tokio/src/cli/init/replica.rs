@@ -1,11 +1,11 @@
-//! What a replica is told to follow the new node or cluster.
+//! Generates the SQL that points a replica at the new node or cluster.
 
 use std::fmt::Write as _;
 
-/// What stands for a password that is not shown.
+/// Placeholder for a password that is not shown.
 pub const PLACEHOLDER: &str = "PASSWORD";
 
-/// The statements for each replica. `nodes` are host and port of each, as replicas reach them.
+/// Returns the statements to run on each replica. `nodes` are the addresses as replicas reach them.
 pub fn statements(nodes: &[(String, u16)], user: &str, password: &str) -> String {
     let (host, port) = &nodes[0];
     let host = quoted(bare(host));
@@ -34,12 +34,12 @@ pub fn statements(nodes: &[(String, u16)], user: &str, password: &str) -> String
     out
 }
 
-/// An IPv6 address without the brackets that keep it apart from a port.
+/// Strips the brackets from an IPv6 address.
 fn bare(host: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// A string of MySQL.
+/// Quotes a MySQL string literal.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }

@@ -1,4 +1,4 @@
-//! The source of a new node, from flags or from answers at a terminal.
+//! Collects a new node's source settings from flags or prompts.
 
 use std::path::PathBuf;
 
@@ -58,14 +58,15 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
-    /// The password, if it was given.
+    /// Returns the password, if one was given.
     pub fn password(&self) -> Result<Option<Secret>, String> {
         let file = self.source_password_file.as_ref();
         let given = secret(file, PASSWORD_FILE, PASSWORD_VARIABLE)?;
         Ok(given.or_else(|| self.known_password.clone()))
     }
 
-    /// The source. What no flag says is asked for; `before` is what was answered the last time.
+    /// Builds the source, prompting for whatever no flag provides. `before` holds the previous
+    /// answers.
     pub fn source(&self, questions: &Questions, before: Option<&Source>) -> Result<Source, String> {
         let again = before.is_some();
         let given = |given: &Option<String>| given.clone().filter(|_| !again);
@@ -97,7 +98,7 @@ impl SourceArgs {
         })
     }
 
-    /// Further keys of `[source]`.
+    /// Returns the optional keys of `[source]`.
     fn more(&self) -> Result<Vec<(&'static str, String)>, String> {
         let mut more = Vec::new();
         for (key, text) in [("start", &self.start), ("ssl_mode", &self.ssl_mode)] {

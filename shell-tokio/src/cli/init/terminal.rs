@@ -1,4 +1,4 @@
-//! Questions to a person at a terminal, and their end by Ctrl-C.
+//! Prompts the user on a terminal and handles Ctrl-C.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Mutex;
@@ -11,35 +11,38 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::secret::Secret;
 
-/// Who has it is not ended by Ctrl-C before it is done.
+/// Held while writing files, so that Ctrl-C waits for the write to finish.
 pub static WRITING: Mutex<()> = Mutex::new(());
 
-/// A line that is pasted has come as a whole after so long, with all its line ends.
+/// A pasted line, including all its line endings, arrives within this time.
 const PASTED: Duration = Duration::from_millis(20);
 
-/// As the shells say it of a program that Ctrl-C ended.
+/// The shell's exit code for a process ended by Ctrl-C.
 const INTERRUPTED: i32 = 130;
 
-/// A terminal with a person at it.
+/// An interactive terminal.
 #[derive(Debug)]
 pub struct Terminal {
     usual: Termios,
 }
 
-/// For the person. What a program may read goes to standard output.
+/// Prints a message for the user to standard error. Standard output is reserved for
+/// machine-readable text.
 pub fn note(text: &str) {
     let _ = io::stderr().write_all(text.as_bytes());
 }
 
 impl Terminal {
-    /// The one that this process runs on; None where answers or questions go elsewhere.
+    /// Opens this process's terminal. Returns `None` if standard input or standard error is
+    /// redirected.
     pub fn open() -> Option<Terminal> {
         let is_there = io::stdin().is_terminal() && io::stderr().is_terminal();
         let usual = is_there.then(|| tcgetattr(io::stdin()).ok())??;
         Some(Terminal { usual })
     }
 
-    /// Asks until `parse` takes the answer. An empty one stands for `default`, if there is one.
+    /// Prompts until `parse` accepts the answer. An empty answer selects `default`, if there is
+    /// one.
     pub fn ask<T>(
         &self,
         question: &str,
@@ -64,7 +67,7 @@ impl Terminal {
         }
     }
 
-    /// Asks for a password, which is not shown.
+    /// Prompts for a password without echo.
     pub fn ask_hidden(&self, question: &str) -> Result<Secret, String> {
         let mut hidden = self.usual.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
@@ -80,7 +83,7 @@ impl Terminal {
     }
 
     fn line(&self, prompt: &str) -> Result<String, String> {
-        // The second line end of what was pasted is no answer to the next question.
+        // Discard input, so that an extra pasted newline does not answer the next prompt.
         std::thread::sleep(PASTED);
         let _ = tcflush(io::stdin(), QueueSelector::IFlush);
         note(prompt);
@@ -93,7 +96,7 @@ impl Terminal {
     }
 }
 
-/// Has Ctrl-C end this process with its terminal as it was, and with no file half-written.
+/// Installs a Ctrl-C handler that restores the terminal and leaves no file half-written.
 pub fn end_cleanly(terminal: Option<&Terminal>) {
     let usual = terminal.map(|terminal| terminal.usual.clone());
     std::thread::spawn(move || {

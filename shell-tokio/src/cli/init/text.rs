@@ -1,4 +1,4 @@
-//! The configuration that `kingbus init` and `kingbus convert` write: short, and with a word on each section.
+//! Renders the short, commented configuration that `kingbus init` and `kingbus convert` write.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -8,49 +8,47 @@ use super::cluster::Cluster;
 use crate::config::ADMIN_DEFAULT;
 use crate::secret::Secret;
 
-/// What is known of a new node or cluster.
+/// The settings of a new node or cluster.
 #[derive(Clone, Debug)]
 pub struct Answers {
-    /// Folder for the log.
+    /// The data directory.
     pub data: PathBuf,
-    /// How much of the log to keep, as `retain_bytes` has it; None: all of it.
+    /// The value of `retain_bytes`. `None` means unlimited.
     pub retain_bytes: Option<String>,
-    /// Where replicas connect to.
+    /// Address of the MySQL port.
     pub listen: String,
-    /// The account that they log in with.
+    /// The replication account.
     pub account: Account,
-    /// Where operators connect to.
+    /// Address of the admin port.
     pub admin_listen: String,
-    /// None: it is named later.
+    /// `None` if the source will be configured later.
     pub source: Option<Source>,
-    /// None: the node is alone.
+    /// `None` for a standalone node.
     pub cluster: Option<Cluster>,
 }
 
-/// A name with its password.
+/// A user name and password.
 #[derive(Clone, Debug)]
 pub struct Account {
-    /// The name.
     pub user: String,
-    /// The password.
     pub password: Secret,
 }
 
-/// The server to follow.
+/// The server to replicate from.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
     /// TCP port.
     pub port: u16,
     /// An account with REPLICATION SLAVE.
     pub account: Account,
-    /// Further keys of `[source]`, with their values as TOML has them.
+    /// Optional keys of `[source]`, with their values as TOML.
     pub more: Vec<(&'static str, String)>,
 }
 
 impl Answers {
-    /// The configuration of this node, from 1.
+    /// Renders the configuration of node `id`, starting at 1.
     pub fn text(&self, id: usize) -> String {
         let own = self.of_node(id);
         let path = |path: &Path| quoted(&path.to_string_lossy());
@@ -85,7 +83,8 @@ impl Answers {
             );
             let secret = quoted(cluster.secret.reveal());
             keys(&mut out, &[("id", id.to_string()), ("secret", secret)]);
-            // On its own machine, a name often stands for an address that others do not reach.
+            // On its own machine, a host name often resolves to an address that others cannot
+            // reach.
             let (host, port) = &cluster.nodes[id - 1];
             if host.trim_matches(['[', ']']).parse::<IpAddr>().is_err() {
                 keys(&mut out, &[("listen", quoted(&format!("0.0.0.0:{port}")))]);
@@ -115,7 +114,8 @@ fn keys(out: &mut String, keys: &[(&str, String)]) {
     }
 }
 
-/// A text as a TOML string on one line. JSON has the same strings, but for U+007F, which TOML wants escaped.
+/// Quotes `text` as a single-line TOML string. JSON strings are the same, except that TOML requires
+/// U+007F to be escaped.
 pub fn quoted(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
     json.replace('\u{7f}', "\\u007f")

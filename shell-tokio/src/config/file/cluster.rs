@@ -1,4 +1,4 @@
-//! The section `[cluster]`.
+//! Parses and validates the `[cluster]` section.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -79,7 +79,7 @@ impl Reading<'_> {
         })
     }
 
-    /// Number of this node. With a variable for it, all nodes can have the same file.
+    /// Returns this node's ID. Setting it in the environment lets all nodes share one file.
     fn own_id(&self, id: Option<u64>) -> Result<u64, ConfigError> {
         if let Some(id) = id {
             return Ok(id);
@@ -95,7 +95,7 @@ impl Reading<'_> {
         })
     }
 
-    /// Certificates for connections between nodes: authorities, certificate and key.
+    /// Reads the CA, certificate and key for peer connections.
     fn between_nodes(
         &self,
         files: [Option<PathBuf>; 3],

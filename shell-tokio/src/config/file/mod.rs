@@ -1,4 +1,4 @@
-//! From the TOML file to a [`Config`]: where secrets come from, what cannot be, and what to do then.
+//! Builds a [`Config`] from the TOML file: resolves secrets, validates values and suggests fixes.
 
 mod cluster;
 mod readers;
@@ -28,18 +28,18 @@ const LEARNER_BYTES_S_MIN: u64 = 1_000_000;
 /// The password in `kingbus.example.toml`.
 const EXAMPLE: &str = "change me";
 
-/// Where errors come from.
+/// The context for reading one configuration file.
 struct Reading<'a> {
     file: &'a Path,
     env: &'a dyn Fn(&str) -> Option<String>,
-    /// How long the certificates that were read are good.
+    /// Validity periods of the certificates read so far.
     certificates: RefCell<Vec<tls::Good>>,
 }
 
-/// A secret that was found.
+/// A secret as read from the configuration, a file or the environment.
 struct Given {
     meant: Secret,
-    /// As version 0.1 took it: with the line end of a variable, and with a byte order mark.
+    /// As version 0.1 read it: including a variable's trailing newline and any byte order mark.
     literal: Secret,
 }
 
@@ -110,7 +110,7 @@ pub(super) fn parse(
     })
 }
 
-/// Whether this is `HOST:PORT`.
+/// Whether `text` has the form `HOST:PORT`.
 pub fn is_address(text: &str) -> bool {
     let parts = text.rsplit_once(':');
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
@@ -125,7 +125,7 @@ impl Reading<'_> {
         }
     }
 
-    /// The text of the error alone: the lines around it may hold a password.
+    /// Reports a TOML error without quoting the surrounding lines, which may contain a password.
     fn unreadable(&self, text: &str, error: &toml::de::Error) -> ConfigError {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.map_or(1, |before| 1 + before.matches('\n').count());
@@ -194,7 +194,7 @@ impl Reading<'_> {
         }
     }
 
-    /// A secret given by value, by file or, when neither is there, in the environment.
+    /// Reads a secret from its value, its file or, if neither is set, the environment.
     fn secret(
         &self,
         key: &str,
@@ -243,7 +243,7 @@ impl Reading<'_> {
         }))
     }
 
-    /// Others who can read a secret are seldom meant to.
+    /// Warns if a secret is world-readable, which is rarely intended.
     fn warn_of_readers(&self, key: &str, file: &Path) {
         if typed::others_may_read(file) {
             let file = file.display();
@@ -266,7 +266,7 @@ impl Reading<'_> {
         })
     }
 
-    /// `HOST:PORT`; names are looked up when they are used.
+    /// Validates `HOST:PORT`. Names are resolved when they are used.
     fn address(&self, key: &str, text: &str) -> Result<String, ConfigError> {
         match is_address(text) {
             true => Ok(text.to_owned()),
@@ -332,7 +332,7 @@ impl Reading<'_> {
         })
     }
 
-    /// What the clients of a port are shown, where that is given.
+    /// Reads a port's certificate and private key, if configured.
     fn certificate(
         &self,
         section: &str,
@@ -360,7 +360,7 @@ impl Reading<'_> {
         Ok(Some((pem, private)))
     }
 
-    /// The text of a file with certificates or a key.
+    /// Reads a PEM file and records the validity of its certificates.
     fn pem(&self, key: &str, file: Option<&Path>) -> Result<Option<String>, ConfigError> {
         let Some(file) = file else { return Ok(None) };
         let file = self.path(key, file)?;
@@ -372,7 +372,7 @@ impl Reading<'_> {
         Ok(Some(text))
     }
 
-    /// The account that may change something over the port for replicas.
+    /// Reads the administrative account of the MySQL port.
     fn operator(
         &self,
         section: OperatorSection,
@@ -451,7 +451,8 @@ impl Reading<'_> {
         })
     }
 
-    /// Requests of kingbus 0.8 carry no token.
+    /// Reads `admin.listen_08`, which must be a loopback address because kingbus 0.8 requests carry
+    /// no token.
     fn listen_08(&self, text: Option<String>) -> Result<Option<SocketAddr>, ConfigError> {
         let Some(text) = text else { return Ok(None) };
         let key = "admin.listen_08";

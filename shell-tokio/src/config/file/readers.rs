@@ -1,4 +1,4 @@
-//! `admin.readers`: tokens that only read changes of rows.
+//! Parses `admin.readers`, the tokens that can only read row changes.
 
 use kingbus_core::rows::Filter;
 
@@ -8,7 +8,7 @@ use crate::config::{ChangeReader, ConfigError};
 use crate::secret::Secret;
 
 impl Reading<'_> {
-    /// `admin` is the token that allows everything, if it is known yet.
+    /// Validates the readers. `admin` is the admin token, if it is already known.
     pub(super) fn readers(
         &self,
         entries: Vec<ReaderEntry>,

@@ -1,8 +1,9 @@
-//! The index on disk: rows, binlog files and checkpoints by their entries of the log, which only grow. They
-//! are written into volumes, of which the last one is open, and whole volumes go when the log is purged.
+//! Stores the on-disk index: rows, binlog files and checkpoints, keyed by their ever-increasing log
+//! index. They are appended to volumes, of which only the last is open. Whole volumes are deleted
+//! when the log is purged.
 //!
-//! What a crash of the machine takes is made again from the segments, and comes last: an index has all that
-//! was put up to some put, and nothing later.
+//! A machine crash loses only a suffix: the index contains everything up to some put and nothing
+//! later. The lost part is rebuilt from the segments.
 
 mod volume;
 
@@ -22,20 +23,20 @@ const ROWS: usize = 0;
 const FILES: usize = 1;
 const CHECKPOINTS: usize = 2;
 
-/// A volume that is longer is full.
+/// A volume is full once it exceeds this size.
 const VOLUME_BYTES: u32 = 16 << 20;
 
-/// What RocksDB has, in which version 0.1 keeps the index.
+/// A file that identifies RocksDB, in which version 0.1 stored the index.
 const OF_FIRST: &str = "CURRENT";
 
-/// Why the index failed.
+/// An index failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IndexError {
-    /// The disk is full; later it may go on.
+    /// The disk is full. A retry may succeed later.
     Full,
-    /// It is to be made anew from the segments.
+    /// The index must be rebuilt from the segments.
     Unusable(String),
-    /// A later program wrote it.
+    /// The index was written by a newer binary.
     Later(String),
 }
 
@@ -61,24 +62,24 @@ impl From<io::Error> for IndexError {
 #[derive(Debug)]
 pub struct Index {
     folder: PathBuf,
-    /// Ascending; the last one is open.
+    /// In ascending order. The last one is open.
     volumes: Vec<Volume>,
-    /// What is before these entries is forgotten, by kind.
+    /// Per kind, the lowest key that has not been purged.
     from: [u64; KINDS],
-    /// A volume that is longer is full.
+    /// A volume is full once it exceeds this size.
     volume_bytes: u32,
 }
 
 impl Index {
-    /// Opens the index in `folder`, which is made if missing.
+    /// Opens the index in `folder`, creating it if it is missing.
     pub fn open(folder: &Path) -> Result<Index, IndexError> {
         Index::with_volumes_of(folder, VOLUME_BYTES)
     }
 
-    /// An empty one in the place of whatever is in `folder`.
+    /// Replaces the contents of `folder` with an empty index.
     pub fn anew(folder: &Path) -> Result<Index, IndexError> {
         if folder.exists() {
-            // The newest first: what a crash leaves is an index that is behind.
+            // Newest first, so that a crash leaves a valid but shorter index.
             for number in volume::list(folder)?.into_iter().rev() {
                 fs::remove_file(volume::path(folder, number))?;
             }
@@ -100,7 +101,7 @@ impl Index {
                 return Err(IndexError::Unusable(text));
             };
             let follows = volumes.last().is_none_or(|last| last.number + 1 == number);
-            // What comes after one that is not full was put later than what that one lost.
+            // Volumes after an unsealed one hold puts made later than those that it lost.
             if is_whole && follows {
                 is_whole = volume.is_full();
                 volumes.push(volume);
@@ -120,7 +121,7 @@ impl Index {
         Ok(index)
     }
 
-    /// The folder it lies in.
+    /// Returns the index directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -131,15 +132,15 @@ impl Index {
         Ok(())
     }
 
-    /// The last key of a kind.
+    /// Returns the last key of a kind.
     fn last_key(&self, kind: usize) -> Option<u64> {
         let volumes = self.volumes.iter().rev();
         let mut keys = volumes.filter_map(|volume| volume.keys(kind));
         keys.next().map(|(_, last)| last)
     }
 
-    /// Puts all of these, or none. Entries come in the order of the log. At a start some come again, which
-    /// are as they were; of checkpoints after one entry the last one counts.
+    /// Applies `ops` atomically. Entries arrive in log order. At startup some are replayed
+    /// unchanged and are skipped. Among checkpoints for the same entry, the last one wins.
     pub fn put(&mut self, ops: &[IndexOp]) -> Result<(), IndexError> {
         let mut items = Items::default();
         let last = [ROWS, FILES, CHECKPOINTS].map(|kind| self.last_key(kind));
@@ -155,7 +156,7 @@ impl Index {
                     items.add(CHECKPOINTS, one.applied.index.0, &one.encode());
                 }
                 IndexOp::Row(_) | IndexOp::File(_) | IndexOp::Checkpoint(_) => {}
-                // To be forgotten again is no harm, if this is tried again.
+                // Idempotent, so a retry is harmless.
                 IndexOp::Forget(before) => self.forget(*before)?,
             }
         }
@@ -194,7 +195,7 @@ impl Index {
         Ok(())
     }
 
-    /// The first binlog files that begin at or after `from`.
+    /// Returns up to `files_max` binlog files that start at or after `from`.
     pub fn files(&self, from: LogIndex, files_max: usize) -> Result<Vec<BinlogFile>, IndexError> {
         let mut files = Vec::new();
         self.each(FILES, (from, LogIndex(u64::MAX)), files_max, &mut |value| {
@@ -204,7 +205,7 @@ impl Index {
         Ok(files)
     }
 
-    /// The rows `from..to`, at most `rows_max` of them.
+    /// Returns up to `rows_max` rows in `from..to`.
     pub fn rows(
         &self,
         from: LogIndex,
@@ -219,7 +220,7 @@ impl Index {
         Ok(rows)
     }
 
-    /// The values of a kind whose keys lie in a range, at most so many.
+    /// Calls `each` for up to `count_max` values of a kind with keys in `from..to`.
     fn each(
         &self,
         kind: usize,
@@ -248,17 +249,17 @@ impl Index {
         Ok(())
     }
 
-    /// The last row.
+    /// Returns the last row.
     pub fn last_row(&self) -> Result<Option<Row>, IndexError> {
         self.last(ROWS, LogIndex(u64::MAX), Row::decode)
     }
 
-    /// The last checkpoint at or before `at`.
+    /// Returns the last checkpoint at or before `at`.
     pub fn checkpoint(&self, at: LogIndex) -> Result<Option<Checkpoint>, IndexError> {
         self.last(CHECKPOINTS, at, Checkpoint::decode)
     }
 
-    /// The last checkpoint of the entries `from..to` whose executed set lies in `has`.
+    /// Returns the last checkpoint in `from..to` whose executed GTID set is a subset of `has`.
     pub fn checkpoint_within(
         &self,
         has: &GtidSet,
@@ -268,7 +269,7 @@ impl Index {
         last_within(has, from, to, |at| Ok(self.checkpoint(at)?.map(Box::new)))
     }
 
-    /// The last binlog file that begins at or before `at`.
+    /// Returns the last binlog file that starts at or before `at`.
     pub fn file(&self, at: LogIndex) -> Result<Option<BinlogFile>, IndexError> {
         self.last(FILES, at, BinlogFile::decode)
     }

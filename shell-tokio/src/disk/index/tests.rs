@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Some items fill a volume.
+/// A volume size that a few items fill.
 const SMALL: u32 = 2_000;
 
 fn small(folder: &Path) -> Index {
@@ -156,22 +156,22 @@ fn flipped_bit_is_noticed_when_it_is_read() {
     assert!(matches!(read, Err(IndexError::Unusable(_))), "{read:?}");
 }
 
-/// What happens to an index.
+/// An operation on the index under test.
 #[derive(Clone, Debug)]
 enum Step {
-    /// So many rows are put at once, maybe with a file and a checkpoint.
+    /// Puts this many rows at once, optionally with a file and a checkpoint.
     Put {
         rows: u64,
         file: bool,
         checkpoint: bool,
     },
-    /// What is before this part of all rows, in percent, is forgotten.
+    /// Purges this percentage of all rows.
     Forget(u64),
-    /// The process ends.
+    /// Restarts the process.
     Reopen,
-    /// The machine crashes, and so many of the last bytes are gone, or are zeros.
+    /// Crashes the machine, truncating or zeroing the last `lost` bytes.
     Crash { lost: usize, zeros: bool },
-    /// What was put since then is put again.
+    /// Replays the puts from this one on.
     Again(usize),
 }
 
@@ -205,7 +205,7 @@ fn keys(index: &Index) -> Keys {
     [rows, files, checkpoints]
 }
 
-/// The keys of these changes that are not forgotten.
+/// Returns the keys in `puts` that are not purged.
 fn wanted(puts: &[Vec<IndexOp>], before: u64) -> Keys {
     let mut keys = Keys::default();
     for op in puts.iter().flatten() {
@@ -268,7 +268,7 @@ proptest! {
                     });
                 }
                 Step::Again(from) => {
-                    // As a start does, from the last checkpoint on.
+                    // Startup does the same from the last checkpoint.
                     let again: Vec<IndexOp> = puts.iter().skip(from).flatten().cloned().collect();
                     let is_twice = |op: &IndexOp| matches!(op, IndexOp::Checkpoint(_));
                     let again: Vec<IndexOp> = again.into_iter().filter(|op| !is_twice(op)).collect();

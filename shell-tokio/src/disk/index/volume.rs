@@ -1,11 +1,11 @@
-//! One file of the index. Items are written one after the other, as they are put; a full volume ends with
-//! tables that say where they are.
+//! Reads and writes a volume, one file of the index. Items are appended in the order they are put.
+//! A sealed volume ends with tables of their locations.
 //!
 //! ```text
-//! MAGIC  item item item ...            open: its tables are in memory, and made again at a start
-//! MAGIC  item item item ... | tables | footer     full: durable up to the footer, and never changed
+//! MAGIC  item item item ...            open: its tables are in memory and rebuilt at startup
+//! MAGIC  item item item ... | tables | footer     sealed: durable up to the footer, and immutable
 //!
-//! item:  CRC32C  length  key  kind  value         the kind says whether a put ends with it
+//! item:  CRC32C  length  key  kind  value         the kind also flags the last item of a put
 //! table: (key, offset, length) of each item of one kind, ascending
 //! ```
 
@@ -19,37 +19,37 @@ use kingbus_core::base::checksum::crc32c;
 use crate::disk::shortage::patiently;
 use crate::os::read_buffer;
 
-/// The file's form; another one is of another version.
+/// Identifies the file format. A different value means a different version.
 const MAGIC: [u8; 8] = *b"kb-idx-1";
 
-/// What a full volume ends with.
+/// The last bytes of a sealed volume.
 const FULL: [u8; 8] = *b"kb-full1";
 
-/// CRC32C, length, key, kind.
+/// Size of an item header: CRC32C, length, key and kind.
 const HEAD: usize = 4 + 4 + 8 + 4;
 
 /// Set in the kind of the last item of a put.
 const LAST: u32 = 1 << 31;
 
-/// Key, offset, length.
+/// Size of a table entry: key, offset and length.
 const ENTRY: usize = 8 + 4 + 4;
 
-/// For each table its place, its length, its first and its last key.
+/// Size of the footer, which holds each table's offset, length, first key and last key.
 const FOOTER: usize = KINDS * (4 + 4 + 8 + 8) + 4 + FULL.len();
 
-/// Items are read at once with what is between them, if that is not more.
+/// Items at most this far apart are fetched with one read.
 const GAP_BYTES_MAX: u32 = 16 << 10;
 
-/// So many kinds of items there are.
+/// Number of item kinds.
 pub(super) const KINDS: usize = 3;
 
-/// Where an item is.
+/// The location of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) key: u64,
-    /// Of its head.
+    /// Offset of the item header.
     offset: u32,
-    /// Of its value.
+    /// Length of the value.
     len: u32,
 }
 
@@ -59,7 +59,7 @@ impl Entry {
     }
 }
 
-/// Of a full volume: what the footer says of a table.
+/// The footer's description of one table in a sealed volume.
 #[derive(Clone, Copy, Debug, Default)]
 struct Table {
     offset: u32,
@@ -74,7 +74,7 @@ enum Tables {
     Full([Table; KINDS]),
 }
 
-/// A file of the index.
+/// One file of the index.
 #[derive(Debug)]
 pub(super) struct Volume {
     pub(super) number: u64,
@@ -82,16 +82,16 @@ pub(super) struct Volume {
     tables: Tables,
 }
 
-/// What is to be written at once.
+/// A batch of items to be written atomically.
 #[derive(Debug, Default)]
 pub(super) struct Items {
     bytes: Vec<u8>,
-    /// Kind, and the place in `bytes`.
+    /// Each item's kind and its location in `bytes`.
     entries: Vec<(usize, Entry)>,
 }
 
 impl Items {
-    /// One more.
+    /// Appends an item.
     pub(super) fn add(&mut self, kind: usize, key: u64, value: &[u8]) {
         let offset = self.bytes.len() as u32;
         let len = value.len() as u32;
@@ -107,7 +107,7 @@ impl Items {
         self.entries.is_empty()
     }
 
-    /// With checksums, and the mark of the last one.
+    /// Flags the last item and fills in the checksums.
     fn finish(&mut self) {
         if let Some((kind, entry)) = self.entries.last() {
             let at = entry.offset as usize + 16;
@@ -123,7 +123,7 @@ impl Items {
 }
 
 impl Volume {
-    /// A new one.
+    /// Creates an empty volume.
     pub(super) fn create(folder: &Path, number: u64) -> io::Result<Volume> {
         let path = path(folder, number);
         patiently(|| fs::write(&path, MAGIC))?;
@@ -137,8 +137,8 @@ impl Volume {
         })
     }
 
-    /// One that is there, as far as all was written: what a crash of the machine took from a put, it took
-    /// from all later ones. None: it is no volume.
+    /// Opens a volume and truncates it after the last complete put, so a machine crash loses only a
+    /// suffix of the puts. Returns `None` if the file is not a volume.
     pub(super) fn open(folder: &Path, number: u64) -> io::Result<Option<Volume>> {
         let path = path(folder, number);
         let file = patiently(|| File::open(&path))?;
@@ -149,7 +149,7 @@ impl Volume {
                 let mut bytes = patiently(|| fs::read(&path))?;
                 let mut head = bytes.iter().zip(MAGIC);
                 if !bytes.starts_with(&MAGIC) && head.all(|(is, was)| [0, was].contains(is)) {
-                    // A crash of the machine took all of it.
+                    // A machine crash lost the whole file.
                     patiently(|| fs::write(&path, MAGIC))?;
                     bytes = MAGIC.to_vec();
                 }
@@ -157,7 +157,7 @@ impl Volume {
                     return Ok(None);
                 };
                 let (all, end) = scan(items);
-                // Otherwise something of it could be taken for what follows the next put.
+                // Otherwise leftover bytes could be mistaken for items after the next put.
                 let file = patiently(|| File::options().write(true).open(&path))?;
                 file.set_len(u64::from(end))?;
                 Tables::Open { all, end }
@@ -170,12 +170,12 @@ impl Volume {
         }))
     }
 
-    /// Whether nothing more is put into it.
+    /// Whether the volume is sealed.
     pub(super) fn is_full(&self) -> bool {
         matches!(self.tables, Tables::Full(_))
     }
 
-    /// Bytes of items, of one that is open.
+    /// Returns the size of an open volume's items.
     pub(super) fn len(&self) -> u32 {
         match &self.tables {
             Tables::Open { end, .. } => *end,
@@ -183,7 +183,7 @@ impl Volume {
         }
     }
 
-    /// Puts all of these, or none.
+    /// Appends `items` atomically.
     pub(super) fn put(&mut self, mut items: Items) -> io::Result<()> {
         items.finish();
         let Tables::Open { all, end } = &mut self.tables else {
@@ -199,7 +199,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Writes the tables. What is before them is durable then.
+    /// Seals the volume by writing its tables. Its items are durable afterwards.
     pub(super) fn fill(&mut self) -> io::Result<()> {
         let Tables::Open { all, end } = &self.tables else {
             return Ok(());
@@ -219,7 +219,7 @@ impl Volume {
             }
         }
         let file = patiently(|| File::options().write(true).open(&self.path))?;
-        // A full disk may have taken a part of a put.
+        // A put may have been partially written when the disk was full.
         file.set_len(u64::from(*end))?;
         file.write_all_at(&bytes, u64::from(*end))?;
         file.sync_data()?;
@@ -237,7 +237,7 @@ impl Volume {
         Ok(())
     }
 
-    /// First and last key of a kind; None: it has none of it.
+    /// Returns the first and last key of a kind, or `None` if the volume has no such items.
     pub(super) fn keys(&self, kind: usize) -> Option<(u64, u64)> {
         match &self.tables {
             Tables::Open { all, .. } => Some((all[kind].first()?.key, all[kind].last()?.key)),
@@ -253,7 +253,7 @@ impl Volume {
         fs::remove_file(&self.path)
     }
 
-    /// To look something up.
+    /// Opens the volume for lookups.
     pub(super) fn read(&self) -> io::Result<Reading<'_>> {
         Ok(Reading {
             file: patiently(|| File::open(&self.path))?,
@@ -262,7 +262,7 @@ impl Volume {
     }
 }
 
-/// A volume that is being read.
+/// A volume opened for lookups.
 pub(super) struct Reading<'a> {
     file: File,
     tables: &'a Tables,
@@ -276,7 +276,7 @@ impl Reading<'_> {
         }
     }
 
-    /// Where the items of a kind are, from the one at `from` on.
+    /// Returns the table entries of a kind, starting at position `from`.
     fn entries(&self, kind: usize, from: usize, count_max: usize) -> io::Result<Vec<Entry>> {
         let to = from.saturating_add(count_max).min(self.count(kind));
         let table = match self.tables {
@@ -292,7 +292,8 @@ impl Reading<'_> {
             len: number(&entry[12..]) as u32,
         });
         let entries: Vec<Entry> = entries.collect();
-        // Tables have no checksum: each item must lie before the next one, and the last before the tables.
+        // Tables have no checksum, so check that each item ends before the next one, and the last
+        // before the tables.
         let limits = entries
             .iter()
             .skip(1)
@@ -310,11 +311,11 @@ impl Reading<'_> {
         }
     }
 
-    /// How many items of a kind have a key below this one.
+    /// Returns the number of items of a kind with a key below `key`.
     pub(super) fn below(&self, kind: usize, key: u64) -> io::Result<usize> {
         let below = self.search(kind, key)?;
         if let Tables::Full(_) = self.tables {
-            // A rotten key in a table ends the search right beside it.
+            // A corrupt key in a table makes the search end next to it, so verify the neighbors.
             self.values(kind, below.saturating_sub(1), 2, |_, _| {
                 io::Result::Ok(true)
             })?;
@@ -324,7 +325,7 @@ impl Reading<'_> {
 
     fn search(&self, kind: usize, key: u64) -> io::Result<usize> {
         let (mut low, mut high) = (0, self.count(kind));
-        // Most rows have the key after that of the row before.
+        // Row keys are mostly consecutive.
         let guess = match self.tables {
             Tables::Full(tables) => key.saturating_sub(tables[kind].first) as usize,
             Tables::Open { .. } => 0,
@@ -346,7 +347,7 @@ impl Reading<'_> {
         Ok(low)
     }
 
-    /// Gives values of a kind, from the one at `from` on, to `each`, until it wants no more.
+    /// Calls `each` for the values of a kind, starting at position `from`, until it returns false.
     pub(super) fn values<E: From<io::Error>>(
         &self,
         kind: usize,
@@ -376,7 +377,7 @@ impl Reading<'_> {
     }
 }
 
-/// The numbers of the volumes in a folder, ascending.
+/// Lists the volume numbers in a directory, in ascending order.
 pub(super) fn list(folder: &Path) -> io::Result<Vec<u64>> {
     let mut all = Vec::new();
     for entry in patiently(|| fs::read_dir(folder))? {
@@ -399,7 +400,7 @@ fn number(bytes: &[u8]) -> u64 {
         .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }
 
-/// What the footer says, if there is one.
+/// Parses the footer, if there is a valid one.
 fn full(file: &File, len: u64) -> io::Result<Option<[Table; KINDS]>> {
     let Some(at) = len.checked_sub(FOOTER as u64) else {
         return Ok(None);
@@ -422,7 +423,8 @@ fn full(file: &File, len: u64) -> io::Result<Option<[Table; KINDS]>> {
     Ok(Some(tables))
 }
 
-/// Kind, key, and whether a put ends with it; None: this is not an item, or not all of it.
+/// Returns an item's kind, its key and whether it ends a put, or `None` if it is invalid or
+/// incomplete.
 fn parse(item: &[u8]) -> Option<(usize, u64, bool)> {
     let len = number(item.get(4..8)?) as usize;
     let item = item.get(..HEAD + len)?;
@@ -432,7 +434,7 @@ fn parse(item: &[u8]) -> Option<(usize, u64, bool)> {
     (is_whole && which < KINDS).then(|| (which, number(&item[8..16]), kind & LAST != 0))
 }
 
-/// The items of all whole puts, and where the next one goes.
+/// Returns the items of all complete puts, and the offset for the next put.
 fn scan(items: &[u8]) -> ([Vec<Entry>; KINDS], u32) {
     let mut all: [Vec<Entry>; KINDS] = Default::default();
     let (mut at, mut end, mut put) = (0, 0, Vec::new());

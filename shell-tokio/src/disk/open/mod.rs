@@ -1,4 +1,5 @@
-//! Opening a node's log and index: reads back what is on disk, makes the index anew where it has to be.
+//! Opens a node's log and index at startup, recovering from disk and rebuilding the index if
+//! necessary.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,27 +20,27 @@ use crate::disk::index::{Index, IndexError};
 pub use crate::disk::log_folder;
 use crate::disk::{Shelf, index_folder, shelf};
 
-/// Changes put into the index at once while it is made.
+/// Batch size of index updates during a rebuild.
 const PUT_OPS_MAX: usize = 4096;
 
-/// Segments that a process may have left with what is not durable: the one that it wrote to, and the next,
-/// made beforehand or just begun.
+/// Number of segments that a crashed process may have left unsynced: the one it was writing, and
+/// the next, preallocated or just started.
 const UNSETTLED_MAX: usize = 2;
 
-/// What a node is begun with.
+/// The recovered storage that a node starts with.
 pub struct Opened {
-    /// The segments, and the index as far as the log is known to be committed.
+    /// The segments, and the index up to the known commit index.
     pub shelf: Shelf,
-    /// The rest.
+    /// The remaining recovered state.
     pub recovered: Recovered,
 }
 
-/// Why a node cannot be begun.
+/// Why a node's storage cannot be opened.
 #[derive(Debug)]
 pub enum Trouble {
-    /// Stored bytes are not what was written: the node must not vote or serve.
+    /// Stored data is corrupt. The node must not vote or serve.
     Damaged(Damage),
-    /// Something to be put right by the operator; nothing is lost.
+    /// A problem that the operator can fix. No data is lost.
     Failed(String),
 }
 
@@ -52,12 +53,13 @@ impl From<Damage> for Trouble {
     }
 }
 
-/// Opens log and index in the data folder. The index is whole.
+/// Opens the log and index in the data directory, bringing the index fully up to date.
 pub fn open(data: &Path, cluster: Uuid) -> Result<Opened, Trouble> {
     open_from(data, cluster, |_| Bytes::new())
 }
 
-/// The same for a node that is to join at once: an index that is missing or far behind is left to it.
+/// Like `open`, for a node that must join quickly: it rebuilds a missing or stale index while it
+/// runs.
 pub fn open_soon(data: &Path, cluster: Uuid) -> Result<Opened, Trouble> {
     open_from(data, cluster, |files| shelf::note(files, shelf::BOOKMARK))
 }
@@ -108,14 +110,14 @@ fn open_from(data: &Path, cluster: Uuid, bookmark: fn(&Files) -> Bytes) -> Resul
     })
 }
 
-/// What an index ends with.
+/// The last checkpoint and last row of an index.
 #[derive(Default)]
 struct Known {
     checkpoint: Option<Checkpoint>,
     row: Option<Row>,
 }
 
-/// The index, and what it ends with; an empty one where it is missing or cannot be used.
+/// Opens the index and reads its tail. A missing or unusable index is replaced by an empty one.
 fn open_index(folder: &Path) -> Result<(Index, Known), Trouble> {
     let last = |index: Index| {
         let known = Known {
@@ -167,8 +169,8 @@ fn recover(
     Ok(recovery.finish(known.row.as_ref())?)
 }
 
-/// Reads the segments from the index's checkpoint or from a bookmark on, or all of them. What belongs into
-/// the index goes to `each`.
+/// Reads the segments from the index's checkpoint, a bookmark, or the beginning. Index updates are
+/// passed to `each`.
 pub(crate) fn read_log(
     files: &Files,
     segments: &BTreeMap<SegmentId, u64>,
@@ -241,7 +243,7 @@ fn index_failed(index: &Index, error: &IndexError) -> Trouble {
     ))
 }
 
-/// Puts changes into the index, many at once.
+/// Applies index updates in batches.
 struct Sink<'a> {
     index: &'a mut Index,
     ops: Vec<IndexOp>,

@@ -1,4 +1,4 @@
-//! A node alone, stopped and begun again on real files.
+//! Tests restarting a standalone node on real files.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -24,7 +24,8 @@ use crate::source::{Connector, Identity};
 
 const CLUSTER: Uuid = Uuid([7; 16]);
 
-/// Runs a node alone on this folder: gives it sources of these names, returns its last status.
+/// Runs a standalone node in `data`, configures each of `sources` in turn and returns its last
+/// status.
 fn run(data: &Path, sources: &[&str]) -> Box<Status> {
     let opened = open(data, CLUSTER).unwrap_or_else(|trouble| panic!("{trouble:?}"));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -95,14 +96,14 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
     status
 }
 
-/// The segment files, ascending.
+/// Returns the segment files in ascending order.
 fn segments(data: &Path) -> Vec<PathBuf> {
     let files = Files::open(&log_folder(data)).expect("opened");
     let ids = files.list().expect("listed");
     ids.keys().map(|id| files.path(*id)).collect()
 }
 
-/// Where `what` lies in a file.
+/// Returns the offset of the last occurrence of `what` in a file.
 fn find(path: &Path, what: &str) -> u64 {
     let bytes = std::fs::read(path).expect("read");
     let at = bytes
@@ -157,7 +158,7 @@ fn torn_last_record_is_cut() {
     run(data.path(), &["127.0.0.2"]);
     let last = segments(data.path()).pop().expect("a segment");
     let file = File::options().write(true).open(&last).expect("opened");
-    // Half a record after the last one: what a crash leaves of a write that was not durable.
+    // Append half a record, as a crash leaves of an unsynced write.
     let end = {
         let bytes = std::fs::read(&last).expect("read");
         bytes.len() - bytes.iter().rev().take_while(|byte| **byte == 0).count()

@@ -1,12 +1,12 @@
-//! The page for operators: three files that are part of the program. They have nothing to hide, so they need
-//! no token; what the page then asks for does.
+//! Serves the web UI: three static files embedded in the binary. They contain nothing secret and
+//! need no token, but the UI's API requests do.
 
 use axum::Router;
 use axum::http::header;
 use axum::response::IntoResponse;
 use axum::routing::get;
 
-/// Path, type and text of each file.
+/// Path, content type and content of each file.
 const FILES: [(&str, &str, &str); 3] = [
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     (
@@ -21,16 +21,17 @@ const FILES: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// Nothing from elsewhere, no markup that is made up on the way, and no frame of another site around it.
+/// The Content-Security-Policy: no external resources, no inline scripts or styles, no framing by
+/// other sites.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src \
                       data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Whether a path is one of the page's own files.
+/// Whether `path` is one of the web UI's static files.
 pub(super) fn has(path: &str) -> bool {
     FILES.iter().any(|(of, ..)| *of == path)
 }
 
-/// Answers with them.
+/// Returns the routes that serve the static files.
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     FILES
         .into_iter()

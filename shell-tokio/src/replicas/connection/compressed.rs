@@ -1,5 +1,5 @@
-//! Events on their way to a client that compresses: gathered until they fill a compressed packet, or until
-//! there are no more and the client waits.
+//! Sends events to a client that uses compression. They are buffered until they fill a compressed
+//! packet or no more are pending.
 
 use std::time::Duration;
 
@@ -11,38 +11,39 @@ use super::super::outbox::{HOLD_MAX, Outbox, let_others_go_first};
 use super::sending::Sent;
 use super::{Connection, Over};
 
-/// Where the packets of a client are gathered that compresses.
+/// Returns the buffer for uncompressed packets, if the client uses compression.
 pub(super) fn block(session: &Session) -> Option<Outbox> {
     let compression = session.compression()?;
     Some(Outbox::with_room(compression.block_bytes_max()))
 }
 
-/// So much is written at once while there are more events: a compressed packet may have only a hundred bytes.
+/// Minimum write size while more events are pending. A compressed packet may be only a hundred
+/// bytes.
 const WRITTEN_BYTES_MIN: usize = 32 << 10;
 
-/// After so long others go first.
+/// The task yields after this long.
 const TURN: Duration = Duration::from_micros(500);
 
-/// What became of events that were to be gathered.
+/// The result of buffering events.
 enum Gathered<'a> {
-    /// They are all in the block.
+    /// All events are in the block.
     All,
     /// The block is full.
     Full,
-    /// A piece of a long event that fills a compressed packet by itself comes next.
+    /// The next item is a piece of a long event that fills a compressed packet on its own.
     Long(&'a [u8]),
 }
 
 impl Connection<'_> {
-    /// Goes on sending `events`. True: all are in the block or beyond. False: the client takes nothing at the
-    /// moment, and the outbox is to be written before this goes on.
+    /// Continues sending `events`. Returns true once all are in the block or sent. Returns false if
+    /// the client is not accepting data, in which case the outbox must be flushed first.
     pub(super) async fn send_compressed(
         &self,
         line: &mut Line,
         events: &[u8],
         sent: &mut Sent,
     ) -> Result<bool, Over> {
-        // What was left of the events before does not wait for these.
+        // Output left from earlier events is written without waiting for these.
         let mut written_min = 1;
         let mut began = Instant::now();
         loop {
@@ -68,7 +69,7 @@ impl Connection<'_> {
     }
 }
 
-/// Puts events into packets in the block, which may have to be sent before there is more.
+/// Frames events into the block, which may have to be sent before there is space for more.
 fn gather<'a>(line: &mut Line, events: &'a [u8], sent: &mut Sent) -> Gathered<'a> {
     let block = line.block.as_mut().expect("the client compresses");
     loop {

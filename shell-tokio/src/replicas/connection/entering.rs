@@ -1,4 +1,4 @@
-//! A client's way in: encryption, and its login.
+//! Handles a client's TLS handshake and login.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use super::super::strangers::Stranger;
 use super::{Connection, LOGIN_MAX, Over};
 use crate::tls;
 
-/// Which bound a connection counts for, until this is dropped.
+/// The connection limit that a connection counts against, until dropped.
 pub(super) enum CountsAs {
     Stranger(#[expect(dead_code, reason = "only held")] Stranger),
     LoggedIn(#[expect(dead_code, reason = "only held")] OwnedSemaphorePermit),
 }
 
 impl Connection<'_> {
-    /// The client has shown who it is: from now on it has a place. False: there is none.
+    /// Takes a connection slot for an authenticated client. Returns false if there is none.
     pub(super) async fn log_in(&mut self) -> bool {
         let (denials, address) = (&self.port.denials, self.address);
         wait(denials.logged_in(address, Instant::now())).await;
@@ -36,7 +36,7 @@ impl Connection<'_> {
         true
     }
 
-    /// The client has not shown who it is, and waits for its answer, if it comes again and again.
+    /// Records a failed login, and delays the response after repeated failures.
     pub(super) async fn denied(&self, text: &str) {
         let denials = &self.port.denials;
         wait(denials.denied(self.address, text, Instant::now())).await;
@@ -65,7 +65,7 @@ impl Connection<'_> {
 }
 
 async fn wait(delay: Duration) {
-    // Even the shortest sleep takes a while.
+    // Even a zero-length sleep takes time.
     if !delay.is_zero() {
         sleep(delay).await;
     }

@@ -1,4 +1,5 @@
-//! One client connection: bytes between its socket and a `replica::Session`, events from the log.
+//! Runs one client connection: moves bytes between its socket and a `replica::Session`, and sends
+//! events from the log.
 
 mod compressed;
 mod entering;
@@ -35,29 +36,29 @@ use crate::metrics::gauge::Counted;
 use crate::node::driver::NodeGone;
 use crate::os::{self, TcpStream};
 
-/// A client without a dump says something in this time.
+/// Idle timeout of a client without a dump.
 const IDLE_MAX: Duration = Duration::from_secs(IDLE_SECONDS_MAX);
 
-/// A client logs in in this time; it counts from the connection.
+/// Login timeout, measured from the start of the connection.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 
-/// Time for the last bytes of a connection.
+/// Timeout for flushing the last bytes on close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// So many clients are few: it costs little that their threads change their turns for each of them.
+/// With up to this many clients, switching a thread's time slice per client is cheap enough.
 const FEW: usize = 16;
 
 const READ_BYTES: usize = 16 << 10;
 
-/// Sends an error before the greeting (1040, too many connections).
+/// Sends error 1040 (too many connections) instead of the greeting.
 pub(super) async fn refuse(mut stream: TcpStream, text: &'static str) {
     let mut packet = vec![text.len() as u8 + 3, 0, 0, 0, 0xff, 0x10, 0x04];
     packet.extend_from_slice(text.as_bytes());
-    // Who is refused may be gone already.
+    // The client may already have disconnected.
     let _ = timeout(LOGIN_MAX, stream.write_all(&packet)).await;
 }
 
-/// One connection.
+/// A client connection.
 pub(super) struct Connection<'a> {
     port: &'a Port,
     access: Arc<Access>,
@@ -65,7 +66,7 @@ pub(super) struct Connection<'a> {
     counts_as: CountsAs,
     stream: FromClient,
     address: SocketAddr,
-    /// Held, and lent while a dump waits for what comes next.
+    /// Held by this task, and lent to the node's thread while the dump is idle.
     line: Arc<Mutex<Line>>,
     dump: Option<Dump>,
     shared: Shared,
@@ -79,14 +80,14 @@ struct Dump {
     client: String,
     effects: Effects,
     reader: Reader,
-    /// Whether there were few when it began.
+    /// Whether there were at most `FEW` dumps when this one started.
     one_of_few: bool,
-    /// Whether it was sent all there was.
+    /// Whether the client has been sent everything.
     has_all: bool,
     registry: Registry,
 }
 
-/// Why a connection ends; said in the log.
+/// The reason a connection ended, for the server log.
 struct Over(String);
 
 impl From<NodeGone> for Over {
@@ -101,7 +102,7 @@ impl From<io::Error> for Over {
     }
 }
 
-/// What wakes a connection.
+/// An event that wakes a connection.
 enum Event {
     Read(io::Result<usize>),
     Effect(ReplicaEffect),
@@ -156,7 +157,8 @@ impl<'a> Connection<'a> {
             Ok(never) => match never {},
             Err(Over(text)) => text,
         };
-        // What was written last is to arrive, also when the client has said things nobody read.
+        // Shut down cleanly, so that the last write arrives even if the client has sent unread
+        // data.
         let mut line = self.line.lock().await;
         let _ = timeout(CLOSE_TIMEOUT, line.stream.shutdown()).await;
         match &self.dump {
@@ -226,7 +228,7 @@ impl<'a> Connection<'a> {
         let dump = self.dump.as_mut().expect("a dump runs");
         let _waiting = dump.has_all.then(|| Counted::new(&dump.registry.waiting));
         if dump.has_all && dump.one_of_few {
-            // A commit is next.
+            // The next wakeup is for a commit.
             os::take_short_turns();
         }
         tokio::select! {
@@ -239,7 +241,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Does what the session says.
+    /// Executes the session's outputs.
     async fn outputs(&mut self, line: &mut Line) -> Result<(), Over> {
         while let Some(output) = line.session.poll() {
             match output {
@@ -265,7 +267,7 @@ impl<'a> Connection<'a> {
                     self.flush(line).await?;
                     let user = line.session.user().to_owned();
                     let asked = self.port.answer(question, &user);
-                    // What the log says of it names where it came from.
+                    // Include the client address in log lines about the query.
                     let told = asked
                         .instrument(info_span!("client", at = %self.address))
                         .await;
@@ -297,7 +299,7 @@ impl<'a> Connection<'a> {
         let (clients, effects) = {
             let mut dumps = registry.dumps();
             let clients = 1 + dumps.len();
-            // To compress takes longer than to wake a thread.
+            // Compressing takes longer than waking a thread.
             let at_once = clients <= SENT_AT_ONCE_MAX && line.block.is_none();
             let direct = at_once.then(|| (self.line.clone(), reader.cache().clone()));
             let (way, effects) = line::way(direct);
@@ -332,7 +334,7 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
-    /// Does what the node says, and all that is queued behind it.
+    /// Executes an effect from the node and all effects queued after it.
     async fn effects(&mut self, line: &mut Line, first: ReplicaEffect) -> Result<(), Over> {
         self.dump.as_ref().expect("a dump runs").effects.begun();
         let mut next = Some(first);
@@ -344,7 +346,7 @@ impl<'a> Connection<'a> {
                 && let Some(dump) = &self.dump
                 && dump.registry.has_one()
             {
-                // Of several, others send meanwhile.
+                // Prefetch only for a sole client. With several, the others send during the read.
                 dump.reader.read_ahead(slice.span);
             }
             match effect {
@@ -386,7 +388,7 @@ impl<'a> Connection<'a> {
         self.dump.as_mut()?.effects.queued()
     }
 
-    /// Writes what is gathered, and tells the node when it is due.
+    /// Writes the buffered output and returns credit to the node when due.
     async fn flush(&self, line: &mut Line) -> Result<(), Over> {
         line.write().await?;
         self.tell_drained(line).await
@@ -423,7 +425,7 @@ mod tests {
     use crate::disk::{Cache, Files};
     use crate::node::driver::Inputs;
 
-    /// A port whose log has lost its files, and what tells of each attempt to read them.
+    /// Returns a port whose log files are missing, and a channel that reports each read attempt.
     fn port(folder: &Path) -> (Port, Inputs, mpsc::UnboundedReceiver<DiskInput>) {
         let (port, inputs) = serving_port(2);
         let files = Arc::new(Files::open(folder).expect("opened"));
@@ -433,7 +435,7 @@ mod tests {
         (port, inputs, attempts)
     }
 
-    /// A client that asks for the binlog, and its end of the connection.
+    /// Returns a connection with a running dump, and the client's end of it.
     async fn client(port: &Port, number: u32) -> (Connection<'_>, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");

@@ -1,5 +1,5 @@
-//! The archive: how fast files get into a bucket and out of it, what that costs commits, and how fast a
-//! database gets to a point in time.
+//! Benchmarks the archive: upload and download throughput, the impact on commits, and the speed of
+//! point-in-time recovery.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -22,10 +22,11 @@ use rustix::fs::{Advice, fadvise};
 use super::figures::{Figures, rate};
 use super::{Arguments, latency};
 
-/// Transactions between a backup and a mistake.
+/// Number of transactions between the backup and the recovery target.
 const RESTORED: u64 = 25_000;
 
-/// Small transactions into a bucket and out of it, each beside the same without kingbus or without a bucket.
+/// Measures uploading small transactions to a bucket and reading them back, compared with a plain
+/// client and with a local disk.
 pub fn transfer(arguments: &Arguments, figures: &mut Figures) {
     println!("into a bucket, and out of it");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
@@ -66,7 +67,7 @@ pub fn transfer(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// The last file with transactions: each start of the source adds an empty one.
+/// Returns the last file that has transactions. Each start of the source adds an empty file.
 fn closed_file(source: &Server, transactions: u64) -> String {
     let files = source
         .rows::<(String, u64, String)>("SHOW BINARY LOGS")
@@ -78,7 +79,7 @@ fn closed_file(source: &Server, transactions: u64) -> String {
         .0
 }
 
-/// One request for a whole file, without a signature. MB/s.
+/// Uploads a whole file in one unsigned request, and returns the rate in MB/s.
 fn put(s3: &S3, file: &Path) -> f64 {
     let (bytes, mut answer) = (fs::read(file).expect("a file"), String::new());
     let began = Instant::now();
@@ -96,7 +97,7 @@ fn put(s3: &S3, file: &Path) -> f64 {
     rate(bytes.len() as u64, began.elapsed())
 }
 
-/// All of it to a reader that does nothing with it, and into the relay log of a replica.
+/// Measures reading the whole backlog, by a reader that discards it and into a replica's relay log.
 fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &mut Figures) {
     let (count, executed) = (backlog.transactions(), backlog.source.executed());
     let mut measure = |who: &str, work: &dyn Fn()| {
@@ -114,7 +115,7 @@ fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &
     measure("reader", &|| {
         Dump::start(node.port(), 1, "").take(count, backlog.bytes_of(count));
     });
-    // It applies nothing.
+    // The delay keeps the replica from applying anything.
     replica.run(&["CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 2000000000"]);
     measure("replica", &|| {
         follow(replica, &[node.port()]);
@@ -125,8 +126,9 @@ fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &
     replica.run(&["STOP REPLICA", "RESET REPLICA ALL"]);
 }
 
-/// With an archive in a folder and without one, in turn: a backlog through three nodes, and the way of a
-/// commit to a reader at 200 a second in the second behind it, in which the leader archives the backlog.
+/// Alternates between archiving to a directory and no archive. Measures the ingest of a backlog by
+/// three nodes, and then the commit-to-reader latency at 200 commits per second during the
+/// following second, while the leader archives the backlog.
 pub fn cost(arguments: &Arguments, figures: &mut Figures) {
     println!("with an archive and without, in turn");
     let scratch = Scratch::new("archive-cost");
@@ -173,7 +175,8 @@ pub fn cost(arguments: &Arguments, figures: &mut Figures) {
     figures.print_pairs("archiving: ", "alone: ");
 }
 
-/// As docs/point-in-time.md says, and by `mysqlbinlog | mysql` on a server with the same settings.
+/// Measures point-in-time recovery as described in docs/point-in-time.md, and with `mysqlbinlog |
+/// mysql` on a server with the same settings.
 pub fn restore(arguments: &Arguments, figures: &mut Figures) {
     println!("back to a point in time");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());

@@ -1,5 +1,5 @@
-//! Processors that do not sleep between two commits. A virtual one that sleeps is given to others by its
-//! host: it takes a while to come back, and finds its caches full of what is not its own.
+//! Keeps the CPUs from sleeping between commits. A hypervisor reassigns an idle virtual CPU, which
+//! then takes time to wake up and has cold caches.
 
 use std::env::current_exe;
 use std::hint::spin_loop;
@@ -9,14 +9,16 @@ use std::thread::available_parallelism;
 
 use kingbus_tests::process::Process;
 
-/// Runs until it is killed. What two processors share, the other one has nearly alone.
+/// Spins until killed, leaving the resources that two hardware threads share almost entirely to the
+/// other one.
 pub fn stay_awake() -> ! {
     loop {
         spin_loop();
     }
 }
 
-/// One process for each processor, which runs only while nobody else wants to (`SCHED_IDLE`, sched(7)).
+/// One spinning process per CPU, which runs only when the CPU is otherwise idle (`SCHED_IDLE`,
+/// sched(7)).
 pub struct Awake {
     _idlers: Vec<Process>,
 }

@@ -1,6 +1,6 @@
-//! The plainest program that does with a backlog of large transactions what three nodes have to do: take it
-//! from a socket, check it, send it to two others, and have it on three disks. What that costs in processor
-//! time, three nodes cannot do without.
+//! Measures a lower bound on the CPU time that three nodes need for a backlog of large
+//! transactions. A minimal program reads the data from a socket, checksums it, forwards it to two
+//! followers and makes it durable on three disks.
 //!
 //! ```text
 //! source -> leader: checked twice, written -+-> follower: checked, written
@@ -23,14 +23,14 @@ use rustix::time::{ClockId, clock_gettime};
 use super::figures::cpu_s_per_gb;
 use super::limits::own_cpu;
 
-/// Bytes of a transaction, about.
+/// Approximate size of a transaction.
 const PIECE_BYTES: usize = 1 << 20;
-/// What direct writes must begin at a multiple of.
+/// Alignment required for direct writes.
 const BLOCK_BYTES: usize = 4 << 10;
-/// The source sends from so many pieces in turn: more than a processor's cache has.
+/// The source cycles through this many pieces, which exceeds the CPU cache.
 const PIECES: usize = 64;
 
-/// Processor seconds of the three for a gigabyte, without the source's.
+/// Returns the CPU seconds per gigabyte of the three receivers, excluding the source.
 pub fn cpu_s_of_three(bytes: u64) -> f64 {
     let scratch = Scratch::new("carry");
     let pieces = bytes / PIECE_BYTES as u64;
@@ -57,7 +57,7 @@ fn connection() -> (TcpStream, TcpStream) {
     (to, listener.accept().expect("a connection").0)
 }
 
-/// A file with all its blocks, written to past the page cache, as nodes write what is long.
+/// Creates a preallocated file that bypasses the page cache, as nodes do for large writes.
 fn file(path: &Path, bytes: u64) -> File {
     let mut options = OpenOptions::new();
     options.write(true).create(true);
@@ -70,7 +70,7 @@ fn file(path: &Path, bytes: u64) -> File {
     file
 }
 
-/// Sends so many pieces; returns the processor time of that.
+/// Sends `pieces` pieces and returns the CPU time used.
 fn send(mut to: TcpStream, pieces: u64) -> Duration {
     let all = vec![0x5a; PIECES * PIECE_BYTES];
     for piece in all.chunks(PIECE_BYTES).cycle().take(pieces as usize) {
@@ -80,7 +80,7 @@ fn send(mut to: TcpStream, pieces: u64) -> Duration {
     cpu.try_into().expect("a time that only grows")
 }
 
-/// Takes all pieces that come, checks each so often, sends it on, and makes it durable.
+/// Receives all pieces, checksums each one `checks` times, forwards it and makes it durable.
 fn carry(mut from: TcpStream, checks: u32, file: &File, mut to: Vec<TcpStream>) {
     let mut memory = vec![0; PIECE_BYTES + BLOCK_BYTES];
     let begin = memory.as_ptr().align_offset(BLOCK_BYTES);

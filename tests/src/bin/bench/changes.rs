@@ -1,4 +1,5 @@
-//! Changes of rows as JSON: what they cost a node, beside Debezium's engine on the same backlog.
+//! Benchmarks row changes as JSON: their cost on a node, compared with Debezium's engine on the
+//! same backlog.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -19,16 +20,17 @@ use super::figures::{Figures, cpu_s_per_gb, rate};
 
 const TABLES: usize = 16;
 
-/// Commits whose way to both readers is timed.
+/// Number of commits whose latency to both readers is measured.
 const COMMITS: usize = 1_000;
 
-/// One reader of everything, one of each table, one of nothing; then the way of a commit.
+/// Measures one reader of all tables, one reader per table and a reader that matches nothing, and
+/// then the commit latency.
 pub fn changes(arguments: &Arguments, figures: &mut Figures) {
     println!("changes of rows as JSON");
     let scratch = Scratch::new("changes");
     let source = Server::start(&scratch, "source", &["--binlog-row-metadata=FULL"]);
     let debezium = Debezium::prepare(&scratch, &source);
-    // A million rows for each GiB that other backlogs have.
+    // One million rows per GiB of the configured backlog size.
     let rounds = (arguments.backlog_bytes() >> 20) as usize * 1_000 / (200 * TABLES);
     fill(&source, rounds);
     let (rows, bytes) = (rounds * 200 * TABLES, source.binlog_bytes());
@@ -83,7 +85,8 @@ pub fn changes(arguments: &Arguments, figures: &mut Figures) {
     figures.add("changes_behind_a_replica_ms", "ms", later_ms(&source, node));
 }
 
-/// Rows of eight usual columns: half of them in transactions of one row, half in those of a hundred.
+/// Inserts rows with eight typical columns, half in single-row transactions and half in
+/// transactions of 100 rows.
 fn fill(source: &Server, rounds: usize) {
     const COLUMNS: &str = "(id BIGINT PRIMARY KEY AUTO_INCREMENT, customer INT, amount DECIMAL(12,2), \
         state ENUM('new','paid'), made DATETIME(6), weight DOUBLE, email VARCHAR(80), note VARCHAR(200))";
@@ -119,7 +122,7 @@ fn ask(port: u16, query: &str) -> BufReader<TcpStream> {
     answer
 }
 
-/// The time and the node's processor time for these readers of all that there is.
+/// Runs these readers over the whole backlog, and returns the elapsed time and the node's CPU time.
 pub fn read(node: &mut Node, queries: &[String]) -> [Duration; 2] {
     let (cpu, began, port) = (node.process().cpu(), Instant::now(), node.admin());
     thread::scope(|scope| {
@@ -131,7 +134,7 @@ pub fn read(node: &mut Node, queries: &[String]) -> [Duration; 2] {
     [began.elapsed(), node.process().cpu() - cpu]
 }
 
-/// How much later than a replica a reader has a commit, at the median.
+/// Returns the median delay of a change reader relative to a replica.
 fn later_ms(source: &Server, node: &Node) -> f64 {
     let (lines, mut dump) = (
         ask(node.admin(), "after=latest").lines(),

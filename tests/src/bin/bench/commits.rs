@@ -1,5 +1,5 @@
-//! How long a client waits for its commit when the source waits for an acknowledgement: of three nodes, and
-//! of a plain replica that syncs its relay log.
+//! Benchmarks semi-sync commit latency, with acknowledgements from three nodes and from a MySQL
+//! replica that syncs its relay log.
 
 use std::time::{Duration, Instant};
 
@@ -14,23 +14,24 @@ use mysql::prelude::Queryable;
 use super::Arguments;
 use super::figures::{Figures, percentile};
 
-/// Both sources sync as they do out of the box. Neither encrypts: the plain replica does not ask for it.
+/// Both sources use MySQL's default sync settings. Neither uses TLS, because the MySQL replica does
+/// not request it.
 const SOURCE: [&str; 4] = [
     SEMI_SYNC,
     "--tls-version=",
     "--sync-binlog=1",
     "--innodb-flush-log-at-trx-commit=1",
 ];
-/// The plain replica has on its disk what it acknowledges.
+/// The MySQL replica syncs its relay log before it acknowledges.
 const REPLICA: [&str; 3] = [
     "--plugin-load-add=semisync_replica.so",
     "--loose-rpl-semi-sync-replica-enabled=ON",
     "--sync-relay-log=1",
 ];
-/// Between two commits of the one client.
+/// Interval between commits of the single client.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Commits with either one, in turn.
+/// Measures commits with each kind of acknowledger, alternating between them.
 pub fn commits(arguments: &Arguments, figures: &mut Figures) {
     println!("commits that wait for an acknowledgement");
     let scratch = Scratch::new("commits");
@@ -71,7 +72,7 @@ pub fn commits(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// The milliseconds of so many commits.
+/// Commits `count` rows and returns each latency in milliseconds.
 pub fn commit(source: &Server, round: usize, count: u64) -> Vec<f64> {
     let mut conn = source.connect();
     let begin = Instant::now();

@@ -1,4 +1,4 @@
-//! One reader that wants its events compressed, of a node and of the source itself.
+//! Benchmarks a single reader with protocol compression, against a node and against the source.
 
 use kingbus_core::protocol::compression::{Method, ZSTD_LEVEL_DEFAULT};
 use kingbus_tests::backlog::{self, Size};
@@ -14,7 +14,7 @@ use super::figures::Figures;
 /// The reader's server id.
 const SERVER_ID: u32 = 940_000;
 
-/// Each algorithm, with the level that MySQL's clients ask for.
+/// Measures each algorithm at the level that MySQL clients request by default.
 pub fn compressed(arguments: &Arguments, figures: &mut Figures, size: Size) {
     println!("compressed dumps of {} transactions", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());

@@ -1,4 +1,4 @@
-//! How fast an empty store takes in what a source has.
+//! Benchmarks how fast an empty cluster ingests a source's backlog.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use kingbus_tests::wait::seconds;
 use super::Arguments;
 use super::figures::{Figures, cpu_s_per_gb, rate};
 
-/// Backlogs through one node and through three, and by `mysqlbinlog --raw`.
+/// Measures the ingest of a backlog by one node, by three nodes and by `mysqlbinlog --raw`.
 pub fn drains(arguments: &Arguments, figures: &mut Figures, size: Size) {
     println!("a backlog of {} transactions", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
@@ -55,15 +55,15 @@ fn mysqlbinlog(source: &Server, bytes: u64) -> f64 {
 
 struct Drained {
     took: Duration,
-    /// Of all nodes.
+    /// Total over all nodes.
     cpu: Duration,
-    /// Of the node that wrote most.
+    /// Maximum over all nodes.
     written_bytes_max: u64,
-    /// Of the node that had most in memory.
+    /// Maximum over all nodes.
     resident_mib_max: f64,
 }
 
-/// From the moment an empty cluster is told of the source until all its nodes have everything.
+/// Measures from configuring the source on an empty cluster until every node has everything.
 fn drain(source: &Server, nodes: usize) -> Drained {
     let scratch = Scratch::new("drain");
     let mut cluster = Cluster::start(&scratch, nodes);
@@ -86,13 +86,13 @@ fn drain(source: &Server, nodes: usize) -> Drained {
     }
 }
 
-/// Of all nodes.
+/// Returns the total CPU time of all nodes.
 fn cpu(cluster: &mut Cluster) -> Duration {
     let nodes = cluster.nodes.iter_mut();
     nodes.map(|node| node.process().cpu()).sum()
 }
 
-/// Of the node that had most in memory.
+/// Returns the highest peak resident memory of any node.
 pub fn resident_mib_max(cluster: &mut Cluster) -> f64 {
     let peaks = cluster
         .nodes

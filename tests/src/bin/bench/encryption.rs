@@ -1,6 +1,6 @@
-//! What encryption adds to the latency of a commit through three nodes: the same nodes and the same source,
-//! encrypted and not, in turn. Turns are many and short: the speed of a shared machine changes by more than
-//! what is looked for.
+//! Benchmarks the latency that TLS adds to a commit through three nodes. The same nodes and source
+//! alternate between encrypted and unencrypted. The rounds are many and short, because the speed of
+//! a shared machine varies by more than the effect being measured.
 
 use kingbus_tests::load;
 use kingbus_tests::mysqld::{REPL, Server};
@@ -13,25 +13,27 @@ use super::figures::Figures;
 use super::turn::{Of, clusters};
 use super::{Arguments, latency};
 
-/// How often each way has its turn.
+/// Number of rounds per mode.
 const ROUNDS: usize = 30;
-/// How long that takes.
+/// Duration of one round.
 const LOAD_SECONDS: u64 = 2;
-/// What figures call it, the connection to the source, and the reader's to a node.
+/// The name used in results, the TLS mode of the source connection, and how the reader connects to
+/// a node.
 const WAYS: [(&str, &str, Way); 3] = [
     ("200", "disabled", PLAIN),
     ("200_source_tls", "required", PLAIN),
     ("200_tls", "required", TLS),
 ];
 
-/// From a commit's sending until a reader has it, with each of the ways, and what the encrypted ones add to
-/// the median. The connection of the source's own reader is never encrypted.
+/// Measures the time from sending a commit until a reader has it in each mode, and what the
+/// encrypted modes add to the median. The reader that connects directly to the source never uses
+/// TLS.
 pub fn encryption(arguments: &Arguments, figures: &mut Figures) {
     println!("encrypted and not in turn: from a commit's sending until a reader has it");
     let scratch = Scratch::new("encryption");
     let source = Server::start(&scratch, "source", &latency::SYNCS);
     load::prepare(&source);
-    // Without encryption it takes a password that it has seen before.
+    // Without TLS, the source accepts only a password that it has cached.
     source.knows_password();
     let mut all = clusters(arguments, 3);
     let (mut round, mut order) = (0, [0, 1, 2]);

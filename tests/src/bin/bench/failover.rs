@@ -1,4 +1,5 @@
-//! How long replicas and commits wait when the leader dies or hands over, and when the source dies.
+//! Benchmarks how long replicas and commits stall when the leader crashes or transfers leadership,
+//! and when the source crashes.
 
 use std::time::Duration;
 
@@ -12,13 +13,13 @@ use kingbus_tests::standby;
 use super::Arguments;
 use super::figures::Figures;
 
-/// Leaders killed, and leaders that hand over, in one lap.
+/// Number of leader kills, and of leadership transfers, per benchmark run.
 const ROUNDS: u64 = 30;
 
-/// Sources killed in one lap.
+/// Number of source kills per benchmark run.
 const SOURCES: u64 = 10;
 
-/// Kills sources, each with servers and nodes of its own.
+/// Kills the source repeatedly, with fresh servers and nodes each time.
 pub fn succession(arguments: &Arguments, figures: &mut Figures) {
     println!("kill -9 of the source, with semi-sync on and under load");
     for _ in 0..if arguments.quick { 1 } else { SOURCES } {
@@ -29,7 +30,8 @@ pub fn succession(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// Kills the leader again and again, then has it hand over as often, and stops it as often.
+/// Kills the leader repeatedly, then transfers leadership as many times, then stops the leader as
+/// many times.
 pub fn failover(arguments: &Arguments, figures: &mut Figures) {
     println!("kill -9 of the leader, and its handing over, with semi-sync on and under load");
     let mut stage = Stage::new("bench-kill", 3, &[SEMI_SYNC]);

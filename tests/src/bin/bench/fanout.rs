@@ -1,4 +1,4 @@
-//! Many readers of one node, compared with as many of the source itself.
+//! Benchmarks many readers on one node, compared with the same number on the source.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,33 +15,35 @@ use super::Arguments;
 use super::figures::{Figures, cpu_s_per_gb, rate};
 use super::limits::own_cpu;
 
-/// How many readers at once.
+/// The numbers of concurrent readers to measure.
 pub const READERS: [u64; 5] = [1, 4, 16, 64, 256];
-/// What all readers of one run get together, in backlogs, though none gets more than one. Where each gets
-/// little, most of it lies in the kernel's queues in the end, and nobody had to keep up with the others.
+/// Total data for all readers of one run, in multiples of the backlog. No reader gets more than one
+/// backlog. If each got only a little, most of it would end up in the kernel's queues and no reader
+/// would have to keep up with the others.
 const SHARES: u64 = 16;
-/// The same of MySQL, which sends each reader for itself, and takes up to ten times as long.
+/// The same total for MySQL, which serves each reader separately and takes up to ten times as long.
 const MYSQL_SHARES: u64 = 4;
-/// With more readers the kernel is told to take little for each of MySQL's. What it would take for those that
-/// have ended fills its memory for TCP, and the last ones wait for ever.
+/// With more readers than this, each MySQL reader gets a small receive buffer. Otherwise the data
+/// buffered for finished readers exhausts the kernel's TCP memory, and the last readers wait
+/// forever.
 const MYSQL_WIDE_MAX: u64 = 64;
-/// Their server ids begin here.
+/// The readers' first server ID.
 const SERVER_ID: u32 = 900_000;
-/// Readers that connect and read nothing.
+/// Number of readers that connect but never read.
 const STALLED: u32 = 16;
-/// Their server ids begin here.
+/// The stalled readers' first server ID.
 const STALLED_ID: u32 = 930_000;
 
-/// How readers connect.
+/// A way for readers to connect.
 #[derive(Clone, Copy)]
 pub struct Way {
-    /// What figures call it.
+    /// The suffix used in result names.
     pub name: &'static str,
-    /// Begins one, by port, server id and what it has.
+    /// Starts a reader, given the port, the server ID and its executed GTIDs.
     pub start: fn(u16, u32, &str) -> Dump,
 }
 
-/// As the network has it.
+/// Unencrypted.
 pub const PLAIN: Way = Way {
     name: "",
     start: Dump::start,
@@ -58,7 +60,7 @@ pub const POSITION: Way = Way {
     start: Dump::start_by_position,
 };
 
-/// 16 readers that ask by GTID, and in turn 16 that ask by file and position.
+/// Alternates between 16 readers that request by GTID and 16 that request by file and position.
 pub fn by_position(arguments: &Arguments, figures: &mut Figures) {
     println!("readers by GTID and by position");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
@@ -73,7 +75,7 @@ pub fn by_position(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// All counts of readers, for transactions of one size.
+/// Measures every reader count for one transaction size.
 pub fn fanout(arguments: &Arguments, figures: &mut Figures, size: Size) {
     println!("readers of {} transactions", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
@@ -107,7 +109,7 @@ pub fn fanout(arguments: &Arguments, figures: &mut Figures, size: Size) {
         spread(&backlog, port, node, &executed, PLAIN).add(figures, &name("spread"));
         beside_stalled(&backlog, port, node, PLAIN).add(figures, &name("beside_stalled"));
     }
-    // A source takes its two followers of one identity for the same one.
+    // The source would treat two clusters with the same identity as one replica.
     drop(cluster);
     for _ in 0..arguments.runs() {
         let name = format!("fanout_{}_tail_16", size.name());
@@ -115,7 +117,7 @@ pub fn fanout(arguments: &Arguments, figures: &mut Figures, size: Size) {
     }
 }
 
-/// 16 readers over TLS, for transactions of one size.
+/// Measures 16 readers over TLS for one transaction size.
 pub fn encrypted(arguments: &Arguments, figures: &mut Figures, size: Size) {
     println!("readers of {} transactions over TLS", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
@@ -134,25 +136,26 @@ pub fn encrypted(arguments: &Arguments, figures: &mut Figures, size: Size) {
     }
 }
 
-/// What came of one run.
+/// The result of one run.
 pub struct Reading {
     bytes: u64,
     took: Duration,
-    /// What the server gave its sockets: more than was read, as each of many readers leaves some megabytes.
+    /// Bytes that the server wrote to its sockets. This exceeds the bytes read, because each reader
+    /// leaves a few megabytes unread.
     sent: u64,
-    /// Of the server.
+    /// The server's CPU time.
     cpu: Duration,
-    /// Of all readers.
+    /// The total CPU time of all readers.
     readers_cpu: Duration,
 }
 
 impl Reading {
-    /// What all readers got together, in MB/s.
+    /// Returns the combined throughput of all readers, in MB/s.
     pub fn mbs(&self) -> f64 {
         rate(self.bytes, self.took)
     }
 
-    /// As figures whose names begin so.
+    /// Records the results with `name` as their prefix.
     pub fn add(&self, figures: &mut Figures, name: &str) {
         figures.add(&format!("{name}_mbs"), "MB/s", self.mbs());
         for (of, bytes, cpu) in [
@@ -165,7 +168,7 @@ impl Reading {
     }
 }
 
-/// Readers of a node that all begin at once, with the first transaction.
+/// Measures readers of a node that all start together from the first transaction.
 pub fn read_node(backlog: &Backlog, port: u16, node: &Process, readers: u64, way: Way) -> Reading {
     read(backlog, port, node, readers, SHARES, way.start)
 }
@@ -183,14 +186,14 @@ fn read(
     take(dumps.collect(), backlog, each, port, server)
 }
 
-/// 16 readers, and as many that connected and read nothing.
+/// Measures 16 readers alongside 16 that are connected but never read.
 pub fn beside_stalled(backlog: &Backlog, port: u16, node: &Process, way: Way) -> Reading {
     let stalled = (0..STALLED).map(|n| (way.start)(port, STALLED_ID + n, ""));
     let _stalled: Vec<Dump> = stalled.collect();
     read_node(backlog, port, node, 16, way)
 }
 
-/// 16 readers, each at another place of the log.
+/// Measures 16 readers, each at a different position in the log.
 pub fn spread(backlog: &Backlog, port: u16, server: &Process, executed: &str, way: Way) -> Reading {
     let uuid = executed.split(':').next().expect("a GTID set has a UUID");
     let part = backlog.transactions() / 16;
@@ -205,12 +208,12 @@ pub fn spread(backlog: &Backlog, port: u16, server: &Process, executed: &str, wa
     take(dumps.collect(), backlog, part, port, server)
 }
 
-/// 16 readers that are there from the beginning, while the node takes everything in.
+/// Measures 16 readers that are connected from the start while the node ingests the backlog.
 fn tail(backlog: &Backlog) -> Reading {
     let scratch = Scratch::new("tail");
     let mut cluster = Cluster::start(&scratch, 1);
     let port = cluster.nodes[0].port();
-    // A store without any binlog serves nobody.
+    // A cluster without any binlog does not serve.
     cluster.follow(backlog.source.port(), "earliest");
     cluster.wait_serving();
     let dumps = (0..16).map(|n| Dump::start(port, SERVER_ID + n, ""));
@@ -223,7 +226,7 @@ fn tail(backlog: &Backlog) -> Reading {
     )
 }
 
-/// Takes so many transactions with each of these, which all are of the server at this port.
+/// Reads `each` transactions from each dump. All dumps must be from the server at `port`.
 pub fn take(
     dumps: Vec<Dump>,
     backlog: &Backlog,
@@ -249,7 +252,7 @@ pub fn take(
     Reading {
         bytes,
         took,
-        // What was queued before may have been for earlier readers, which are gone.
+        // Bytes queued beforehand may have been for earlier readers that have disconnected.
         sent: (bytes + ports::queued_bytes(port)).saturating_sub(queued),
         cpu,
         readers_cpu: own_cpu() - readers_cpu,

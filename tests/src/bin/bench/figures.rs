@@ -1,4 +1,4 @@
-//! What was measured: printed, and written for programs.
+//! Collects benchmark results, and prints them as tables and as JSON.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use kingbus_tests::failover::median;
 
 use super::targets::{Target, targets};
 
-/// What was measured so far, in the order of the first run.
+/// The results so far, in the order in which they were first measured.
 #[derive(Debug, Default)]
 pub struct Figures {
     all: Vec<Figure>,
@@ -25,12 +25,12 @@ impl Figure {
         self.values.iter().copied().fold(f64::INFINITY, f64::min)
     }
 
-    /// The middle one.
+    /// Returns the median value.
     pub fn median(&self) -> f64 {
         median(self.values.iter().copied())
     }
 
-    /// The largest one.
+    /// Returns the maximum value.
     pub fn max(&self) -> f64 {
         let values = self.values.iter().copied();
         values.fold(f64::NEG_INFINITY, f64::max)
@@ -44,7 +44,7 @@ impl Figures {
         self.add_one_of_many(name, unit, value);
     }
 
-    /// Adds one of so many results that only their table is of use.
+    /// Adds a result without printing it, for series that are useful only as a summary.
     pub fn add_one_of_many(&mut self, name: &str, unit: &'static str, value: f64) {
         match self.all.iter_mut().find(|figure| figure.name == name) {
             Some(figure) => figure.values.push(value),
@@ -56,17 +56,17 @@ impl Figures {
         }
     }
 
-    /// The figure of this name, if it was measured.
+    /// Returns the result with this name, if it was measured.
     pub fn find(&self, name: &str) -> Option<&Figure> {
         self.all.iter().find(|figure| figure.name == name)
     }
 
-    /// Whether a figure has this in its name.
+    /// Whether any result's name contains `part`.
     pub fn has(&self, part: &str) -> bool {
         self.all.iter().any(|figure| figure.name.contains(part))
     }
 
-    /// Prints the figures, and the targets.
+    /// Prints the results and the targets.
     pub fn print(&self) {
         let head = ["", "min", "median", "max"];
         println!(
@@ -89,7 +89,7 @@ impl Figures {
         }
     }
 
-    /// Prints by how much the figures of one program differ from those of another in the same rounds.
+    /// Prints how the results of one binary differ from those of another in the same rounds.
     pub fn print_pairs(&self, ours: &str, theirs: &str) {
         println!("\nagainst {theirs}mean difference of pairs, and its standard error");
         for figure in &self.all {
@@ -102,13 +102,13 @@ impl Figures {
         }
     }
 
-    /// The same of one figure, in percent: the difference, and its standard error.
+    /// Returns the paired difference and its standard error for one result, in percent.
     pub fn difference(&self, ours: &str, theirs: &str, name: &str) -> Option<(f64, f64)> {
         let [ours, theirs] = [ours, theirs].map(|of| self.find(&format!("{of}{name}")));
         Some(difference(&ours?.values, &theirs?.values))
     }
 
-    /// One line of JSON a figure.
+    /// Formats the results as JSON, one per line.
     pub fn json(&self) -> String {
         let line = |figure: &Figure| {
             format!(
@@ -125,7 +125,7 @@ impl Figures {
         self.all.iter().map(line).collect()
     }
 
-    /// The tables for `docs/figures.md` and its pages.
+    /// Formats the results as Markdown tables for the documentation.
     pub fn lap(&self, title: &str) -> String {
         let mut out = format!(
             "\n## {title}\n\n| figure | unit | min | median | max | runs |\n|---|---|---|---|---|---|\n"
@@ -151,7 +151,7 @@ impl Figures {
     }
 }
 
-/// The mean difference of pairs and its standard error, in percent of the mean of `theirs`.
+/// Returns the mean paired difference and its standard error, in percent of the mean of `theirs`.
 fn difference(ours: &[f64], theirs: &[f64]) -> (f64, f64) {
     let count = ours.len() as f64;
     let base = theirs.iter().sum::<f64>() / count;
@@ -166,17 +166,17 @@ fn bound(target: &Target) -> String {
     format!("{sign} {:.2}", target.wanted)
 }
 
-/// Megabytes (10^6) a second.
+/// Returns megabytes (10^6) per second.
 pub fn rate(bytes: u64, took: Duration) -> f64 {
     bytes as f64 / 1e6 / took.as_secs_f64()
 }
 
-/// Processor seconds for each gigabyte (10^9).
+/// Returns CPU seconds per gigabyte (10^9).
 pub fn cpu_s_per_gb(bytes: u64, cpu: Duration) -> f64 {
     cpu.as_secs_f64() / (bytes as f64 / 1e9)
 }
 
-/// The value below which this share of all lie.
+/// Returns the value at this quantile.
 pub fn percentile(sorted: &[f64], share: f64) -> f64 {
     sorted[((sorted.len() - 1) as f64 * share) as usize]
 }

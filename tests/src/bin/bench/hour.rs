@@ -1,5 +1,5 @@
-//! Whether the default time-outs hold while all cores are busy: three nodes under full load, in which no
-//! leader fails, and so nobody is to be elected.
+//! Checks that the default timeouts hold when all cores are busy. Three nodes run under full load
+//! without any leader failure, so there must be no election.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,7 +18,7 @@ use super::Arguments;
 use super::drain::resident_mib_max;
 use super::figures::{Figures, rate};
 
-/// The source syncs as it does out of the box. It keeps a minute of its binlog.
+/// The source uses MySQL's default sync settings and retains one minute of binlog.
 const SOURCE: [&str; 5] = [
     SEMI_SYNC,
     "--sync-binlog=1",
@@ -26,26 +26,28 @@ const SOURCE: [&str; 5] = [
     "--max-binlog-size=256M",
     "--binlog-expire-logs-seconds=60",
 ];
-/// What each node keeps.
+/// Each node's retention limit.
 const RETAIN_BYTES: u64 = 4 << 30;
-/// What it keeps beyond that for readers that are behind: more than comes while one reads half of it all.
+/// Extra retention for lagging readers. It exceeds what arrives while a reader reads half of the
+/// retained log.
 const RETAIN_SLACK_BYTES: u64 = 8 << 30;
-/// Clients, rows that each of them replaces over and over, so that the table stays as it is, and copies of
-/// a UUID in a row: transactions of 1 kB of binlog, and of 2 MB.
+/// The number of clients, the number of rows that each one keeps replacing so that the table does
+/// not grow, and the number of UUID copies per row. This gives transactions of 1 kB and of 2 MB of
+/// binlog.
 const CLIENTS: [(u64, u64, u64); 2] = [(8, 1_000, 8), (1, 20, 27_000)];
-/// Server ids of readers begin here.
+/// The readers' first server IDs.
 const TAIL_ID: u32 = 940_000;
 const BACKLOG_ID: u32 = 950_000;
-/// Transactions that a reader at the tail counts before it looks whether it is to end.
+/// Number of transactions that a tail reader reads between checks of the stop flag.
 const TAIL_TRANSACTIONS: u64 = 1_000;
-/// Between two looks at a node, and between two dumps of a reader.
+/// Interval between status polls, and between two dumps of a reader.
 const PAUSE: Duration = Duration::from_millis(250);
-/// After an election, until the logs tell of it.
+/// Time for the server logs to record an election.
 const AFTERMATH: Duration = Duration::from_secs(2);
-/// Most lines of a node's log that are printed at an election.
+/// Maximum number of server log lines printed per node after an election.
 const LOG_LINES_MAX: usize = 40;
 
-/// An hour, unless told otherwise.
+/// Runs the load, for an hour by default.
 pub fn hour(arguments: &Arguments, figures: &mut Figures) {
     let minutes = arguments.minutes();
     println!("three nodes under full load for {minutes} minutes");
@@ -79,7 +81,7 @@ pub fn hour(arguments: &Arguments, figures: &mut Figures) {
     figures.add("hour_rss_peak_mib", "MiB", resident_mib_max(&mut cluster));
 }
 
-/// Nodes as they are by default, but for what they keep.
+/// Starts nodes with default settings, except for retention.
 fn start(scratch: &Scratch) -> Cluster {
     let mut cluster = Cluster::prepare(scratch, 3, false);
     for node in &cluster.nodes {
@@ -93,37 +95,38 @@ fn start(scratch: &Scratch) -> Cluster {
     cluster
 }
 
-/// The number of the last transaction of a set with one interval.
+/// Returns the last transaction number of a GTID set with one interval.
 fn last(executed: &str) -> u64 {
     let number = executed.rsplit(['-', ':']).next().unwrap_or_default();
     number.parse().unwrap_or(0)
 }
 
-/// Who writes and reads, and who looks on.
+/// The writers, readers and monitors of a run.
 struct Load<'a> {
     cluster: &'a Cluster,
     source: &'a Server,
     start: Instant,
-    /// At the start.
+    /// The Raft term at the start.
     term: u64,
-    /// Of all readers at the tail.
+    /// Total over all tail readers.
     tail_bytes: AtomicU64,
-    /// Readers whose dump ended.
+    /// Number of dumps that ended unexpectedly.
     readers_lost: AtomicU64,
-    /// Readers and lookers-on are to end.
+    /// Tells the readers and monitors to stop.
     end: AtomicBool,
-    /// Writers too: until then the readers have something to read.
+    /// Tells the writers to stop. They stop last, so that the readers have something to read.
     end_writing: AtomicBool,
 }
 
-/// What was seen of the nodes.
+/// Counts of the observed events.
 #[derive(Default)]
 struct Seen {
     elections: u64,
     not_serving: u64,
 }
 
-/// A node in another state than at the last look; None: it does not answer.
+/// A change in a node's state since the last poll. The state is `None` if the node does not
+/// respond.
 struct Look {
     at: Duration,
     node: usize,
@@ -212,7 +215,7 @@ impl Load<'_> {
         }
     }
 
-    /// Reads again and again, also when a dump ended: the figures are to tell of it.
+    /// Calls `read` repeatedly. A dump that fails is counted in the results and restarted.
     fn again(&self, read: impl Fn()) {
         while !self.end.load(Ordering::SeqCst) {
             if catch_unwind(AssertUnwindSafe(&read)).is_err() {
@@ -222,7 +225,7 @@ impl Load<'_> {
         }
     }
 
-    /// From what the node has now on, until the end.
+    /// Reads from the node's current position until the run ends.
     fn read_tail(&self, node: &Node) {
         let executed = node.text("/executed").expect("a node that answers");
         let mut dump = Dump::start(node.port(), TAIL_ID + node.id as u32, &executed);
@@ -233,7 +236,8 @@ impl Load<'_> {
         }
     }
 
-    /// Once what the node has now, but for the first half, which may be purged at any time.
+    /// Reads the second half of the node's current log once. The first half may be purged at any
+    /// time.
     fn read_backlog(&self, node: &Node) {
         let executed = node.text("/executed").expect("a node that answers");
         let (uuid, _) = executed.split_once(':').expect("a set that is not empty");
@@ -251,7 +255,7 @@ impl Load<'_> {
         dump.read_transactions(all - from);
     }
 
-    /// Tells of each change of a node's state.
+    /// Reports each change in a node's state.
     fn watch(&self, at: usize, node: &Node, looks: &Sender<Look>) {
         let mut last = None;
         while !self.end.load(Ordering::SeqCst) {
@@ -262,7 +266,7 @@ impl Load<'_> {
                     node: at,
                     state: state.clone(),
                 };
-                // In the end nobody waits for it any more.
+                // The receiver is gone at the end of the run.
                 let _ = looks.send(look);
                 last = Some(state);
             }
@@ -270,7 +274,7 @@ impl Load<'_> {
         }
     }
 
-    /// Prints changes as they come, for so long; what the nodes' logs say of an election too.
+    /// Prints state changes for the duration `span`, and the server logs after each election.
     fn observe(&self, looks: &Receiver<Look>, span: Duration) -> Seen {
         let mut seen = Seen::default();
         let mut term = self.term;
@@ -307,7 +311,8 @@ fn state(node: &Node) -> Option<State> {
     })
 }
 
-/// What came since the last time, but for the readers that come and go.
+/// Prints the new lines of a node's server log, except those about readers connecting and
+/// disconnecting.
 fn print_log(node: &Node, printed: &mut usize) {
     let log = node.log();
     let lines = log.lines().filter(|line| !line.contains(" replica "));

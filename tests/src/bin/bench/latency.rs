@@ -1,5 +1,6 @@
-//! How long after it was sent to the source a transaction is seen by a reader: of the source itself, and
-//! of three nodes, also while one of them sends another reader all it has.
+//! Benchmarks the latency from sending a transaction to the source until a reader sees it, both
+//! directly from the source and through three nodes, including while a node serves a backlog to
+//! another reader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,24 +21,25 @@ use super::fanout::{PLAIN, Way};
 use super::figures::{Figures, percentile};
 use super::{Arguments, plain};
 
-/// Transactions a second, and connections that send them.
+/// Transactions per second, and the number of connections that send them.
 const LOADS: [(u64, u64); 2] = [(200, 1), (2_000, 8)];
-/// The source syncs as it does out of the box.
+/// The source uses MySQL's default sync settings.
 pub const SYNCS: [&str; 2] = ["--sync-binlog=1", "--innodb-flush-log-at-trx-commit=1"];
-/// It does not encrypt, so that these figures go on from those of programs that could not.
+/// TLS is disabled, so that the results are comparable with those of binaries that did not support
+/// it.
 const FLAGS: [&str; 3] = [SYNCS[0], SYNCS[1], "--tls-version="];
 const SERVER_ID: u32 = 910_000;
-/// How long everything between nodes takes in the case [`Case::Far`], one way.
+/// One-way delay between nodes in [`Case::Far`].
 const FAR: Duration = Duration::from_millis(5);
-/// Column bytes of a transaction of the backlog.
+/// Size of the column data in a backlog transaction.
 const LARGE_BYTES: u64 = 1_000_000;
-/// The reader of the backlog.
+/// Server ID of the backlog reader.
 const OTHER_ID: u32 = 920_000;
 
-/// Both loads, read from the source and through a node that does not lead: when that has nothing else to do,
-/// and while it serves a backlog to another reader, over and over; the first load also on processors that do
-/// not sleep. Then all of it with the plainest program of the same job in the place of the nodes; last, the
-/// first load with nodes that are far from each other.
+/// Measures both loads, read from the source and through a follower that is either idle or
+/// repeatedly serving a backlog to another reader. The first load also runs with the CPUs kept
+/// awake. Everything is then repeated with the minimal baseline program in place of the nodes.
+/// Finally, the first load runs with a network delay between the nodes.
 pub fn latency(arguments: &Arguments, figures: &mut Figures) {
     println!("from a commit's sending until a reader has it");
     let scratch = Scratch::new("latency");
@@ -59,7 +61,8 @@ pub fn latency(arguments: &Arguments, figures: &mut Figures) {
     far(arguments, figures);
 }
 
-/// A source, and how many transactions its backlog of about `bytes` has.
+/// Starts a source with a backlog of about `bytes`, and returns it with the backlog's transaction
+/// count.
 pub fn source(scratch: &Scratch, bytes: u64) -> (Server, u64) {
     let source = Server::start(scratch, "source", &FLAGS);
     source.knows_password();
@@ -77,7 +80,8 @@ pub fn source(scratch: &Scratch, bytes: u64) -> (Server, u64) {
     (source, backlog)
 }
 
-/// A cluster of its own, since its nodes are connected in another way.
+/// Measures with a network delay between nodes. This needs a separate cluster, whose nodes connect
+/// through proxies.
 fn far(arguments: &Arguments, figures: &mut Figures) {
     let scratch = Scratch::new("latency-far");
     let cluster = Cluster::start_with_links(&scratch, 3);
@@ -102,7 +106,7 @@ fn far(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// The figures of [`through_nodes`].
+/// Records the results of [`through_nodes`].
 fn of_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64, figures: &mut Figures) {
     let measured = through_nodes(cluster, source, load, backlog);
     let name = format!("latency_{}", load.name());
@@ -117,7 +121,8 @@ fn of_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64, figure
     }
 }
 
-/// A load, read through a node that does not lead; `backlog` transactions are served beside it.
+/// Measures a load read through a follower, which may also serve `backlog` transactions to another
+/// reader.
 pub fn through_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64) -> Measured {
     cluster.wait_executed(&source.executed(), seconds(60));
     let follower = (cluster.leader() + 1) % cluster.nodes.len();
@@ -132,7 +137,8 @@ pub fn through_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u6
     measured
 }
 
-/// A load, read through the plainest program; a file of `backlog` bytes is sent beside it.
+/// Measures a load read through the baseline program, while a file of `backlog` bytes may be sent
+/// concurrently.
 pub fn of_plain(
     scratch: &Scratch,
     source: &Server,
@@ -155,7 +161,7 @@ pub fn of_plain(
     figures.add(&format!("{name}_source_cpu_us"), "µs", measured.source_us);
 }
 
-/// A reader that takes the backlog again and again.
+/// A reader that reads the backlog repeatedly.
 struct Other {
     end: Arc<AtomicBool>,
     reader: JoinHandle<()>,
@@ -179,33 +185,33 @@ impl Other {
     }
 }
 
-/// What happens while times are taken.
+/// The workload during a measurement.
 #[derive(Clone, Copy)]
 pub struct Load {
     round: u64,
-    /// Transactions that each writer has committed in this round before.
+    /// Number of transactions that each writer has already committed in this round.
     before: u64,
-    /// Transactions a second.
+    /// Transactions per second.
     rate: u64,
     writers: u64,
     ms: u64,
     case: Case,
-    /// How the reader of a node connects.
+    /// How the reader connects to a node.
     way: Way,
 }
 
-/// What is so meanwhile.
+/// The background conditions of a measurement.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Case {
-    /// Nothing else.
+    /// No other activity.
     Alone,
-    /// The processors do not sleep.
+    /// The CPUs are kept awake.
     Awake,
-    /// Another reader takes a backlog.
+    /// Another reader is reading a backlog.
     Backlog,
-    /// Both.
+    /// A backlog reader, with the CPUs kept awake.
     BacklogAwake,
-    /// The nodes are far from each other.
+    /// There is a network delay between the nodes.
     Far,
 }
 
@@ -220,7 +226,7 @@ impl Case {
 }
 
 impl Load {
-    /// What figures call it.
+    /// Returns the name used in results.
     pub fn name(&self) -> String {
         let case = match self.case {
             Case::Alone => "",
@@ -232,8 +238,8 @@ impl Load {
         format!("{}{case}", self.rate)
     }
 
-    /// The same again and again, each for so long. The writers keep their UUIDs: thousands would make the
-    /// source slower with each turn.
+    /// Repeats this load indefinitely, for `ms` each time. The writers keep their UUIDs, since
+    /// thousands of UUIDs would slow the source down with every repetition.
     pub fn turns(self, ms: u64) -> impl Iterator<Item = Load> {
         let turn = Load { ms, ..self };
         (0..).map(move |n| Load {
@@ -242,7 +248,7 @@ impl Load {
         })
     }
 
-    /// Of each writer.
+    /// Returns the number of transactions per writer.
     fn each(&self) -> u64 {
         self.rate * self.ms / 1_000 / self.writers
     }
@@ -252,17 +258,17 @@ impl Load {
     }
 }
 
-/// How long a load takes.
+/// Returns the duration of a load.
 fn load_seconds(arguments: &Arguments) -> u64 {
     if arguments.quick { 2 } else { 20 }
 }
 
-/// The loads of a run, each of so many seconds and with the number of a round of its own.
+/// Returns the loads of a run, each lasting `seconds` and with its own round number.
 pub fn loads(seconds: u64, round: &mut u64) -> Vec<Load> {
     let mut loads = Vec::new();
     for (rate, writers) in LOADS {
         let all = [Case::Alone, Case::Awake, Case::Backlog, Case::BacklogAwake];
-        // Processors with more to do hardly sleep.
+        // Under the heavier load, the CPUs rarely sleep anyway.
         let cases = all.into_iter();
         for case in cases.filter(|case| !case.is_awake() || rate == LOADS[0].0) {
             *round += 1;
@@ -280,7 +286,7 @@ pub fn loads(seconds: u64, round: &mut u64) -> Vec<Load> {
     loads
 }
 
-/// The first of [`loads`], with such a reader.
+/// Returns the first of [`loads`], with a reader that connects in the given way.
 pub fn first_load(seconds: u64, round: &mut u64, way: Way) -> Load {
     *round += 1;
     let (rate, writers) = LOADS[0];
@@ -295,33 +301,37 @@ pub fn first_load(seconds: u64, round: &mut u64, way: Way) -> Load {
     }
 }
 
-/// Who sees transactions.
+/// A reader of transactions.
 enum Reader {
     Dump(Dump),
     Plain(plain::Reader),
 }
 
-/// When each transaction of a writer was sent, in nanoseconds since the start, by number.
+/// The send time of each of a writer's transactions in nanoseconds since the start, indexed by
+/// number.
 type Sent = Arc<Vec<AtomicU64>>;
 
-/// What came of a load.
+/// The result of a load.
 pub struct Measured {
-    /// The milliseconds of each transaction, ascending: for a reader of the source itself, and for the other.
+    /// Sorted transaction latencies in milliseconds, for the direct reader of the source and for
+    /// the other reader.
     times: [Vec<f64>; 2],
-    /// Transactions a second that the source took: fewer than asked for where the machine is too slow.
+    /// The achieved transactions per second, which is below the requested rate if the machine is
+    /// too slow.
     reached: f64,
-    /// Processor time of the source for each of them, in microseconds: the same work each time, so it tells
-    /// how fast the processors were just then.
+    /// The source's CPU time per transaction, in microseconds. The work is always the same, so this
+    /// shows how fast the CPUs were at the time.
     source_us: f64,
 }
 
 impl Measured {
-    /// The medians, in milliseconds: of a reader of the source itself, and of the other.
+    /// Returns the median latencies in milliseconds, for the direct reader of the source and for
+    /// the other reader.
     pub fn medians(&self) -> [f64; 2] {
         self.times.each_ref().map(|times| percentile(times, 0.5))
     }
 
-    /// What lies between them.
+    /// Returns the difference between the two medians.
     fn added(&self) -> f64 {
         let [direct, other] = self.medians();
         other - direct
@@ -356,7 +366,7 @@ fn measure(source: &Server, load: Load, other: Reader) -> Measured {
     }
 }
 
-/// The UUID under which a writer commits in a run.
+/// Returns the UUID under which a writer commits in a round.
 fn uuid(round: u64, writer: u64) -> Uuid {
     Uuid((u128::from(round) << 64 | u128::from(writer)).to_be_bytes())
 }

@@ -1,4 +1,4 @@
-//! What this machine can do at best: its disk and its loopback.
+//! Measures the limits of this machine's disk and loopback interface.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -13,19 +13,19 @@ use rustix::time::{ClockId, clock_gettime};
 use super::figures::{Figures, cpu_s_per_gb, percentile, rate};
 use super::{Arguments, carry};
 
-/// Bytes sent through the loopback at once.
+/// Size of one write to the loopback interface.
 pub const PIECE_BYTES: usize = 64 * 1024;
-/// Bytes that the benchmark's reader takes from its socket at once.
+/// Size of one socket read by the benchmark's reader.
 pub const READ_BYTES: usize = 256 * 1024;
-/// Short writes whose time is taken.
+/// Number of small writes to time.
 const SYNCS: u64 = 1_000;
-/// Short writes that come one by one, and how far apart: as the commits of a quiet source.
+/// Number and spacing of paced small writes, which resemble the commits of a lightly loaded source.
 const PACED_SYNCS: u64 = 200;
 const PACE: Duration = Duration::from_millis(5);
-/// Files that are written at the same moments, as by the nodes of a cluster.
+/// Number of files written simultaneously, as by the nodes of a cluster.
 const FILES: usize = 3;
 
-/// A plain file, short durable writes, and the loopback.
+/// Measures sequential writes, small durable writes and the loopback interface.
 pub fn limits(arguments: &Arguments, figures: &mut Figures) {
     println!("plain sequential write of one file, fdatasync per MiB; fdatasync of 4 KiB; loopback");
     for _ in 0..arguments.runs() {
@@ -63,8 +63,8 @@ fn plain_write(bytes: u64) -> f64 {
     rate(bytes, start.elapsed())
 }
 
-/// Milliseconds of each of `count` writes of 4 KiB to so many files, `pace` apart, into blocks that were
-/// written before; ascending.
+/// Times `count` writes of 4 KiB to each of `files` files, `pace` apart, into previously written
+/// blocks. Returns the sorted latencies in milliseconds.
 fn short_writes(files: usize, count: u64, pace: Duration) -> Vec<f64> {
     let scratch = Scratch::new("syncs");
     let files: Vec<File> = (0..files)
@@ -98,8 +98,8 @@ fn short_writes(files: usize, count: u64, pace: Duration) -> Vec<f64> {
     times
 }
 
-/// So many connections at once, from threads that only write to threads that only read: how fast so many
-/// bytes in all come over, and what processor time both ends need for a gigabyte.
+/// Sends `bytes` in total over concurrent loopback connections, from writer threads to reader
+/// threads. Returns the throughput, and the CPU time of both ends per gigabyte.
 pub fn loopback(bytes: u64, connections: u64, read_bytes: usize) -> (f64, f64) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
     let port = listener.local_addr().expect("its address").port();
@@ -127,13 +127,13 @@ fn write_pieces(mut stream: TcpStream, pieces: u64) {
     }
 }
 
-/// Reads on to the end.
+/// Reads until the end of the stream.
 pub fn read_all(mut stream: TcpStream, read_bytes: usize) {
     let mut piece = vec![0; read_bytes];
     while stream.read(&mut piece).expect("a read") > 0 {}
 }
 
-/// Processor time of this process so far.
+/// Returns this process's CPU time so far.
 pub fn own_cpu() -> Duration {
     let cpu = clock_gettime(ClockId::ProcessCPUTime);
     cpu.try_into().expect("a time that only grows")

@@ -1,4 +1,4 @@
-//! Speed and memory, on one machine with real servers.
+//! Benchmarks speed and memory usage on one machine with real servers.
 
 #![allow(clippy::print_stdout, reason = "figures are printed on the terminal")]
 
@@ -85,7 +85,7 @@ struct Arguments {
     plain: Vec<String>,
 }
 
-/// The parts, in their order.
+/// The benchmark parts, in execution order.
 const PARTS: [&str; 34] = [
     "limits",
     "small",
@@ -123,15 +123,15 @@ const PARTS: [&str; 34] = [
     "turn-fanout-tls-large",
 ];
 
-/// Whether a word after --only names this part. What is encrypted has to be named so: not every program that
-/// others are compared with can do it.
+/// Whether a value of `--only` selects this part. TLS parts must be selected explicitly, because
+/// some of the binaries being compared do not support TLS.
 fn names(only: &str, part: &str) -> bool {
     let rest = part.strip_prefix(only);
     let named = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
     named && only.contains("tls") == part.contains("tls")
 }
 
-/// Whether this part compares programs.
+/// Whether this part compares binaries.
 fn compares(part: &str) -> bool {
     part.starts_with("turn-") && part != "turn-latency-tls"
 }
@@ -147,7 +147,7 @@ impl Arguments {
         self.only.iter().any(|only| names(only, part))
     }
 
-    /// Why this cannot be measured.
+    /// Returns an error message if the arguments are invalid.
     fn wrong(&self) -> Option<String> {
         let known = |only: &String| PARTS.iter().any(|part| names(only, part));
         if let Some(wrong) = self.only.iter().find(|only| !known(only)) {

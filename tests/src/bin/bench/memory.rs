@@ -1,4 +1,4 @@
-//! What nodes need in memory while something large passes.
+//! Benchmarks the nodes' memory usage while they handle large transactions and backlogs.
 
 use kingbus_tests::backlog::{self, Size};
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
@@ -13,12 +13,12 @@ use super::Arguments;
 use super::drain::resident_mib_max;
 use super::figures::Figures;
 
-/// Bytes of the largest value: with the rest of its event just what MySQL allows, 1 GiB.
+/// Size of the largest value. With the rest of its event, it just fits MySQL's limit of 1 GiB.
 const VALUE_BYTES_MAX: u64 = (1 << 30) - 4096;
 const VALUE_BYTES_QUICK: u64 = 64 << 20;
 const SERVER_ID: u32 = 930_000;
 
-/// A large transaction, a transaction with a large event, and a follower that catches up.
+/// Measures a large transaction, a transaction with a large event, and a follower that catches up.
 pub fn memory(arguments: &Arguments, figures: &mut Figures) {
     huge_transaction(figures);
     let value = match arguments.quick {
@@ -29,7 +29,7 @@ pub fn memory(arguments: &Arguments, figures: &mut Figures) {
     catch_up(figures, arguments.backlog_bytes());
 }
 
-/// A transaction that must not be held in memory.
+/// Measures a transaction that is too large to hold in memory.
 fn huge_transaction(figures: &mut Figures) {
     println!("a transaction of 300 MB through three nodes to a replica");
     let mut stage = Stage::new("bench-huge", 3, &[]);
@@ -44,8 +44,8 @@ fn huge_transaction(figures: &mut Figures) {
     figures.add("rss_peak_mib", "MiB", resident_mib_max(&mut stage.cluster));
 }
 
-/// One row in one event, through three nodes to a reader of one that does not lead. The source keeps
-/// no row: its engine would limit the length.
+/// Measures one row in one huge event, through three nodes to a reader on a follower. The source
+/// does not store the row, because a real storage engine would limit its size.
 fn huge_event(figures: &mut Figures, value_bytes: u64) {
     println!(
         "an event of {} MB through three nodes to a reader",
@@ -74,8 +74,8 @@ fn huge_event(figures: &mut Figures, value_bytes: u64) {
     figures.add("rss_huge_event_mib", "MiB", resident_mib_max(&mut cluster));
 }
 
-/// A follower that lacks the whole backlog; the others are started anew, so that nothing of it is in
-/// memory.
+/// Measures a follower that is missing the whole backlog. The other nodes are restarted first, so
+/// that none of the backlog is in their memory.
 fn catch_up(figures: &mut Figures, bytes: u64) {
     println!("a follower that lacks {} MB", bytes / 1_000_000);
     for size in [Size::Small, Size::Large] {

@@ -1,6 +1,7 @@
-//! The plainest program that does with a commit what a cluster has to do: what three nodes add to latency,
-//! with nothing but the system calls in between. It reads the source, writes a record of each transaction
-//! durably in three files, and gives it to a reader of another place once two of three have it.
+//! Implements a minimal baseline for commit latency: what three nodes must add if they do nothing
+//! but the necessary system calls. It reads from the source, durably writes a record of each
+//! transaction to three files, and passes it to a reader on a follower once two of the three have
+//! it.
 //!
 //! ```text
 //!  source -> leader -+-> file 1 -----------+
@@ -8,9 +9,10 @@
 //!                    +-> follower -> file 3 +
 //! ```
 //!
-//! Threads that block, one for each thing that is waited for; connections over the loopback; no checks, no
-//! index, no elections, nothing kept for those who come later. Whoever finds several records takes them
-//! together. Each place is a process, as a node is, and its threads have their turns as a node's have.
+//! It uses one blocking thread per event source, and loopback connections. There are no checksums,
+//! no index, no elections and no retention for later readers. Records that arrive together are
+//! processed as a batch. Like a node, each member is a separate process, and its threads use the
+//! same time slice as a node's.
 
 use std::env::current_exe;
 use std::fs::{File, OpenOptions};
@@ -31,19 +33,20 @@ use kingbus_tests::{ports, wait};
 
 use super::limits;
 
-/// Bytes of a record: those of a short transaction.
+/// Size of a record, which matches a small transaction.
 const RECORD_BYTES: usize = 512;
-/// Length of each file, written beforehand.
+/// Size of each prewritten file.
 const FILE_BYTES: usize = 64 << 20;
-/// Records read from a connection at once, at most.
+/// Maximum number of records in one read from a connection.
 const TOGETHER: usize = 128;
 
-/// Of the leader, to the source.
+/// The server ID with which the leader connects to the source.
 const SERVER_ID: u32 = 930_000;
 
 type Record = [u8; RECORD_BYTES];
 
-/// Starts the three places, each in a process of its own as nodes are, behind a source that has `executed`.
+/// Starts the three members as separate processes, replicating from a source after the GTIDs
+/// `executed`.
 pub fn start(source: u16, executed: &str, folder: &Path) -> Reader {
     let place = |name: &str, arguments: &[&str]| {
         let mut command = Command::new(current_exe().expect("this program is somewhere"));
@@ -54,7 +57,7 @@ pub fn start(source: u16, executed: &str, folder: &Path) -> Reader {
     let [first, second] = [ports::free(), ports::free()].map(|port| port.to_string());
     let followers = [("plain-1", &first), ("plain-2", &second)];
     let mut places = Vec::from(followers.map(|(name, port)| place(name, &[port])));
-    // Each has room for a reader, and one has a reader.
+    // Each follower accepts a reader connection, but only one is used.
     let [mut stream, _] = [&first, &second].map(|port| connect(port));
     let source = source.to_string();
     places.push(place("plain-0", &[&source, executed, &first, &second]));
@@ -65,8 +68,9 @@ pub fn start(source: u16, executed: &str, folder: &Path) -> Reader {
     }
 }
 
-/// Is one of the three places until it is killed: `FILE PORT` a follower, `FILE SOURCE EXECUTED FIRST SECOND`
-/// the leader, with the ports of the source and of both followers.
+/// Runs one of the three members until it is killed. The arguments are `FILE PORT` for a follower,
+/// and `FILE SOURCE EXECUTED FIRST SECOND` for the leader, with the ports of the source and both
+/// followers.
 pub fn place(arguments: &[String]) {
     os::take_short_turns();
     match arguments {
@@ -80,14 +84,14 @@ pub fn place(arguments: &[String]) {
     }
 }
 
-/// The reader's end.
+/// The reader's end of the connection.
 pub struct Reader {
     stream: TcpStream,
     _places: Vec<Process>,
 }
 
 impl Reader {
-    /// Calls `seen` for each transaction, as it comes, until that says it was the last.
+    /// Calls `seen` for each transaction as it arrives, until `seen` returns true.
     pub fn read(mut self, mut seen: impl FnMut(Gtid) -> bool) {
         loop {
             for record in records(&mut self.stream) {
@@ -99,7 +103,7 @@ impl Reader {
     }
 }
 
-/// Writes a file that [`send_backlog`] can send: as long as a backlog.
+/// Writes a file of the backlog's size for [`send_backlog`].
 pub fn write_backlog(path: &Path, bytes: u64) {
     let mut file = File::create(path).expect("a file");
     let piece = vec![0x5a; 1 << 20];
@@ -109,7 +113,7 @@ pub fn write_backlog(path: &Path, bytes: u64) {
     file.sync_all().expect("a sync");
 }
 
-/// Sends a reader what is in a file, as fast as it goes.
+/// Sends a file's content to a reader as fast as possible.
 pub fn send_backlog(path: &Path) {
     let mut file = File::open(path).expect("a file");
     let listener = TcpListener::bind(address("0")).expect("a port");
@@ -132,20 +136,20 @@ pub fn send_backlog(path: &Path) {
 
 struct Leader {
     state: Mutex<State>,
-    /// To the follower that has the reader.
+    /// The connection to the follower that has the reader.
     first: Mutex<TcpStream>,
 }
 
 #[derive(Default)]
 struct State {
-    /// How many records each of the three has.
+    /// Number of durable records on each of the three members.
     durable: [u64; 3],
-    /// How many two of them have.
+    /// Number of records that are durable on at least two members.
     committed: u64,
 }
 
 impl Leader {
-    /// So many records are durable in one place.
+    /// Records that `count` records are durable on one member.
     fn durable(&self, place: usize, count: u64) {
         let mut state = self.state.lock().expect("nobody fails");
         state.durable[place] = count;
@@ -186,8 +190,8 @@ fn answers(leader: &Leader, place: usize, mut stream: TcpStream) {
     }
 }
 
-/// Takes records from the leader, and gives them on when they are committed. A first one says to the reader
-/// that all is there.
+/// Receives records from the leader, and forwards them once they are committed. An initial record
+/// tells the reader that everything is ready.
 fn follow(file: File, port: &str) {
     let listener = TcpListener::bind(address(port)).expect("a free port");
     let [mut reader, mut leader] = [accept(&listener), accept(&listener)];
@@ -220,7 +224,7 @@ fn follow(file: File, port: &str) {
     }
 }
 
-/// Writes what is queued, and says how much is durable.
+/// Writes the queued records, and reports how many are durable.
 fn disk(file: &File, queue: &Receiver<Record>, mut durable: impl FnMut(u64)) {
     let mut count = 0;
     while let Ok(record) = queue.recv() {
@@ -248,7 +252,7 @@ fn address(port: &str) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// To a place that has only just begun, perhaps.
+/// Connects to a member, which may still be starting.
 fn connect(port: &str) -> TcpStream {
     let connected = || TcpStream::connect(address(port)).ok();
     at_once(wait::until(
@@ -274,11 +278,11 @@ fn clone(stream: &TcpStream) -> TcpStream {
 
 fn send(stream: &Mutex<TcpStream>, record: &Record) {
     let mut stream = stream.lock().expect("nobody fails");
-    // A follower may be at its end.
+    // The follower may have exited.
     let _ = stream.write_all(record);
 }
 
-/// The whole records that are there.
+/// Reads the whole records that are available.
 fn records(stream: &mut TcpStream) -> Vec<Record> {
     let mut bytes = vec![0; TOGETHER * RECORD_BYTES];
     let len = stream.read(&mut bytes).expect("a read");
@@ -291,7 +295,7 @@ fn records(stream: &mut TcpStream) -> Vec<Record> {
     records.to_vec()
 }
 
-/// A transaction.
+/// Builds the record of a transaction.
 fn record(gtid: Gtid) -> Record {
     let mut record = [0; RECORD_BYTES];
     record[..16].copy_from_slice(&gtid.tsid.uuid.0);
@@ -307,7 +311,7 @@ fn gtid(record: &Record) -> Gtid {
     }
 }
 
-/// That so many transactions are committed.
+/// Builds a commit notification.
 fn news(committed: u64) -> Record {
     let mut record = [0; RECORD_BYTES];
     record[24] = 1;

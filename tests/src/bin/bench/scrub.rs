@@ -1,4 +1,5 @@
-//! What the scrub costs commits, drains and readers: the same nodes with it and without, in turn.
+//! Benchmarks the impact of the scrub on commits, ingest and readers, by alternating it on and off
+//! on the same nodes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -20,39 +21,42 @@ use super::fanout::{self, PLAIN, POSITION, TLS};
 use super::figures::{Figures, rate};
 use super::{Arguments, changes, commits, latency};
 
-/// Each node scrubs as fast as it does by default with so much binlog.
+/// Each node scrubs at the default rate for a log of this size.
 const LOG_BYTES: u64 = 1 << 40;
 
-/// What the figures of either way begin with.
+/// The result name prefixes for the two modes.
 const SCRUBBING: &str = "scrubbing: ";
 const RESTING: &str = "resting: ";
 
-/// A line ends before its last round when its error is below so many percent, after so many pairs at least.
+/// A measurement stops early once its error is below this percentage, after a minimum number of
+/// pairs.
 const ERROR_MAX: f64 = 1.0;
 const PAIRS_MIN: usize = 30;
 
-/// A source and its nodes take so many pairs of large drains, which fill 10 GB. Then others take over.
+/// Number of pairs of large ingests per source and cluster, which fill 10 GB. After that, fresh
+/// ones are started.
 const DRAINS_MAX: usize = 20;
 
-/// Dumps that begin in one turn, and changes of the leader.
+/// Number of dumps, and of leadership transfers, per sample.
 const DUMPS: u32 = 25;
 const HAND_OVERS: u32 = 5;
 
-/// How long a load of commits takes.
+/// Duration of one commit load.
 const LOAD_MS: u64 = 250;
 
 const NO_SYNCS: &str = "SET GLOBAL sync_binlog = 0, innodb_flush_log_at_trx_commit = 0";
 
-/// A node has read its configuration again after this time.
+/// Time for a node to reload its configuration.
 const RELOAD: Duration = Duration::from_millis(5);
 
-/// Nodes that have all of a source, and scrub or rest as they are told.
+/// A cluster that has caught up with a source, and whose scrub can be switched on and off.
 struct Turns<'a> {
     cluster: Cluster,
     source: &'a Server,
     arguments: &'a Arguments,
     figures: &'a mut Figures,
-    /// By node and pass, the log that the pass began with: it keeps its rate while the log grows.
+    /// The log size at the start of each pass, by node and pass. A pass keeps its rate while the
+    /// log grows.
     pass_bytes: BTreeMap<(usize, u64), u64>,
     _scratch: Scratch,
 }
@@ -69,7 +73,7 @@ impl<'a> Turns<'a> {
         cluster.follow(source.port(), "earliest");
         cluster.wait_executed(&source.executed(), seconds(600));
         for node in &mut cluster.nodes {
-            // A node begins its scrub late, unless it is in a hurry.
+            // A node delays its first scrub unless the scrub period is very short.
             scrub_within(node, 1);
             wait::until("a pass has ended", seconds(600), || {
                 (passes(node) > 0).then_some(())
@@ -86,12 +90,12 @@ impl<'a> Turns<'a> {
         }
     }
 
-    /// Measures one line in pairs, in both orders.
+    /// Takes one measurement in pairs, alternating the order.
     fn line(&mut self, name: &str, unit: &'static str, measure: impl FnMut(&mut Cluster) -> f64) {
         self.pairs(name, unit, 1..=self.arguments.rounds(), measure);
     }
 
-    /// Some pairs of a line, by their numbers. Returns whether it has ended.
+    /// Runs the pairs with these numbers, and returns whether the measurement is complete.
     fn pairs(
         &mut self,
         name: &str,
@@ -102,7 +106,7 @@ impl<'a> Turns<'a> {
         if !is_wanted(self.arguments, name) {
             return true;
         }
-        // The first time would measure the disk.
+        // Warm up, or the first sample would measure the disk.
         measure(&mut self.cluster);
         let mut ways = [SCRUBBING, RESTING];
         for pairs in numbers {
@@ -139,7 +143,7 @@ fn is_wanted(arguments: &Arguments, name: &str) -> bool {
     line.is_none_or(|line| name.contains(&format!("_{line}_m")))
 }
 
-/// Three nodes that take in binlog.
+/// Measures three nodes that ingest binlog.
 pub fn writes(arguments: &Arguments, figures: &mut Figures) {
     println!("commits and drains, with the scrub and without");
     small_writes(arguments, figures);
@@ -163,7 +167,7 @@ fn small_writes(arguments: &Arguments, figures: &mut Figures) {
         });
     }
     source.semi_sync_on();
-    // Numbers that no writer of the loads above has.
+    // Use worker numbers that the loads above have not used.
     let mut worker = 1 << 30;
     turns.line("semi_sync_p50_ms", "ms", |_| {
         worker += 1;
@@ -197,7 +201,7 @@ fn large_drains(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// One node that serves a backlog.
+/// Measures one node that serves a backlog.
 pub fn reads(arguments: &Arguments, figures: &mut Figures, size: Size) {
     let name = size.name();
     println!("readers of {name} transactions, with the scrub and without");
@@ -248,7 +252,8 @@ pub fn reads(arguments: &Arguments, figures: &mut Figures, size: Size) {
     });
 }
 
-/// Milliseconds from the order to hand over until the next leader has acknowledged a commit.
+/// Returns the milliseconds from requesting a leadership transfer until the new leader has
+/// acknowledged a commit.
 fn hand_over(cluster: &Cluster, source: &Server, worker: usize) -> f64 {
     begin_file(cluster, source);
     let (leader, began) = (cluster.nodes[cluster.leader()].admin(), Instant::now());
@@ -258,7 +263,8 @@ fn hand_over(cluster: &Cluster, source: &Server, worker: usize) -> f64 {
     began.elapsed().as_secs_f64() * 1e3
 }
 
-/// How fast the nodes connect again and take in what a statement wrote during a pause.
+/// Measures how fast the nodes reconnect and ingest what a statement wrote while replication was
+/// paused.
 fn drain(cluster: &Cluster, source: &Server, statement: &str) -> f64 {
     begin_file(cluster, source);
     let (leader, before) = (&cluster.nodes[cluster.leader()], source.binlog_bytes());
@@ -271,7 +277,8 @@ fn drain(cluster: &Cluster, source: &Server, statement: &str) -> f64 {
     rate(source.binlog_bytes() - before, took)
 }
 
-/// A source reads the file of the store's last transaction from its beginning for each new connection.
+/// Starts a new binlog file. For each new connection, the source rereads the file that contains the
+/// cluster's last transaction from its start.
 fn begin_file(cluster: &Cluster, source: &Server) {
     source.run(&["FLUSH BINARY LOGS", "DROP TABLE IF EXISTS load_.none"]);
     cluster.wait_executed(&source.executed(), seconds(60));

@@ -1,4 +1,4 @@
-//! How fast the simulator plays.
+//! Benchmarks the speed of the simulator.
 
 use std::fs;
 use std::process::Command;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::Arguments;
 use super::figures::Figures;
 
-/// Schedules of 1,000 steps that one processor plays in a second, with three nodes and all oracles.
+/// Measures 1,000-step schedules per CPU second, with three nodes and all oracles.
 pub fn simulator(arguments: &Arguments, figures: &mut Figures) {
     println!("the simulator on one thread");
     let seeds = if arguments.quick { 50 } else { 500 };

@@ -1,21 +1,20 @@
-//! What the figures are to be: mostly ratios of figures of the same run.
+//! Defines the performance targets, most of which are ratios of results from the same run.
 
 use super::figures::{Figure, Figures};
 
-/// A wish, and what became of it.
+/// A performance target and the measured value.
 pub struct Target {
-    /// What it is about.
     pub name: String,
-    /// What was measured.
+    /// The measured value.
     pub is: f64,
-    /// The bound.
+    /// The required bound.
     pub wanted: f64,
-    /// Whether more is better.
+    /// Whether higher is better.
     pub at_least: bool,
 }
 
 impl Target {
-    /// Whether it was reached.
+    /// Whether the target is met.
     pub fn met(&self) -> bool {
         match self.at_least {
             true => self.is >= self.wanted,
@@ -24,13 +23,13 @@ impl Target {
     }
 }
 
-/// Of what was measured.
+/// Collects the targets for which results exist.
 struct Measured<'a> {
     figures: &'a Figures,
     targets: Vec<Target>,
 }
 
-/// All targets whose figures were measured.
+/// Returns all targets whose results were measured.
 pub fn targets(figures: &Figures) -> Vec<Target> {
     let mut all = Measured {
         figures,

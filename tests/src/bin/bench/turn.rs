@@ -1,6 +1,6 @@
-//! Several programs in turn. The speed of a shared machine changes by half within minutes: what was measured
-//! one after the other says little of their difference, what was measured in turn says more. No program
-//! is always the first of a round.
+//! Compares several binaries by alternating between them. The speed of a shared machine can vary by
+//! half within minutes, so consecutive measurements say little about a difference, and interleaved
+//! ones say more. The order rotates, so that no binary is always first.
 
 use std::iter;
 use std::path::Path;
@@ -17,30 +17,29 @@ use super::fanout::{self, Reading, Way};
 use super::figures::{Figures, rate};
 use super::{Arguments, latency};
 
-/// Served beside a load: more than the nodes have in memory.
+/// Size of the backlog served during a load, which exceeds what the nodes hold in memory.
 const BACKLOG_BYTES: u64 = 256 << 20;
-/// How long a load takes.
+/// Duration of a load.
 const LOAD_SECONDS: u64 = 4;
-/// So many of one node.
+/// The numbers of readers on one node.
 const READERS: [u64; 4] = [1, 16, 64, 256];
-/// A line that is measured alone is measured so often in each round.
+/// Repetitions per round when a single measurement is selected.
 const LINE_TIMES: usize = 3;
 
-/// Nodes that all run one program.
+/// A cluster whose nodes all run the same binary.
 pub struct Of {
-    /// Figures of this program begin so; empty when there is no other one.
+    /// The prefix of this binary's result names. Empty if there is only one binary.
     pub program: String,
-    /// The nodes.
     pub cluster: Cluster,
     _scratch: Scratch,
 }
 
-/// What the figures of a program begin with.
+/// Returns the prefix of a binary's result names.
 pub fn label(program: &Path) -> String {
     format!("{}: ", program.display())
 }
 
-/// So many nodes of the program that was built, and of each of `--against`.
+/// Starts a cluster of `count` nodes for the built binary and for each `--against` binary.
 pub fn clusters(arguments: &Arguments, count: usize) -> Vec<Of> {
     let programs = iter::once(programs::kingbus()).chain(arguments.against.iter().cloned());
     let start = |(at, program)| {
@@ -64,7 +63,8 @@ pub fn clusters(arguments: &Arguments, count: usize) -> Vec<Of> {
     programs.enumerate().map(start).collect()
 }
 
-/// What three nodes of each program add to the median of a commit, and the plainest program in their place.
+/// Measures what three nodes of each binary add to the median commit latency, and the same for the
+/// baseline program.
 pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
     println!("programs in turn: from a commit's sending until a reader has it");
     let scratch = Scratch::new("turn");
@@ -88,7 +88,8 @@ pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
                 }
                 let measured = latency::through_nodes(cluster, &source, load, backlog);
                 let [direct, ours] = measured.medians();
-                // Whoever takes the processor from the source seems to add less.
+                // Record all three, because a binary that takes CPU time from the source would
+                // appear to add less.
                 for (what, ms) in [
                     ("direct", direct),
                     ("3_nodes", ours),
@@ -98,7 +99,7 @@ pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
                     figures.add(&name, "ms", ms);
                 }
             }
-            // Two followers of one identity are the same to a source.
+            // The source would treat two clusters with the same identity as one replica.
             cluster.admin("DELETE", "/source", "").expect("an answer");
         }
         if arguments.line.is_none() {
@@ -110,7 +111,7 @@ pub fn latencies(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-/// How fast one and three nodes of each program take in a backlog, from a source that does not encrypt.
+/// Measures how fast one and three nodes of each binary ingest a backlog from a source without TLS.
 pub fn drains(arguments: &Arguments, figures: &mut Figures, size: Size) {
     println!(
         "programs in turn: a backlog of {} transactions",
@@ -140,8 +141,9 @@ pub fn drains(arguments: &Arguments, figures: &mut Figures, size: Size) {
     }
 }
 
-/// How fast one node of each program sends events to readers. Each round has new nodes: the size of chunks
-/// and the places of pages differ from log to log, and would otherwise count for the program in all rounds.
+/// Measures how fast one node of each binary sends events to readers. Each round uses new nodes,
+/// because chunk sizes and page placement differ between logs and would otherwise bias every round
+/// for that binary.
 pub fn fanouts(arguments: &Arguments, figures: &mut Figures, size: Size, way: Way) {
     let what = format!("{}{}", size.name(), way.name);
     println!("programs in turn: readers, fanout_{what}");
@@ -161,7 +163,8 @@ pub fn fanouts(arguments: &Arguments, figures: &mut Figures, size: Size, way: Wa
             let status = cluster.nodes[0].status().expect("a status");
             let entries = status["last"].as_f64().expect("a number");
             figures.add(&format!("{program}fanout_{what}_entries"), "", entries);
-            // A node writes past the page cache: the first pass would measure the disk.
+            // Warm up: a node's writes bypass the page cache, so the first pass would measure the
+            // disk.
             let (count, port) = (backlog.transactions(), cluster.nodes[0].port());
             (way.start)(port, 1, "").take(count, backlog.bytes_of(count));
         }

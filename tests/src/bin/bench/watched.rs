@@ -1,5 +1,5 @@
-//! What it costs to look at a node that has many clients: how long an answer takes, and what is added to the
-//! way of a commit while the node is looked at again and again.
+//! Benchmarks the cost of monitoring a node with many clients: the response time, and the commit
+//! latency added by continuous polling.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,16 +16,17 @@ use super::fanout::PLAIN;
 use super::figures::{Figures, percentile};
 use super::{Arguments, latency};
 
-/// Clients that read, and those that have only logged in. With the reader of the load they are 1,000.
+/// Number of reading clients, and of idle logged-in clients. With the load's reader, there are
+/// 1,000.
 const REPLICAS: u32 = 255;
 const OTHERS: u32 = 744;
 const SERVER_ID: u32 = 930_000;
 
-/// What is asked for.
+/// The endpoints to poll.
 const PATHS: [(&str, &str); 2] = [("metrics", "/metrics"), ("status", "/status")];
 const ASKED: usize = 200;
 
-/// How often a node is looked at beside the load: more often than anybody does.
+/// Polling interval during the load, which is shorter than any real monitor's.
 const PAUSE: Duration = Duration::from_millis(100);
 const ROUNDS: usize = 10;
 const LOAD_SECONDS: u64 = 4;
@@ -55,7 +56,7 @@ pub fn watched(arguments: &Arguments, figures: &mut Figures) {
         let mut reader = Dump::start(port, SERVER_ID + id, &executed);
         thread::spawn(move || {
             reader.read_transactions(transactions);
-            // It keeps its place until all is measured.
+            // Keep the connection open until all measurements are done.
             thread::park();
         });
     }

@@ -1,5 +1,5 @@
-//! Runs real clients against a source and against a node that follows it, and writes down which work.
-//! Started by `ci/clients`.
+//! Runs real clients against a source and against a node that replicates from it, and documents
+//! which ones work. Started by `ci/clients`.
 
 #![allow(clippy::print_stdout, reason = "it tells how far it is")]
 
@@ -16,8 +16,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use kingbus_tests::side_by_side::SideBySide;
 
-/// What the source has before any client comes: columns of all kinds, three binlog files, and rows at which
-/// readers are to stop.
+/// The source's initial data: columns of many types, three binlog files, and marker rows at which
+/// readers stop.
 const BEFORE: &[&str] = &[
     "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci",
     "CREATE DATABASE shop",
@@ -38,14 +38,15 @@ const BEFORE: &[&str] = &[
     "INSERT INTO shop.stops VALUES (2)",
 ];
 
-/// So that older replicas know the collations, readers the columns, and Debezium may read the tables.
+/// Flags that let older replicas recognize the collations, readers know the column names, and
+/// Debezium read the tables.
 const FLAGS: &[&str] = &[
     "--character-set-server=utf8mb4",
     "--collation-server=utf8mb4_general_ci",
     "--binlog-row-metadata=FULL",
 ];
 
-/// What is told of a failure: some hold all that a program printed.
+/// Maximum length of a failure message. Some contain a client's entire output.
 const FAILURE_CHARS_MAX: usize = 1000;
 
 #[derive(Parser)]
@@ -72,20 +73,20 @@ struct Arguments {
     only: Option<String>,
 }
 
-/// One line of the page.
+/// One row of the compatibility table.
 struct Client {
     name: &'static str,
     version: String,
     settings: &'static str,
-    /// What no kingbus can do for it.
+    /// Features that kingbus can never support for this client.
     never: &'static str,
     checks: Vec<Check>,
 }
 
-/// Something that a client should do.
+/// A feature that a client should support.
 struct Check {
     name: String,
-    /// Panics when the client does not do it.
+    /// Panics if the check fails.
     run: Box<dyn Fn(&SideBySide)>,
 }
 
@@ -97,7 +98,7 @@ impl Check {
         }
     }
 
-    /// What is wrong; None when it works.
+    /// Runs the check and returns the failure message, if any.
     fn failure(&self, both: &SideBySide) -> Option<String> {
         let panic = panic::catch_unwind(AssertUnwindSafe(|| (self.run)(both))).err()?;
         let text = panic.downcast_ref::<String>().map(String::as_str);
@@ -109,7 +110,7 @@ impl Check {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // Checks that fail are told with their results.
+    // Failed checks are reported together with the results.
     panic::set_hook(Box::new(|_| ()));
     let mut clients = replicas::clients(&arguments);
     clients.extend(programs::clients());

@@ -1,4 +1,4 @@
-//! The text of docs/clients.md.
+//! Generates docs/clients.md.
 
 use crate::Client;
 
@@ -33,13 +33,13 @@ kingbus has no tables, so a new connector takes its snapshot at the source. Then
 The same way leads back to the source, or to another node.
 ";
 
-/// The whole page.
+/// Returns the whole page.
 pub fn write(lines: &[String]) -> String {
     let lines = lines.iter().map(|line| format!("{line}\n"));
     HEAD.to_owned() + &lines.collect::<String>() + TAIL
 }
 
-/// One line of its table.
+/// Formats one row of the table.
 pub fn line(client: &Client, works: &[bool]) -> String {
     let with = |wanted: bool| {
         let checks = client.checks.iter().zip(works);

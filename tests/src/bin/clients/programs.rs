@@ -1,4 +1,4 @@
-//! MySQL's own programs.
+//! Checks MySQL's own command-line clients.
 
 use std::fs;
 
@@ -79,14 +79,16 @@ pub fn clients() -> Vec<Client> {
     ]
 }
 
-/// The same as from the source; the program is mysqlbinlog unless a statement is given.
+/// Checks that the output matches the source's. The client is `mysql` if a statement is given, and
+/// `mysqlbinlog` otherwise.
 fn prints(name: &'static str, case: &'static [&'static str]) -> Check {
     let statement = case[0].starts_with("--execute");
     let program = if statement { "mysql" } else { "mysqlbinlog" };
     Check::new(name, move |both| both.assert_same_output(program, &[case]))
 }
 
-/// For what each server answers in its own way: the program ends well, and prints this text among others.
+/// Checks that the client succeeds and that its output contains `text`. Used where each server's
+/// response differs.
 fn tells(program: &'static str, case: &'static [&'static str], text: &'static str) -> Check {
     let what = case[case.len() - 1].trim_start_matches("--execute=");
     Check::new(&format!("`{what}`"), move |both| {

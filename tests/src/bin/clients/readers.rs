@@ -1,4 +1,4 @@
-//! Readers of row changes, each a small program in the folder `clients`.
+//! Checks row change readers, each of which is a small program in the `clients` directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -81,7 +81,7 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
     ]
 }
 
-/// The version that follows `name` in a list.
+/// Returns the version that follows `name` in a list.
 fn after(name: &str, list: &str) -> String {
     let rest = list
         .split(name)
@@ -91,7 +91,7 @@ fn after(name: &str, list: &str) -> String {
     version.unwrap_or_default().to_owned()
 }
 
-/// How one is started.
+/// The command that starts a reader.
 #[derive(Clone)]
 struct Reader {
     program: String,
@@ -125,7 +125,7 @@ impl Reader {
     }
 
     fn start(&self, port: u16, how: &str, place: &Path, stop: u32, log: &Path) -> Process {
-        // Of an earlier start.
+        // Remove the log of an earlier run.
         let _ = fs::remove_file(log);
         let mut command = Command::new(&self.program);
         command
@@ -137,7 +137,8 @@ impl Reader {
         Process::start("the reader", command, log)
     }
 
-    /// The rows that it reads until it stops; it writes to `place` where to go on.
+    /// Returns the rows read up to the stop marker. The reader saves its resume position in
+    /// `place`.
     fn read(&self, port: u16, how: &str, place: &Path, stop: u32) -> Vec<String> {
         let log = place.with_extension("log");
         let mut process = self.start(port, how, place, stop, &log);
@@ -151,7 +152,8 @@ impl Reader {
     }
 }
 
-/// Reads the same from both, from the first row on and, after a restart, from where it stopped at either.
+/// Checks that a reader gets the same rows from both servers, from the first row on and after
+/// resuming from a position saved on either.
 fn same_rows(both: &SideBySide, reader: &Reader, how: &str, begin: &str) {
     let folder = both.scratch.folder("places");
     let (source, node) = (both.source.port(), both.node());
@@ -174,7 +176,7 @@ fn same_rows(both: &SideBySide, reader: &Reader, how: &str, begin: &str) {
     }
 }
 
-/// Begins at the end and reads what is written then.
+/// Checks that a reader can start at the end of the binlog and read new rows.
 fn from_now_on(both: &SideBySide, reader: &Reader) {
     let place = both.scratch.folder("places").join("now");
     let log = place.with_extension("log");
@@ -192,7 +194,8 @@ fn from_now_on(both: &SideBySide, reader: &Reader) {
     assert!(rows.count() > 0, "no rows: {text}");
 }
 
-/// Debezium takes its snapshot at the source and stops; what is written then it gets from either.
+/// Checks that Debezium, after taking its snapshot on the source and stopping, can resume from
+/// either server.
 fn goes_on(both: &SideBySide, reader: &Reader) {
     let folder = both.scratch.folder("debezium");
     let places = [folder.join("source"), folder.join("node")];
@@ -210,14 +213,15 @@ fn goes_on(both: &SideBySide, reader: &Reader) {
     ];
     both.run(&missed);
     assert_eq!(read_from_both(ports, reader, &places, 11).len(), 3);
-    // Restarted where it is, and then moved to the other.
+    // Restart on the same server, then switch to the other.
     for (stop, ports) in [(12, ports), (13, [ports[1], ports[0]])] {
         both.run(&[&format!("INSERT INTO shop.stops VALUES ({stop})")]);
         assert_eq!(read_from_both(ports, reader, &places, stop).len(), 1);
     }
 }
 
-/// Two Debeziums with the same past read the same, each from its server.
+/// Checks that two Debezium instances with the same saved state read the same rows, each from its
+/// own server.
 fn read_from_both(
     ports: [u16; 2],
     reader: &Reader,

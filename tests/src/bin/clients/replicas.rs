@@ -1,4 +1,4 @@
-//! Replicas: MySQL as it is today, and older and other servers.
+//! Checks replicas: current MySQL, older MySQL and MariaDB.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +15,7 @@ use mysql::{Conn, OptsBuilder, Row, Value};
 
 use crate::{Arguments, Check, Client};
 
-/// A row that is written while a replica is stopped.
+/// Inserts a row while a replica is stopped.
 const LATER: &str =
     "INSERT INTO shop.orders (id, name) SELECT MAX(id) + 1, 'later' FROM shop.orders";
 
@@ -75,7 +75,8 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
     ]
 }
 
-/// A new replica with these options gets all, also what was written while it was stopped.
+/// Checks that a new replica with these options receives everything, including what was written
+/// while it was stopped.
 fn follows(name: &'static str, options: &'static str) -> Check {
     Check::new(name, move |both| {
         follow(both, options, &[]);
@@ -116,7 +117,7 @@ fn semi_synchronous(both: &SideBySide) {
     assert_eq!(status.expect("a status").1, "ON");
 }
 
-/// A server that is no MySQL of today, as a replica.
+/// A replica that runs an older MySQL or MariaDB.
 struct Other {
     port: u16,
     _process: Process,
@@ -126,7 +127,8 @@ impl Other {
     fn mysql_5_6(both: &SideBySide, servers: &Path) -> Other {
         let data = both.scratch.folder("mysql-5.6").join("data");
         copy_folder(&servers.join("mysql-5.6/data"), &data).expect("the data of the package");
-        // Servers with one UUID take each other for themselves.
+        // Remove the packaged server UUID, since servers that share a UUID mistake each other for
+        // themselves.
         std::fs::remove_file(data.join("auto.cnf")).expect("a file of the package");
         let flags = [
             "--gtid-mode=ON",
@@ -192,7 +194,8 @@ impl Other {
         Conn::new(options).ok()
     }
 
-    /// Gets all, also what was written while it was stopped.
+    /// Checks that the replica receives everything, including what was written while it was
+    /// stopped.
     fn follow(&self, both: &SideBySide, options: &str) {
         let mut conn = self.connect().expect("it answered before");
         let change = format!(
@@ -225,7 +228,7 @@ fn command(program: &Path, data: &Path) -> Command {
     command
 }
 
-/// None while the tables are not there.
+/// Returns all rows, or `None` while the tables do not exist yet.
 fn rows(conn: &mut Conn) -> Option<Vec<Vec<Value>>> {
     let mut all = Vec::new();
     for table in ["shop.kinds", "shop.orders"] {
@@ -237,7 +240,7 @@ fn rows(conn: &mut Conn) -> Option<Vec<Vec<Value>>> {
     Some(all)
 }
 
-/// Why replication stopped; empty while it goes on.
+/// Returns the replication error, which is empty while replication is running.
 fn error(conn: &mut Conn) -> String {
     let status: Option<Row> = conn.query_first("SHOW SLAVE STATUS").expect("a status");
     let status = status.expect("a replica");

@@ -1,4 +1,4 @@
-//! The texts.
+//! Formats the `Info` column of SHOW BINLOG EVENTS.
 
 use std::fmt::{Display, Write};
 
@@ -11,10 +11,11 @@ use super::super::{
 use super::{INFO_BYTES_MAX, body, user_var};
 use crate::gtid::{Tag, Uuid};
 
-/// A character that is cut there begins behind the end of the text.
+/// Three extra bytes, so that a character split at this limit starts after the end of the final
+/// text.
 const GATHERED_BYTES_MAX: usize = INFO_BYTES_MAX + 3;
 
-/// A text of foreign bytes, which takes no more than it may have.
+/// A size-limited text buffer for untrusted bytes.
 #[derive(Default)]
 pub(super) struct Text {
     bytes: Vec<u8>,
@@ -31,7 +32,7 @@ impl Text {
         write!(self, "{said}").expect("a text takes everything");
     }
 
-    /// A name in backticks.
+    /// Appends an identifier in backticks.
     pub(super) fn name(&mut self, name: &[u8]) {
         self.put(b"`");
         for part in name.split_inclusive(|&b| b == b'`') {
@@ -62,7 +63,7 @@ impl Write for Text {
     }
 }
 
-/// The text of an event, or of its first bytes; empty if they cannot be read.
+/// Formats the `Info` of an event or a prefix of it; empty if it cannot be parsed.
 pub(super) fn info(head: &Header, event: &[u8], checksum: Checksum) -> String {
     let mut text = Text::default();
     let body = body(head, event, checksum);
@@ -98,7 +99,7 @@ pub(super) fn info(head: &Header, event: &[u8], checksum: Checksum) -> String {
         kind::VIEW_CHANGE => view_change(&mut text, &mut r),
         kind::XA_PREPARE => xa_prepare(&mut text, &mut r),
         kind::TRANSACTION_PAYLOAD => payload(&mut text, event, checksum),
-        // STOP says nothing, and neither do kinds that no file has.
+        // STOP has no info, and neither do kinds that never occur in a file.
         _ => Some(()),
     };
     said.map(|()| text.finish()).unwrap_or_default()
@@ -124,9 +125,9 @@ fn use_schema(text: &mut Text, schema: &[u8]) {
     }
 }
 
-/// The transaction of the storage engine that a DDL statement made: `Q_DDL_LOGGED_WITH_XID` among a QUERY's
-/// status variables (`Query_event` of MySQL), each a code and a value whose length the code tells. Behind a
-/// code that is not known nothing can be read.
+/// Returns the XID of a DDL statement's storage engine transaction: `Q_DDL_LOGGED_WITH_XID` in a
+/// QUERY's status variables (MySQL's `Query_event`). Each variable is a code and a value whose
+/// length depends on the code, so parsing stops at an unknown code.
 fn ddl_xid(status: &[u8]) -> Option<u64> {
     const DDL_XID: u8 = 17;
     const SCHEMAS_MAX: u8 = 16;
@@ -147,14 +148,14 @@ fn ddl_xid(status: &[u8]) -> Option<u64> {
             4 => r.bytes(6)?,
             // Time zone and catalog.
             5 | 6 => short_string(&mut r)?,
-            // Language of dates, and collations.
+            // Locale of dates, and collations.
             7 | 8 | 18 => r.bytes(2)?,
             // User and host.
             11 => {
                 short_string(&mut r)?;
                 short_string(&mut r)?
             }
-            // The schemas that were written to, unless they are too many.
+            // The updated schemas, unless there are too many.
             12 => {
                 let schemas = Some(r.u8()?).filter(|&n| n <= SCHEMAS_MAX);
                 for _ in 0..schemas.unwrap_or(0) {
@@ -164,7 +165,7 @@ fn ddl_xid(status: &[u8]) -> Option<u64> {
             }
             // Microseconds.
             13 => r.bytes(3)?,
-            // Switches.
+            // Boolean settings.
             16 | 19 | 20 | 21 => r.bytes(1)?,
             _ => return None,
         };
@@ -225,8 +226,8 @@ fn xid(text: &mut Text, r: &mut Reader<'_>) -> Option<()> {
     Some(())
 }
 
-/// As a QUERY, with a file in front: its number, where its name is in the statement, and what to do with
-/// duplicates.
+/// Same as QUERY, preceded by the file ID, the position of the file name in the statement, and the
+/// duplicate handling.
 fn execute_load(text: &mut Text, r: &mut Reader<'_>) -> Option<()> {
     let _thread_and_seconds = r.u64()?;
     let schema_len = r.u8()?;
@@ -289,7 +290,7 @@ fn incident(text: &mut Text, r: &mut Reader<'_>) -> Option<()> {
         return None;
     }
     text.put(b"#1 (LOST_EVENTS)");
-    // MySQL shows the place of the message where there is none, and leaves out the message.
+    // MySQL prints the separator only if the message is empty, and never prints the message.
     if short_string(r)?.is_empty() {
         text.put(b": ");
     }
@@ -314,7 +315,7 @@ fn gtid(text: &mut Text, event: &[u8], checksum: Checksum) -> Option<()> {
     Some(())
 }
 
-/// The set as it is stored, which is the order in which MySQL shows it; no more of it is read than is shown.
+/// Formats the set in stored order, as MySQL does. Parsing stops when the text is full.
 fn previous_gtids(text: &mut Text, r: &mut Reader<'_>) -> Option<()> {
     let head = r.array::<8>()?;
     let is_tagged = head[7] != 0;

@@ -1,4 +1,4 @@
-//! The events of a compressed transaction.
+//! Lists the events inside a compressed transaction.
 
 use std::io::Read;
 
@@ -7,19 +7,20 @@ use zstd::stream::read::Decoder;
 use super::{FIRST_BYTES, Listed, describe};
 use crate::event::{Checksum, HEADER_LEN, Header, PayloadCompression, PayloadHeader};
 
-/// What a compressed text may refer back to, and so what reading it takes, is up to 2 to this power: 8 MiB.
-/// MySQL's `binlog_transaction_compression_level_zstd` has more from 20 on, if the transaction is longer.
+/// Log2 of the largest zstd window, which bounds the memory for decompression: 8 MiB. With
+/// `binlog_transaction_compression_level_zstd` at 20 or above, MySQL uses a larger window for
+/// longer transactions.
 const WINDOW_LOG_MAX: u32 = 23;
 
-/// Reads the events of a compressed transaction one by one, and describes them. It ends early where they are
-/// cut or damaged, or need too much memory.
+/// Iterates over the events of a compressed transaction and describes them. Stops early if they are
+/// truncated or corrupt, or need too much memory.
 pub struct Inside<'a> {
     payload: Payload<'a>,
     /// The first bytes of the event that is being read.
     event: Vec<u8>,
 }
 
-/// What a compressed transaction holds.
+/// The contents of a compressed transaction.
 enum Payload<'a> {
     Nothing,
     Plain(&'a [u8]),
@@ -78,7 +79,7 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// Appends the next `len` bytes; `None` if there are less.
+    /// Appends the next `len` bytes; `None` if fewer remain.
     fn take(&mut self, len: usize, out: &mut Vec<u8>) -> Option<()> {
         let read = match self {
             Payload::Nothing => return None,

@@ -26,18 +26,18 @@ pub use inside::Inside;
 /// The longest `info`. MySQL has no such bound: a statement may be as long as an event.
 pub const INFO_BYTES_MAX: usize = 16 << 10;
 
-/// So much of an event makes a whole `info`: what comes before a statement is shorter than 64 KiB, and
-/// PREVIOUS_GTIDS has at most 11 bytes for each of the text.
+/// A prefix of this length is enough for a complete `info`: less than 64 KiB precedes a statement,
+/// and PREVIOUS_GTIDS uses at most 11 bytes per byte of text.
 pub const FIRST_BYTES: usize = 256 << 10;
 
 /// Describes the events of one file.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Listing {
-    /// What the file's events end with; CRC32 until its FORMAT_DESCRIPTION says otherwise.
+    /// The checksum of the file's events; CRC32 until its FORMAT_DESCRIPTION says otherwise.
     checksum: Checksum,
 }
 
-/// What one row says of an event.
+/// One row of the listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// `Event_type`.
@@ -50,8 +50,8 @@ pub struct Listed {
 }
 
 impl Listing {
-    /// Describes the next event, given whole or by its first bytes. An event that cannot be read has no info;
-    /// MySQL ends the list there with error 1220.
+    /// Describes the next event, given whole or as a prefix. An event that cannot be parsed has no
+    /// info; MySQL ends the list there with error 1220.
     pub fn describe(&mut self, event: &[u8]) -> Listed {
         if let Ok(format) = FormatDescription::parse(event) {
             self.checksum = format.checksum;
@@ -59,7 +59,7 @@ impl Listing {
         describe(event, self.checksum)
     }
 
-    /// The events inside of a compressed transaction, read one by one; nothing for other events.
+    /// Iterates over the events inside a compressed transaction; empty for other events.
     pub fn inside<'a>(&self, event: &'a [u8]) -> Inside<'a> {
         Inside::new(event, self.checksum)
     }
@@ -80,9 +80,9 @@ fn describe(event: &[u8], checksum: Checksum) -> Listed {
     }
 }
 
-/// The body of an event, or as much of it as there is.
+/// Returns the available part of an event's body.
 fn body<'a>(head: &Header, event: &'a [u8], checksum: Checksum) -> &'a [u8] {
-    // A format description has its checksum always.
+    // A format description always has a checksum.
     let trailer = match head.kind {
         kind::FORMAT_DESCRIPTION => Checksum::Crc32,
         _ => checksum,

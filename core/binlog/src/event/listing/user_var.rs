@@ -1,4 +1,4 @@
-//! USER_VAR: a variable of the session that a statement reads, written as one would set it.
+//! Formats USER_VAR, a user variable that a statement reads, as an assignment.
 
 use kingbus_base::reader::Reader;
 
@@ -24,7 +24,7 @@ pub(super) fn say(text: &mut Text, r: &mut Reader<'_>) -> Option<()> {
     let kind = r.u8()?;
     let collation = r.u32()?;
     let len = usize::try_from(r.u32()?).ok()?;
-    // Of a long string the first bytes are enough.
+    // A prefix of a long string is enough.
     let value = r.bytes(len.min(r.len()))?;
     match kind {
         STRING => string(text, collation, value),
@@ -60,7 +60,8 @@ fn string(text: &mut Text, collation: u32, value: &[u8]) {
     text.say(format_args!(" COLLATE {name}"));
 }
 
-/// The shortest number that reads back the same, in the form that `my_gcvt` of MySQL chooses.
+/// Formats the shortest representation that round-trips, in the notation that MySQL's `my_gcvt`
+/// chooses.
 fn real(value: f64) -> String {
     if !value.is_finite() {
         return "0".into();
@@ -68,7 +69,7 @@ fn real(value: f64) -> String {
     let short = format!("{value:e}");
     let (digits, exponent) = short.split_once('e').expect("an exponent was asked for");
     let digits = digits.bytes().filter(u8::is_ascii_digit).count() as i32;
-    // How many digits stand before the point.
+    // Number of digits before the decimal point.
     let whole = exponent.parse::<i32>().expect("a small number") + 1;
     if whole >= -14 && (whole <= 15 || digits > whole) {
         value.to_string()
@@ -77,8 +78,9 @@ fn real(value: f64) -> String {
     }
 }
 
-/// MySQL's binary form (`decimal2bin`): precision, scale, then the digits before and behind the point, nine
-/// in four bytes. The first bit is inverted, and all are of a number below zero.
+/// Decodes MySQL's binary format (`decimal2bin`): precision, scale, then the digits before and
+/// after the point, nine per four bytes. The first bit is inverted, and all bits are inverted in a
+/// negative number.
 fn decimal(value: &[u8]) -> Option<String> {
     const GROUP: usize = 9;
     const GROUP_BYTES: [usize; GROUP + 1] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];

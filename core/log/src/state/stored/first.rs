@@ -1,4 +1,4 @@
-//! Version 1.
+//! Defines the stored formats of cluster version 1.
 
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{DiskId, Epoch, Index, NodeId, SegmentId, Term};
@@ -65,7 +65,8 @@ pub struct Identity {
     server_uuid: Uuid,
 }
 
-/// Member 0, which no node can be, stands in front of the others for the disk that founded the log.
+/// A stored member. The founder's disk ID is stored as a leading member with ID 0, which no node
+/// can have.
 #[derive(Serialize, Deserialize)]
 pub struct Member {
     id: NodeId,
@@ -114,7 +115,7 @@ pub enum Command {
 }
 
 impl From<&applied::Applied> for Applied {
-    /// Without the base of a state of a later version, which is stored in that version.
+    /// Omits the base if the state has a later version, whose format stores the base itself.
     fn from(of: &applied::Applied) -> Applied {
         let base = of.base.as_deref().filter(|_| of.speaks == Version::FIRST);
         Applied {
@@ -252,7 +253,7 @@ impl From<Identity> for catalog::Identity {
     }
 }
 
-/// The stored form of a membership.
+/// Converts a membership to its stored format.
 pub fn members(of: &Members) -> Vec<Member> {
     let founder = of.founder().map(|disk| Member {
         id: NodeId(0),

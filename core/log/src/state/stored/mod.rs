@@ -1,8 +1,9 @@
-//! The forms in which state is kept in the log, the index and snapshots, apart from those it has in memory.
+//! Defines the formats in which state is stored in the log, the index and snapshots, separately
+//! from the in-memory types.
 //!
-//! Each version has a file, and what is in it never changes: `core/tests/released.rs` holds it against bytes
-//! of the program that wrote it first. Numbers, sets, UUIDs and the rows of the index have one form for all
-//! versions so far. State is written in the version that its cluster speaks.
+//! Each version has its own module, whose formats never change: tests compare them with bytes
+//! written by the release that introduced them. So far, numbers, sets, UUIDs and index rows have
+//! the same format in all versions. State is written in the current cluster version.
 
 pub mod first;
 pub mod second;
@@ -11,12 +12,12 @@ use kingbus_base::version::{Unreadable, Version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Bytes before a body, then the body (postcard).
+/// Encodes `head` followed by `body` (postcard).
 pub fn encode(head: &[u8], body: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(body, head.to_vec()).expect("stored types are always encodable")
 }
 
-/// Reads a whole body: a byte more or less is an error.
+/// Decodes a complete body. Missing or trailing bytes are an error.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Unreadable> {
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
@@ -25,7 +26,8 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Unreadable> {
     }
 }
 
-/// A stored thing whose first byte tells its version, with `first` for version 1: the version, and the rest.
+/// Splits a stored value into its version and the remaining bytes. The first byte encodes the
+/// version, with `first` standing for version 1.
 pub fn version<'a>(
     what: &'static str,
     bytes: &'a [u8],

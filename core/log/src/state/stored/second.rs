@@ -1,4 +1,5 @@
-//! Version 2: a state has more at its end, and there are more commands.
+//! Defines the stored formats of cluster version 2, which appends fields to the state and adds
+//! commands.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ pub struct Applied {
     refusal: Option<Refusal>,
     skipped: GtidSet,
     last: Option<(Gtid, u64)>,
-    /// Of the source, where there is one.
+    /// The source's setting, if a source is configured.
     compression: Option<Wanted>,
     encryption: Option<Encryption>,
     variables: BTreeMap<String, String>,

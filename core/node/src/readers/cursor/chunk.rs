@@ -1,4 +1,5 @@
-//! What of a chunk a replica is sent: all of it, nothing, or the transactions that it lacks.
+//! Selects what a replica is sent from a chunk: everything, nothing, or only the transactions that
+//! it is missing.
 
 use bytes::Bytes;
 use kingbus_base::planted::{Bug, planted};
@@ -11,7 +12,7 @@ use kingbus_log::state::index::ChunkRow;
 use super::{Act, Cursor, Question, Step, View};
 
 impl Cursor {
-    /// Sends or passes over the chunk at `next`.
+    /// Sends or skips the chunk at `next`.
     pub(super) fn chunk_step(
         &mut self,
         span: Span,
@@ -32,7 +33,8 @@ impl Cursor {
         let inside = self
             .begins_inside
             .filter(|(file, _)| *file == chunk.file_ordinal);
-        // A client that names a file gets its head and its end, whatever it has of what is between.
+        // A client that requests a file by name gets its header and its end, even if it has
+        // everything in between.
         let begins_here = self.begins_in.as_ref();
         let begins_here = begins_here.is_some_and(|(file, _)| *file == chunk.file_ordinal);
         let nothing_new = if begins_here && (chunk.begins_file || chunk.rotates) {
@@ -58,18 +60,18 @@ impl Cursor {
         };
         let before = inside.map_or(0, |(_, position)| position - start) as u32;
         let mut head = announcement.head;
-        // In a file that begins here nothing was passed over.
+        // Nothing has been skipped in a file that starts here.
         self.skipped &= !chunk.begins_file;
         self.position = chunk.end_position;
         self.undrained.at(self.next);
         for slice in self.slices(span, chunk) {
             self.skipped |= slice.from > chunk.events_from && !planted(Bug::SkipInChunkUntold);
-            // The file's header may be in the announcement already.
+            // The announcement may already contain the file's header.
             let from = slice
                 .from
                 .max(chunk.events_from + announcement.header_len.max(before));
             if from < slice.to {
-                // A replica counts its position by the lengths of events, and by heartbeats.
+                // A replica tracks its position from event lengths and heartbeats.
                 if std::mem::take(&mut self.skipped) {
                     let heartbeat =
                         self.heartbeat(start + u64::from(from - chunk.events_from), view);
@@ -98,7 +100,7 @@ impl Cursor {
         let is_all = self.table.take().is_none();
         self.count(chunk);
         if self.request.clock {
-            // The client counts what it is sent.
+            // The client counts the transactions that it receives.
             let scn = Scn::new(
                 view.applied.generation(chunk.file_ordinal),
                 self.transactions,
@@ -111,7 +113,8 @@ impl Cursor {
         Step::Made
     }
 
-    /// The replica has all of it. Where a jump ended in another file, it still learns which one.
+    /// Skips a chunk that the replica already has. If a jump ended in a different file, that file
+    /// is still announced.
     fn pass_chunk(&mut self, chunk: &ChunkRow, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
         if self.announced.is_some() {
             let start = chunk.start_position;
@@ -126,8 +129,9 @@ impl Cursor {
         self.pass()
     }
 
-    /// What a chunk brings the replica has, and it is not remaining any more. Without anything remaining
-    /// nothing will be passed over, and what the replica has is of no interest.
+    /// Adds a chunk's GTIDs to the replica's set and removes them from `remaining`. Once
+    /// `remaining` is empty, nothing more will be skipped and the replica's set no longer needs
+    /// updating.
     fn count(&mut self, chunk: &ChunkRow) {
         let counts = match chunk.part {
             Part::Whole | Part::Last => true,
@@ -146,8 +150,9 @@ impl Cursor {
         }
     }
 
-    /// The client is told which number the last transaction had, unless it follows from what it was sent. So
-    /// many of this file's chunk at `next` come before, too.
+    /// Returns an event with the SCN of the previous transaction, unless the client can derive it
+    /// from what it has been sent. `before` is the number of preceding transactions in the chunk at
+    /// `next`.
     pub(super) fn clock(&mut self, file: u64, before: u64, view: &View<'_>) -> Bytes {
         if !self.request.clock {
             return Bytes::new();
@@ -159,14 +164,15 @@ impl Cursor {
         make_clock(scn.0).into()
     }
 
-    /// Transactions of a chunk before this place in its body.
+    /// Returns the number of a chunk's transactions before this offset in its body.
     fn passed_before(&self, from: u32, chunk: &ChunkRow) -> u64 {
         let before = from - chunk.events_from;
         let table = self.table.iter().flatten();
         table.filter(|one| one.offset + one.len <= before).count() as u64
     }
 
-    /// The bytes of a chunk that the replica lacks. The last slice ends with the chunk, and may be empty.
+    /// Returns the byte ranges of a chunk that the replica is missing. The last slice extends to
+    /// the end of the chunk and may be empty.
     fn slices(&self, span: Span, chunk: &ChunkRow) -> Vec<Slice> {
         let whole = Slice {
             span,

@@ -1,9 +1,9 @@
-//! What a cursor holds in memory.
+//! Reports a cursor's memory usage.
 
 use super::Cursor;
 use crate::config::REPLICA_CREDIT_BYTES;
 
-/// What a cursor holds in memory.
+/// A cursor's memory usage.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Held {
     pub(crate) rows: usize,
@@ -14,7 +14,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// The larger of both, of each kind.
+    /// Returns the field-wise maximum.
     pub(crate) fn or_more(self, other: Held) -> Held {
         Held {
             rows: self.rows.max(other.rows),

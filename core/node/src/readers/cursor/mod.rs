@@ -1,8 +1,8 @@
-//! The place of one replica in the stream, and how it moves.
+//! Tracks and advances one replica's position in the stream.
 //!
-//! A cursor walks the rows of the index. GTIDs the replica has are passed over one by one until none of
-//! them can come any more. Where it starts, and after it has passed over many rows in sequence, it asks for
-//! the last checkpoint up to which the replica has everything, and jumps there.
+//! A cursor iterates over the index rows. It skips the GTIDs that the replica has, one by one,
+//! until none of them can occur any more. At the start, and after skipping many consecutive rows,
+//! it looks up the last checkpoint up to which the replica has everything, and jumps there.
 
 mod chunk;
 mod held;
@@ -35,21 +35,21 @@ use self::undrained::Undrained;
 use crate::config::{CONTACT_LOST_MS, CURSOR_PASSED_ROWS_MAX, REPLICA_CREDIT_BYTES};
 use crate::raft::raft_log::RaftLog;
 
-/// What a cursor sees of its node.
+/// A cursor's read-only view of its node.
 pub(crate) struct View<'a> {
     pub(crate) applied: &'a Applied,
     pub(crate) log: &'a RaftLog,
     pub(crate) now: Tick,
     pub(crate) server_id: u32,
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub(crate) leads: bool,
-    /// What the source has of its own, and when it was asked.
+    /// The transactions of its own that the source has, and when it was queried.
     pub(crate) source_has: Option<(&'a GtidSet, Tick)>,
 }
 
 impl View<'_> {
-    /// What a client has of the source's own transactions, and the store does not. Only since version 2 is
-    /// the source asked for what it has.
+    /// Returns the GTIDs with the source's UUID that a client has and the cluster does not. Empty
+    /// before cluster version 2, which introduced querying the source.
     fn ahead(&self, executed: &GtidSet) -> GtidSet {
         match &self.applied.catalog.identity {
             Some(identity) if self.applied.speaks >= Version::SECOND => {
@@ -60,7 +60,7 @@ impl View<'_> {
         }
     }
 
-    /// The last entry that may be served.
+    /// Returns the last entry that may be served.
     fn visible(&self) -> Index {
         match planted(Bug::ServedUncommitted) {
             true => self.log.last(),
@@ -69,90 +69,93 @@ impl View<'_> {
     }
 }
 
-/// What a cursor wants done.
+/// An effect that a cursor requests.
 #[derive(Debug)]
 pub(crate) enum Act {
-    /// Send events made here, then stored ones. There may be none of either: then it says that this was all.
+    /// Send generated events, then stored ones. If both are empty, this signals that the replica is
+    /// caught up.
     Send { head: Bytes, body: Option<Slice> },
-    /// Ask the disk.
+    /// Read from the disk.
     Ask(Question),
     /// End the dump with this error.
     Refuse(String),
-    /// End the dump: another node can do more for the client.
+    /// End the dump so that the client can try another node.
     Close,
-    /// A non-blocking dump is at its end.
+    /// A non-blocking dump has reached the end.
     Eof,
 }
 
-/// One replica's place.
+/// The state of one replica's dump.
 #[derive(Debug, Serialize)]
 pub(crate) struct Cursor {
-    /// What it wants. What it is sent is added to the set it has, as long as that matters.
+    /// The dump request. Sent GTIDs are added to its executed set for as long as that matters.
     pub(crate) request: DumpRequest,
-    /// GTIDs the replica has that may still come.
+    /// GTIDs that the replica has and that may still occur in the log.
     pub(crate) remaining: GtidSet,
     start: Start,
-    /// When the dump was asked for.
+    /// When the dump was requested.
     asked_at: Tick,
-    /// The file in which the client begins at a place that it named, and where in it, if not at its head.
+    /// The file ordinal and the position, if the client requested a position in the middle of a
+    /// file.
     pub(crate) begins_inside: Option<(u64, u64)>,
-    /// That file's number and name, until something is jumped over.
+    /// The ordinal and name of the file that the client requested, until the first jump.
     pub(crate) begins_in: Option<(u64, String)>,
-    /// The entry to look at next.
+    /// The next entry to process.
     pub(crate) next: Index,
     /// Rows from the index, ascending.
     rows: VecDeque<Row>,
-    /// Rows passed over since something was sent.
+    /// Rows skipped since the last send.
     passed_rows: usize,
-    /// Where the search for the last part of the transaction at `next` goes on.
+    /// Where to resume the search for the last part of the transaction at `next`.
     probe: Option<Index>,
     /// Parts up to here belong to complete transactions.
     complete_until: Index,
-    /// The file to be announced next, once the disk has named it.
+    /// The next file to announce, once it has been read from the index.
     pub(crate) file: Option<BinlogFile>,
-    /// An entry that begins a file.
+    /// The entry that starts a file and contains its header.
     pub(crate) header: Option<(Span, Bytes)>,
-    /// The file that the replica was told of last.
+    /// The file most recently announced to the replica.
     pub(crate) announced: Option<BinlogFile>,
-    /// The replica was sent the end of the announced file, and takes the next one's name for the present.
+    /// The replica has been sent the end of the announced file, and considers the next file to be
+    /// the current one.
     pub(crate) rotated: bool,
-    /// Position in the announced file up to which everything was sent or passed over.
+    /// Position in the announced file up to which everything has been sent or skipped.
     pub(crate) position: u64,
-    /// Something was passed over since the last event.
+    /// Something has been skipped since the last event.
     skipped: bool,
-    /// How many transactions come before `next`, where somebody wants to know.
+    /// Number of transactions before `next`. Maintained only if the client requested SCNs.
     transactions: u64,
-    /// What the clock of a client shows that has one.
+    /// The SCN that the client currently has, if it requested SCNs.
     told: Option<Scn>,
-    /// The transactions of the entry at `next`, when some of them are to be passed over.
+    /// The transactions of the entry at `next`, if some of them must be skipped.
     pub(crate) table: Option<Vec<Transaction>>,
     credit: i64,
     undrained: Undrained,
-    /// What this dump sent, if it began after a GTID set.
+    /// The GTIDs sent in this dump, if it started from a GTID set.
     sent: Option<Sent>,
-    /// There was more behind what was sent last.
+    /// More entries followed the last send.
     lacks: bool,
-    /// Everything there was at the last tick was sent.
+    /// The replica was caught up at the last tick.
     caught_up: bool,
-    /// When that was so last, or the dump began.
+    /// When the replica was last caught up, or when the dump started.
     pub(crate) caught_up_at: Tick,
-    /// Up to where it has everything, as a semi-synchronous replica says.
+    /// The position that a semi-sync replica has acknowledged.
     pub(crate) acknowledged: Option<Coordinate>,
     last_sent: Tick,
     asked: Option<Question>,
-    /// For so many ticks.
+    /// How long the disk read has been pending.
     asked_ticks: u64,
     pub(super) ended: bool,
 }
 
-/// Whether a step was made.
+/// Whether the cursor made progress.
 pub(crate) enum Step {
     Made,
     Wait,
 }
 
 impl Cursor {
-    /// A cursor for a replica whose set contains everything that was purged.
+    /// Creates a cursor for a replica whose GTID set includes everything that has been purged.
     pub(crate) fn new(request: DumpRequest, view: &View<'_>) -> Cursor {
         let mut cursor = Cursor {
             remaining: GtidSet::new(),
@@ -201,7 +204,7 @@ impl Cursor {
         cursor
     }
 
-    /// Begins with the first transaction that the client lacks.
+    /// Starts at the first transaction that the client is missing.
     fn begin(&mut self, view: &View<'_>) {
         let applied = view.applied;
         if self.request.executed.contains_set(&applied.executed) {
@@ -213,8 +216,8 @@ impl Cursor {
         }
     }
 
-    /// Goes on after entry `before`, up to which these were executed, so many transactions. All of them the
-    /// replica has.
+    /// Resumes after entry `before`. `executed` and `transactions` are the GTIDs and the
+    /// transaction count up to that entry; the replica has all of them.
     fn go_on_after(&mut self, before: Index, executed: &GtidSet, transactions: u64) {
         self.next = before.next();
         self.transactions = transactions;
@@ -226,14 +229,15 @@ impl Cursor {
         self.begins_in = None;
     }
 
-    /// The first entry it will read. A file whose header is still to be sent it reads from its first one on,
-    /// also when it goes on behind it.
+    /// Returns the first entry that the cursor will read. If a file's header still has to be sent,
+    /// that is the file's first entry, even if the dump resumes later in the file.
     pub(crate) fn reads(&self) -> Index {
         let file = self.file.as_ref();
         file.map_or(self.next, |file| self.next.min(file.first))
     }
 
-    /// The first entry that it needs: what it may not have got yet is read again when its connection is lost.
+    /// Returns the first entry that must be retained. Data still in flight is read again if the
+    /// connection is lost.
     pub(crate) fn needs(&self) -> Index {
         let undrained = self.undrained.first(self.caught_up);
         undrained.map_or(self.reads(), |entry| entry.min(self.reads()))
@@ -249,13 +253,13 @@ impl Cursor {
         }
     }
 
-    /// Whether everything there is was sent.
+    /// Whether everything available has been sent.
     pub(crate) fn at_end(&self, view: &View<'_>) -> bool {
         self.next > view.visible()
     }
 
-    /// GTIDs of the store that the client has not got from anybody, as far as this node knows. None: it began
-    /// at a place that it named.
+    /// Returns the cluster's GTIDs that the client is missing, as far as this node knows, or `None`
+    /// if it started from a binlog position.
     pub(crate) fn lacking(&self, view: &View<'_>) -> Option<GtidSet> {
         if self.at_end(view) || planted(Bug::LackingForgotten) {
             return Some(GtidSet::new());
@@ -267,7 +271,7 @@ impl Cursor {
         Some(lacking)
     }
 
-    /// Whether the disk does not answer what it needs to go on.
+    /// Whether a disk read that the cursor needs has stalled.
     pub(crate) fn is_stuck(&self) -> bool {
         self.asked_ticks * TICK_MS > CONTACT_LOST_MS
     }
@@ -277,7 +281,7 @@ impl Cursor {
         self.undrained.drained(bytes);
     }
 
-    /// Moves on as far as credit and what is known allow.
+    /// Advances as far as the credit and the loaded data allow.
     pub(crate) fn advance(&mut self, view: &View<'_>, acts: &mut Vec<Act>) {
         while self.asked.is_none() && !self.ended {
             match self.step(view, acts) {
@@ -287,8 +291,9 @@ impl Cursor {
         }
     }
 
-    /// Sends a heartbeat when nothing was sent for the time the replica asked for. A replica for which there
-    /// is more hears nothing while that cannot be found: it is to look for another node.
+    /// Sends a heartbeat if nothing has been sent for the period that the replica requested. No
+    /// heartbeat is sent while a disk read is pending, so that a replica times out and tries
+    /// another node if the read never completes.
     pub(crate) fn tick(&mut self, view: &View<'_>, acts: &mut Vec<Act>) {
         self.caught_up = self.at_end(view);
         if self.caught_up {
@@ -301,7 +306,8 @@ impl Cursor {
         let period = self.request.heartbeat_ms;
         let ends = planted(Bug::HeartbeatsEnd) && self.asked_at.after_ms(30_000) < view.now;
         let due = period > 0 && !ends && self.last_sent.after_ms(period) <= view.now;
-        // Parts of a transaction are cut inside of events: nothing may come between them.
+        // A transaction can be split in the middle of an event, so nothing may be sent between its
+        // parts.
         let inside = self.next <= self.complete_until;
         if due && !inside && self.announced.is_some() && !self.ended && self.credit > 0 {
             let head = self.heartbeat(self.position, view);
@@ -323,7 +329,7 @@ impl Cursor {
             return self.ask_ahead(view, acts);
         }
         if self.probe.is_some() {
-            // The rows at hand are those ahead, not the one at `next`.
+            // The loaded rows are those of the look-ahead and do not include `next`.
             return self.probe_step(view, acts);
         }
         let Some(row) = self.row(self.next, view) else {
@@ -340,13 +346,13 @@ impl Cursor {
             Part::Whole => {}
             Part::First | Part::Middle | Part::Last if self.next <= self.complete_until => {}
             Part::First => return self.probe_step(view, acts),
-            // What is left of a transaction that was given up.
+            // The remainder of an abandoned transaction.
             Part::Middle | Part::Last => return self.pass(),
         }
         self.chunk_step(span, &chunk, view, acts)
     }
 
-    /// Nothing more to send: the replica still learns the file, and where in it the stream stands.
+    /// Handles the end of the stream. The replica is still told the current file and position.
     fn end_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
         if !self.rows.is_empty() {
             self.rows = VecDeque::new();
@@ -368,7 +374,8 @@ impl Cursor {
             self.send(head, None, view, acts);
         }
         if std::mem::take(&mut self.lacks) && acts.is_empty() {
-            // What was behind it is nothing for a replica. Its connection is told that this was all.
+            // The remaining entries held nothing for a replica. Tell its connection that it is
+            // caught up.
             let (head, body) = (Bytes::new(), None);
             acts.push(Act::Send { head, body });
         }

@@ -1,4 +1,5 @@
-//! Transactions in parts: one is sent when its last part is there.
+//! Handles transactions that span several chunks. Such a transaction is sent only once its last
+//! part is stored.
 
 use kingbus_base::planted::{Bug, planted};
 use kingbus_log::chunk::Part;
@@ -7,8 +8,8 @@ use kingbus_log::state::index::Content;
 use super::{Act, Cursor, Step, View};
 
 impl Cursor {
-    /// Looks ahead for the last part of the transaction that begins at `next`. A transaction without one
-    /// was given up, and is passed over.
+    /// Looks ahead for the last part of the transaction that starts at `next`. A transaction
+    /// without one was abandoned, and is skipped.
     pub(super) fn probe_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
         let mut at = self.probe.unwrap_or(self.next.next());
         while at <= view.visible() {

@@ -1,7 +1,7 @@
-//! The search for the place that a client names by file and position.
+//! Locates the start of a dump that a client requests by binlog file and position.
 //!
-//! Between two places in the log a binary search finds the last entry that begins a transaction before the
-//! position. From there the events are gone through, one by one: the position must be where one begins.
+//! A binary search over the log finds the last entry that starts a transaction before the position.
+//! The events are then scanned from there, because the position must be at an event boundary.
 
 use bytes::Bytes;
 use kingbus_api::dump_errors::{BEYOND_THE_FILE, NO_SUCH_FILE, hole_text, inside_of_event_text};
@@ -18,38 +18,39 @@ use crate::config::{CURSOR_ROWS_MAX, FILES_READ_MAX, PLACE_AWAITED_MS, PLACE_RET
 /// Position of the first event in a binlog file.
 pub(crate) const FIRST_POSITION: u64 = 4;
 
-/// Where a dump begins.
+/// The state of the search for a dump's starting point.
 #[derive(Debug, Default, Serialize)]
 pub(super) enum Start {
-    /// At `next`.
+    /// The dump starts at `next`.
     #[default]
     Found,
-    /// With a file of this name, which is looked for from an entry on.
+    /// Searching for the file by name, starting at entry `from`.
     Named { place: Coordinate, from: Index },
-    /// In a file that was found.
+    /// Searching for the position within the file.
     Inside(Box<Inside>),
-    /// The client has transactions of the source that the store does not have. It is looked into again then.
+    /// The client has transactions from the source that the cluster does not have. Check again at
+    /// this tick.
     Ahead { again: Tick },
-    /// There is no such file.
+    /// The file does not exist.
     Nowhere { place: Coordinate },
-    /// The place is not there. This node may be behind, and looks again then.
+    /// The position does not exist, but this node may be lagging. Retry at this tick.
     Later { place: Coordinate, again: Tick },
 }
 
-/// The search inside of a file.
+/// The state of the search within a file.
 #[derive(Debug, Serialize)]
 pub(super) struct Inside {
     place: Coordinate,
     ordinal: u64,
-    /// What begins at this entry begins at or before the position ...
+    /// This entry starts at or before the position.
     low: Index,
-    /// ... and what begins at this one or later, behind it.
+    /// This entry and all later ones start after the position.
     high: Index,
-    /// The entry that is looked at, while a step of the search needs more of them.
+    /// The entry to resume at, if a step of the search needs more rows.
     probe: Option<Index>,
-    /// Where an event begins, once events are gone through.
+    /// The current event boundary, once the event scan has started.
     at: Option<u64>,
-    /// An entry with its events.
+    /// The body of the entry being scanned.
     body: Option<(Span, Bytes)>,
 }
 
@@ -67,12 +68,12 @@ impl Start {
 }
 
 impl Cursor {
-    /// Goes on with the search, until the dump's start is found.
+    /// Performs the next step of the search for the dump's starting point.
     pub(super) fn find_start(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
         match std::mem::take(&mut self.start) {
             Start::Found => Step::Made,
             Start::Named { place, from } => {
-                // The index may not have the last one yet.
+                // The index may not contain the latest file yet.
                 let last = view.applied.file.as_ref();
                 if let Some(last) = last.filter(|last| is_meant(last, &place, view)) {
                     self.found_file(place, last, view);
@@ -103,10 +104,11 @@ impl Cursor {
         }
     }
 
-    /// A client that has been further at another node, or at the source, waits until this node gets there.
-    /// One that has what the source never had would miss what gets the same number there.
+    /// Handles a client that is ahead of this node. If it read further on another node or on the
+    /// source, it waits for this node to catch up. If it has GTIDs that the source never had, it is
+    /// refused, because it would skip the transactions that later get those GTIDs.
     fn ahead_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
-        // Another server may be the source by now.
+        // The source may have changed in the meantime.
         let gtids = view.ahead(&self.request.executed);
         if gtids.is_empty() {
             self.begin(view);
@@ -123,7 +125,7 @@ impl Cursor {
                  GTIDs on the source, or give the replica a new copy of the data"
             )));
         } else if !view.leads && self.asked_at.after_ms(PLACE_AWAITED_MS) <= view.now {
-            // The leader can ask the source.
+            // Only the leader can query the source.
             self.ended = true;
             acts.push(Act::Close);
         } else {
@@ -142,7 +144,7 @@ impl Cursor {
         };
         let found = files.iter().find(|file| is_meant(file, &place, view));
         match (found, files.last()) {
-            // What was purged meanwhile is not there any more.
+            // The file may have been purged during the read.
             (Some(file), _) if file.first >= view.applied.first() => {
                 self.found_file(place, file, view);
             }
@@ -213,7 +215,7 @@ impl Cursor {
         step
     }
 
-    /// One step of the binary search.
+    /// Performs one step of the binary search.
     fn halve(&mut self, inside: &mut Inside, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
         let middle = inside.low.0.midpoint(inside.high.0);
         let mut at = inside.probe.take().unwrap_or(Index(middle));
@@ -236,7 +238,8 @@ impl Cursor {
         Step::Made
     }
 
-    /// Goes on from where an event begins. Error: the search is over.
+    /// Continues the scan from an event boundary. Returns `Err` with the result when the scan is
+    /// finished.
     fn go_through(
         &mut self,
         inside: &mut Inside,
@@ -279,7 +282,7 @@ impl Cursor {
             }
             Part::First => start,
             Part::Middle | Part::Last if self.next > self.complete_until => {
-                // What is left of a transaction that was given up.
+                // The remainder of an abandoned transaction.
                 self.next = self.next.next();
                 return Ok(Step::Made);
             }
@@ -321,21 +324,22 @@ impl Cursor {
         Ok(Step::Made)
     }
 
-    /// The store lacks what is before a position of the file in which the client begins.
+    /// Refuses the dump because the stored copy of the requested file has a gap before position
+    /// `begins`.
     pub(super) fn refuse_hole(&mut self, file: &str, begins: u64, acts: &mut Vec<Act>) {
         self.ended = true;
         acts.push(Act::Refuse(hole_text(file, begins)));
     }
 
-    /// The events of an entry, for the search.
+    /// Receives the body of an entry for the event scan.
     pub(super) fn events_read(&mut self, span: Span, body: Bytes) {
         if let Start::Inside(inside) = &mut self.start {
             inside.body = Some((span, body));
         }
     }
 
-    /// A client may have been further at another node, or at the source. It is told that a place is not there
-    /// when this node had time to get there.
+    /// Handles a position that does not exist. The client may have read further on another node or
+    /// on the source, so it gets the error only after this node has had time to catch up.
     fn not_there(&mut self, place: Coordinate, text: &str, view: &View<'_>, acts: &mut Vec<Act>) {
         let until = self.asked_at.after_ms(PLACE_AWAITED_MS);
         let first = view.applied.first_file.as_deref().and_then(number);
@@ -351,19 +355,19 @@ impl Cursor {
     }
 }
 
-/// How going through the events ends.
+/// The result of the event scan.
 enum Way {
-    /// An event begins at the position.
+    /// An event starts at the position.
     Here,
-    /// None does; the next one begins there.
+    /// The position is inside an event. The next event starts at this offset.
     InsideOfEvent(u64),
-    /// The store has the file from there on only.
+    /// The position is in a gap. The stored file resumes at this offset.
     Hole(u64),
-    /// The file ends before it.
+    /// The file ends before the position.
     Beyond,
 }
 
-/// Whether a client means this file; without a name it means the first one.
+/// Whether this is the requested file. An empty name means the first file.
 fn is_meant(file: &BinlogFile, place: &Coordinate, view: &View<'_>) -> bool {
     match place.file.as_str() {
         "" => view.applied.first_file.as_ref() == Some(&file.name),
@@ -371,7 +375,7 @@ fn is_meant(file: &BinlogFile, place: &Coordinate, view: &View<'_>) -> bool {
     }
 }
 
-/// A chunk that counts.
+/// Returns the entry's chunk unless it is void.
 fn live(content: &Content) -> Option<&ChunkRow> {
     match content {
         Content::Chunk(chunk) if !chunk.void => Some(chunk),
@@ -379,8 +383,8 @@ fn live(content: &Content) -> Option<&ChunkRow> {
     }
 }
 
-/// A chunk that counts and begins with an event. The positions of all such grow with the log; that of a
-/// transaction that was given up comes again.
+/// Returns the entry's chunk if it is not void and starts at an event boundary. The positions of
+/// such chunks never decrease along the log; that of an abandoned transaction is repeated.
 fn beginning(content: &Content) -> Option<&ChunkRow> {
     live(content).filter(|chunk| matches!(chunk.part, Part::Whole | Part::First))
 }

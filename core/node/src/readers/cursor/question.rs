@@ -1,4 +1,4 @@
-//! What a cursor asks the disk, one question at a time, and what it makes of the answers.
+//! Issues a cursor's disk reads, one at a time, and handles their results.
 
 use bytes::Bytes;
 use kingbus_base::planted::{Bug, planted};
@@ -12,16 +12,16 @@ use super::{Act, Cursor, Step, View};
 use crate::config::{CURSOR_ROWS_MAX, FILES_READ_MAX};
 use crate::port::DiskEffect;
 
-/// A question to the disk.
+/// A cursor's disk read request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Question {
-    /// Up to where the replica has everything.
+    /// The last checkpoint up to which the replica has everything.
     Ahead(Index, Index),
     Rows(Index, Index),
     File(Index),
-    /// The files from here on, to find one by its name.
+    /// The files from this entry on, to find one by name.
     Files(Index),
-    /// The entry with a file's header.
+    /// The entry that contains a file's header.
     Header(Span),
     /// An entry, for its table of transactions.
     Table(Span),
@@ -30,7 +30,7 @@ pub(crate) enum Question {
 }
 
 impl Question {
-    /// For a replica that has these transactions.
+    /// Builds the disk effect for a replica that has the GTIDs `has`.
     pub(crate) fn effect(self, token: u64, has: &GtidSet) -> DiskEffect {
         match self {
             Question::Ahead(from, to) => DiskEffect::FindCheckpoint {
@@ -71,7 +71,7 @@ impl Cursor {
     }
 
     pub(super) fn ask_ahead(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
-        // The answer holds until something is sent.
+        // The result remains valid until something is sent.
         self.passed_rows += 1;
         self.ask(Question::Ahead(self.next, view.visible().next()), acts)
     }
@@ -90,8 +90,8 @@ impl Cursor {
         let (Some(Question::Ahead(..)), Some(checkpoint)) = (self.answered(), checkpoint) else {
             return;
         };
-        // Not into a transaction in parts. It may be the one whose parts are being passed over, or one that
-        // was open where the log begins, and was given up.
+        // Never jump into the middle of a multi-part transaction. It may be the one whose parts are
+        // being skipped, or one that was open at the start of the log and then abandoned.
         let mut before = checkpoint.applied.visible();
         if planted(Bug::SearchInsideTransaction) {
             before = checkpoint.applied.index;

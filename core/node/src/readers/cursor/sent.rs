@@ -1,9 +1,10 @@
-//! The GTIDs that a client was sent.
+//! Tracks the GTIDs that have been sent to a client.
 
 use kingbus_binlog::gtid::{GtidSet, Tsid};
 use serde::Serialize;
 
-/// Mostly the next number of the same server comes. Such a run is kept apart: to change a set takes longer.
+/// The GTIDs sent to a client. The next GTID usually continues the same server's sequence, so the
+/// current run is stored separately, which is faster than updating a set.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Sent {
     before: GtidSet,
@@ -25,7 +26,7 @@ impl Sent {
         }
     }
 
-    /// Takes them out of a set.
+    /// Removes the sent GTIDs from `set`.
     pub(super) fn subtract_from(&self, set: &mut GtidSet) {
         set.subtract(&self.before);
         if let Some((tsid, first, last)) = self.run {

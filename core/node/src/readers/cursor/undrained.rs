@@ -1,4 +1,5 @@
-//! What a replica was sent and may not have got: it is needed until then, and may be asked for again.
+//! Tracks the entries in flight to a replica. They must be retained, because the replica may
+//! request them again.
 
 use std::collections::VecDeque;
 
@@ -7,23 +8,23 @@ use serde::Serialize;
 
 use crate::config::REPLICA_DRAINED_BYTES;
 
-/// Between two entries that are remembered lie so many bytes.
+/// Minimum number of bytes between two tracked entries.
 const STEP_BYTES: u64 = 256 << 10;
 
-/// So many are remembered; a replica's credit allows fewer.
+/// Maximum number of tracked entries. A replica's credit keeps the actual number lower.
 const ENTRIES_MAX: usize = 32;
 
-/// Bytes on their way to a replica.
+/// The bytes in flight to a replica.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Undrained {
     sent: u64,
     drained: u64,
-    /// Some of the entries that are on their way, with the bytes sent before each.
+    /// A sample of the entries in flight, each with the number of bytes sent before it.
     entries: VecDeque<(Index, u64)>,
 }
 
 impl Undrained {
-    /// What is sent next is of this entry.
+    /// Records that the next bytes sent belong to this entry.
     pub(super) fn at(&mut self, entry: Index) {
         let is_far = |last: &(Index, u64)| self.sent - last.1 >= STEP_BYTES;
         if self.entries.len() < ENTRIES_MAX && self.entries.back().is_none_or(is_far) {
@@ -50,8 +51,8 @@ impl Undrained {
         }
     }
 
-    /// The first entry that may be on its way. `at_end`: nothing more is sent at the moment, and the node is
-    /// not told of the last bytes that left.
+    /// Returns the first entry that may still be in flight. `at_end` means that nothing more is
+    /// being sent for now, so the shell will not report the last drained bytes.
     pub(super) fn first(&self, at_end: bool) -> Option<Index> {
         let bytes = self.sent.saturating_sub(self.drained);
         let told = if at_end { REPLICA_DRAINED_BYTES } else { 1 };
@@ -75,7 +76,7 @@ mod tests {
         undrained.drained(STEP_BYTES);
         assert_eq!(undrained.first(true), Some(Index(3)));
         undrained.drained(4 * STEP_BYTES);
-        // Of so little the node is not told, once nothing more follows.
+        // The shell does not report so few bytes when nothing follows them.
         assert_eq!(
             (undrained.first(false), undrained.first(true)),
             (Some(Index(11)), None)

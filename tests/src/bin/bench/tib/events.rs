@@ -1,56 +1,56 @@
-//! The binlog of a model: events as a source writes them, in chunks of one size.
+//! Generates a synthetic binlog, with events as a source writes them, in chunks of a fixed size.
 
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
 
-/// The source.
+/// The source's UUID.
 pub const SOURCE: Uuid = Uuid([0x11; 16]);
-/// What it calls itself.
+/// The source's version string.
 pub const VERSION: &str = "9.7.4";
 /// Transactions in a chunk.
 pub const CHUNK_TRANSACTIONS: u64 = 64;
 
-/// Bytes of each transaction.
+/// Size of each transaction.
 const TRANSACTION_BYTES: usize = 4096;
 /// Chunks in a binlog file of about 1 GiB.
 const FILE_CHUNKS: u64 = 4096;
 const SERVER_ID: u32 = 7;
 const VERSION_NUMBER: u32 = 90_704;
-/// The first commit, in microseconds since 1970, and the time between two.
+/// The first commit time in Unix microseconds, and the interval between commits.
 const COMMITTED_FIRST: u64 = 1_700_000_000_000_000;
 const COMMITTED_STEP: u64 = 1_000;
-/// Lengths of the fixed parts of events, by kind.
+/// Post-header lengths, by event type.
 const FIXED_LENGTHS: [u8; 42] = [
     0, 13, 0, 8, 0, 0, 0, 0, 4, 0, 4, 0, 0, 0, 99, 0, 4, 26, 8, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 10,
     10, 10, 42, 42, 0, 18, 52, 0, 10, 40, 0, 0,
 ];
 
-/// A GTID of the source.
+/// Returns one of the source's GTIDs.
 pub fn gtid(gno: u64) -> Gtid {
     let tsid = Tsid::untagged(SOURCE);
     Gtid { tsid, gno }
 }
 
-/// The source's transactions up to this number.
+/// Returns the source's GTIDs up to `last`.
 pub fn executed(last: u64) -> GtidSet {
     let mut set = GtidSet::new();
     set.add_range(Tsid::untagged(SOURCE), 1, last);
     set
 }
 
-/// Makes chunks, in their order.
+/// Generates chunks in order.
 pub struct Binlog {
-    /// The next chunk.
+    /// Number of the next chunk.
     pub next: u64,
     position: u64,
-    /// The events of the last chunk that was made with right ones.
+    /// The events of the last chunk that was generated with correct events.
     events: Vec<u8>,
 }
 
 impl Binlog {
-    /// One that begins.
+    /// Creates a binlog at its start.
     pub fn new() -> Binlog {
         let mut binlog = Binlog {
             next: 0,
@@ -61,7 +61,8 @@ impl Binlog {
         binlog
     }
 
-    /// The next chunk. Unless it is `kept`, only its table is right: its events are those of another.
+    /// Generates the next chunk. Unless `kept` is set, only its transaction table is correct, and
+    /// its events are copied from an earlier chunk.
     pub fn chunk(&mut self, epoch: Epoch, kept: bool) -> ChunkBuilt {
         let number = self.next;
         let (file, place) = (number / FILE_CHUNKS, number % FILE_CHUNKS);
@@ -118,7 +119,7 @@ impl Binlog {
         )
     }
 
-    /// Writes the events of the next chunk.
+    /// Generates the events of the next chunk.
     fn fill(&mut self) {
         self.events.clear();
         for n in 0..CHUNK_TRANSACTIONS {
@@ -128,10 +129,11 @@ impl Binlog {
     }
 }
 
-/// A chunk, and whether it begins a file.
+/// A chunk, and whether it starts a file.
 pub type ChunkBuilt = (bytes::Bytes, bool);
 
-/// GTID, BEGIN, a statement, XID. `base`: the position of the first byte of `out`.
+/// Appends GTID, BEGIN, a statement and XID. `base` is the file position of the first byte of
+/// `out`.
 fn transaction(out: &mut Vec<u8>, base: u64, gno: u64) {
     let end = out.len() + TRANSACTION_BYTES;
     let mut body = vec![1];
@@ -169,7 +171,7 @@ fn format() -> Vec<u8> {
     body
 }
 
-/// Appends an event that begins at `start` in its file, with its checksum.
+/// Appends an event, with its checksum, that starts at file position `start`.
 fn put(out: &mut Vec<u8>, kind: u8, start: u64, flags: u16, body: &[u8]) {
     let len = HEADER_LEN + body.len() + 4;
     let head = Header {

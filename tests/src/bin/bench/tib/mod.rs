@@ -1,5 +1,4 @@
-//! A node with 1 TiB of log: how long it takes to open, how long until a dump begins, what it needs in
-//! memory.
+//! Benchmarks a node with 1 TiB of log: startup time, time until a dump starts, and memory usage.
 
 mod events;
 mod model;
@@ -23,10 +22,10 @@ use super::Arguments;
 use super::figures::Figures;
 
 const SERVER_ID: u32 = 920_000;
-/// Questions for the status in a row.
+/// Number of consecutive status requests.
 const STATUS_ASKED: usize = 20;
 
-/// All that is measured with one model.
+/// Runs all measurements on one model.
 pub fn tib(arguments: &Arguments, figures: &mut Figures) {
     let bytes = if arguments.quick { 4 << 30 } else { 1 << 40 };
     println!("a node with {} GiB of log", bytes >> 30u64);
@@ -38,12 +37,12 @@ pub fn tib(arguments: &Arguments, figures: &mut Figures) {
 }
 
 fn run(model: &Model, figures: &mut Figures) {
-    // On the file system of the cache, so that files can be shared.
+    // Use the cache's file system, so that files can be hard-linked.
     let scratch = Scratch::below(&cache(), "tib");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     let node = &mut cluster.nodes[0];
     model.copy_to(&node.data());
-    // The model is what a node leaves that is killed while binlog comes in.
+    // The model is the state left by a node that was killed during ingest.
     open(node, "killed", figures);
     dumps(model, node, "", figures);
     node.kill();
@@ -62,7 +61,7 @@ fn run(model: &Model, figures: &mut Figures) {
     dumps(model, node, "_cold", figures);
 }
 
-/// Starts the node: until its status answers, and until it serves.
+/// Starts the node, and measures the time until it responds to status requests and until it serves.
 fn open(node: &mut Node, after: &str, figures: &mut Figures) {
     let start = Instant::now();
     node.start();
@@ -81,8 +80,8 @@ fn open(node: &mut Node, after: &str, figures: &mut Figures) {
     figures.add(&format!("serve_{after}_1tib_ms"), "ms", ms(start));
 }
 
-/// Dumps from places all over the log, with sets that end in the middle of a chunk: without holes, and
-/// with some behind the place.
+/// Measures dumps from positions throughout the log. Their GTID sets end in the middle of a chunk,
+/// and either have no gaps or have some after that position.
 fn dumps(model: &Model, node: &Node, how: &str, figures: &mut Figures) {
     let last = model.transactions();
     for place in model.places() {
@@ -101,7 +100,8 @@ fn dumps(model: &Model, node: &Node, how: &str, figures: &mut Figures) {
     figures.add_one_of_many(&name, "ms", dump(node, &executed(last), None));
 }
 
-/// Milliseconds from the command to the first transaction; to the first byte where there is none.
+/// Returns the milliseconds from the dump command to the first transaction, or to the first byte if
+/// there is no transaction.
 fn dump(node: &Node, set: &GtidSet, first: Option<u64>) -> f64 {
     let mut dump = Dump::start_narrow(node.port(), SERVER_ID, &set.to_string());
     match first {
@@ -111,7 +111,7 @@ fn dump(node: &Node, set: &GtidSet, first: Option<u64>) -> f64 {
     ms(dump.asked)
 }
 
-/// A replica that lacks one transaction at the beginning and one at the end.
+/// Measures a replica that is missing one transaction at the start of the log and one at the end.
 fn past_hole(model: &Model, node: &Node, figures: &mut Figures) {
     let last = model.transactions();
     let mut set = GtidSet::new();
@@ -132,7 +132,7 @@ fn status(node: &Node, figures: &mut Figures) {
     }
 }
 
-/// Has the kernel forget what it holds of the files.
+/// Evicts the files from the page cache.
 fn forget_cached(folder: &Path) {
     for entry in fs::read_dir(folder).expect("a folder of the node") {
         let path = entry.expect("an entry").path();

@@ -1,5 +1,5 @@
-//! A data folder with a long log: everything but most bodies is real, and where a body is missing its
-//! segment has a hole. Made once and kept in the cache.
+//! Builds a data directory with a very long log. Everything is real except most entry bodies, which
+//! are holes in sparse segment files. It is built once and cached.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,31 +13,33 @@ use kingbus_tests::scratch::cache;
 use super::events::{Binlog, CHUNK_TRANSACTIONS, executed};
 use super::node::Writing;
 
-/// Changed whenever a folder of an earlier time is of no use any more.
+/// Increment this whenever previously cached directories become unusable.
 const VERSION: u32 = 1;
-/// Binlog bytes of a chunk, about.
+/// Approximate binlog size of a chunk.
 const CHUNK_BYTES: u64 = 256 << 10;
-/// Chunks whose bodies are kept from each place on: more than a node sends to a reader that reads a little.
+/// Number of chunks whose bodies are stored at each position. This exceeds what a node sends to a
+/// reader that reads only a little.
 const KEPT_CHUNKS: u64 = 64;
-/// Places at which bodies are kept.
+/// Number of positions at which bodies are stored.
 const PLACES: u64 = 32;
-/// Bytes of log at the end that are kept: more than an opening reads.
+/// Bytes stored in full at the end of the log, which exceeds what recovery reads.
 const TAIL_BYTES: u64 = (256 + 64) << 20;
-/// Chunks in the last segment. The last checkpoint lies before it: no opening reads more than this one.
+/// Number of chunks in the last segment. The last checkpoint precedes that segment, which is the
+/// worst case for recovery.
 const LAST_CHUNKS: u64 = 32;
 
-/// A model in the cache. No other process uses it meanwhile.
+/// A cached model. No other process uses it in the meantime.
 pub struct Model {
     folder: PathBuf,
-    /// Bytes of log that it has at least.
+    /// Minimum size of its log.
     bytes: u64,
-    /// Chunks in it.
+    /// Number of chunks.
     chunks: u64,
     _lock: File,
 }
 
 impl Model {
-    /// One with so many bytes of log; made when it is not in the cache.
+    /// Returns a model with `bytes` of log, building it if it is not cached.
     pub fn of(bytes: u64, cluster: Uuid) -> Model {
         let name = format!("{VERSION}-{}mib", bytes >> 20);
         let folder = cache().join("models").join(name);
@@ -61,18 +63,19 @@ impl Model {
         }
     }
 
-    /// The places from which dumps can be read: the first chunk of each.
+    /// Returns the first chunk of each position from which a dump can be read.
     pub fn places(&self) -> Vec<u64> {
         let last = self.chunks - LAST_CHUNKS / 2;
         places(self.bytes).chain([last]).collect()
     }
 
-    /// Transactions in it.
+    /// Returns the number of transactions.
     pub fn transactions(&self) -> u64 {
         self.chunks * CHUNK_TRANSACTIONS
     }
 
-    /// A copy for a node, on the same file system: what a node never changes is shared.
+    /// Copies the model for a node on the same file system. Files that a node never modifies are
+    /// hard-linked.
     pub fn copy_to(&self, data: &Path) {
         let from = self.folder.join("data");
         copy(&index_folder(&from), &index_folder(data), &|name| {
@@ -84,7 +87,7 @@ impl Model {
     }
 }
 
-/// Places that are spread over a log of so many bytes.
+/// Returns positions spread evenly over a log of `bytes`.
 fn places(bytes: u64) -> impl Iterator<Item = u64> {
     (0..PLACES).map(move |n| n * (bytes / CHUNK_BYTES / PLACES))
 }
@@ -114,7 +117,7 @@ fn build(data: &Path, bytes: u64, cluster: Uuid) -> u64 {
     ends
 }
 
-/// Names in a folder, sorted.
+/// Returns the sorted file names in a directory.
 fn names(folder: &Path) -> Vec<String> {
     let entries = fs::read_dir(folder).expect("a folder of the model");
     let names = entries.map(|entry| entry.expect("an entry").file_name());
@@ -123,7 +126,7 @@ fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-/// Copies a folder's files; those that are `shared` by another name for the same file.
+/// Copies a directory's files, hard-linking those that are `shared`.
 fn copy(from: &Path, to: &Path, shared: &dyn Fn(&str) -> bool) {
     fs::create_dir_all(to).expect("a folder for the copy");
     for name in names(from) {

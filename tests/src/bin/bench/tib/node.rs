@@ -1,4 +1,4 @@
-//! The node that writes a model: the real one, with a disk that keeps only some of the bodies.
+//! Writes a model by driving a real node with a disk that stores only some of the bodies.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -27,30 +27,30 @@ use kingbus_core::node::{Config, Node};
 
 use super::events::{SOURCE, VERSION};
 
-/// Changes of the index put at once, as many as a node that is busy puts.
+/// Number of index operations per batch, as on a busy node.
 const PUT_OPS_MAX: usize = 4096;
-/// A write as short as this is kept in any case: heads and ends of segments.
+/// Writes up to this size are always stored. They are the headers and ends of segments.
 const SHORT_BYTES: usize = 4096;
 
-/// A node alone, with the disk that it writes.
+/// A single node and the disk that it writes.
 pub struct Writing {
     node: Node,
     inputs: VecDeque<Input>,
     files: Files,
     file: Option<File>,
-    /// Segments begun.
+    /// Number of segments started.
     pub segments: u64,
     index: Index,
     ops: Vec<IndexOp>,
     executed: GtidSet,
-    /// The connection, once the node asked for binlog.
+    /// The source connection, once the node has requested a dump.
     epoch: Option<Epoch>,
     sent: u64,
     committed: u64,
 }
 
 impl Writing {
-    /// A node that follows a source which has these.
+    /// Starts a node that replicates from a source with the GTIDs `executed`.
     pub fn begin(data: &Path, cluster: Uuid, executed: GtidSet) -> Writing {
         let log = log_folder(data);
         fs::create_dir_all(&log).expect("a folder for the log");
@@ -96,12 +96,12 @@ impl Writing {
         writing
     }
 
-    /// The connection to the source.
+    /// Returns the epoch of the source connection.
     pub fn epoch(&self) -> Epoch {
         self.epoch.expect("the node asked for binlog")
     }
 
-    /// Takes a chunk, until it is committed. `kept`: its body is written.
+    /// Ingests a chunk until it is committed. Its body is written only if `kept` is set.
     pub fn chunk(&mut self, body: Bytes, kept: bool) {
         let (epoch, seq) = (self.epoch(), self.sent);
         self.sent += 1;
@@ -111,7 +111,7 @@ impl Writing {
         assert_eq!(self.committed, self.sent, "a node alone commits at once");
     }
 
-    /// Ends as a node does that is killed: the index is as it is.
+    /// Stops like a killed node, leaving the index as it is.
     pub fn end(mut self) {
         self.name_source(None);
         self.put();
@@ -124,7 +124,7 @@ impl Writing {
         self.settle(true);
     }
 
-    /// Carries out what the node wants until it wants nothing more.
+    /// Executes the node's effects until there are none left.
     fn settle(&mut self, kept: bool) {
         loop {
             while let Some(effect) = self.node.poll() {
@@ -162,7 +162,8 @@ impl Writing {
     fn disk(&mut self, effect: DiskEffect, kept: bool) {
         match effect {
             DiskEffect::Create { segment, len } => {
-                // A hole where a node has blocks: what is not written takes no space.
+                // Use a sparse file instead of preallocating, so that unwritten data takes no
+                // space.
                 let file = File::create(self.files.path(segment)).expect("a segment");
                 file.set_len(len).expect("its length");
                 self.segments += 1;
@@ -199,7 +200,7 @@ impl Writing {
             | DiskEffect::ReadFile { .. }
             | DiskEffect::ReadFiles { .. }
             | DiskEffect::ReadBody { .. } => unreachable!("nobody reads or purges"),
-            // No scrub while the log is made.
+            // Do not scrub while the log is being built.
             DiskEffect::Chore(_) => {}
         }
     }
