@@ -2,7 +2,7 @@
 
 mod member;
 
-use kingbus_core::api::search::Sought;
+use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, NodeId, SegmentId, Term};
 use kingbus_core::log::Recovered;
@@ -44,9 +44,9 @@ fn heartbeat(commit: u64) -> Input {
         gone: false,
         nearly_full: false,
         disk: None,
-        disk_known: None,
+        receiver_disk: None,
         founder: None,
-        knows: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_core::base::version::Version::LAST,
         message,
     }))
 }
@@ -54,7 +54,7 @@ fn heartbeat(commit: u64) -> Input {
 fn told(node: &mut Node, input: Input) -> Vec<Effect> {
     node.step(input);
     for bound in node.bounds() {
-        assert!(!bound.is_passed(), "{bound:?}");
+        assert!(!bound.is_exceeded(), "{bound:?}");
     }
     effects(node)
 }
@@ -122,7 +122,7 @@ fn the_log_waits_for_an_index_that_is_far_behind() {
 }
 
 #[test]
-fn a_node_without_its_index_keeps_room_for_it_and_no_request_waits_for_it() {
+fn a_node_without_its_index_reserves_space_and_blocks_no_request() {
     let start = |unindexed| {
         let mut recovered = Recovered {
             terms: vec![(Index(1), Term(1))],
@@ -142,10 +142,10 @@ fn a_node_without_its_index_keeps_room_for_it_and_no_request_waits_for_it() {
     }
 
     let mut node = start(Some(SegmentId(1)));
-    let (token, from, sought) = (2, Index(1), Sought::Time(1));
+    let (token, from, search_key) = (2, Index(1), SearchKey::Time(1));
     for request in [
         AdminInput::Files { token, from },
-        AdminInput::Find { token, sought },
+        AdminInput::Find { token, search_key },
     ] {
         let is_refused = |effect: &Effect| {
             matches!(effect, Effect::Admin(AdminEffect::Refused { text, .. })

@@ -7,15 +7,19 @@ use kingbus_core::base::version::Version;
 use kingbus_core::log::state::applied::Applied;
 use kingbus_core::log::state::catalog::{Command, SourceDefinition, Start};
 use kingbus_core::log::state::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
+use kingbus_core::log::state::failover_state::{CANDIDATES_MAX, Candidate, FailoverChange, Switch};
 use kingbus_core::log::state::meta::Meta;
 use kingbus_core::log::state::schemas::NewSchemas;
-use kingbus_core::log::state::succession::{CANDIDATES_MAX, Candidate, SuccessionChange, Switch};
 use raft::eraftpb::Entry;
 
 /// Returns the state after applying these commands as entries 2 and up.
 fn after(commands: impl IntoIterator<Item = Command>) -> Applied {
     let mut applied = Applied::default();
-    for (index, command) in (1..).zip([Command::Speak(Version::LAST)].into_iter().chain(commands)) {
+    for (index, command) in (1..).zip(
+        [Command::SetClusterVersion(Version::LAST)]
+            .into_iter()
+            .chain(commands),
+    ) {
         let entry = Entry {
             index,
             term: 1,
@@ -55,7 +59,7 @@ fn consumers_are_bounded_and_those_that_are_there_go_on() {
                 name: name.to_string(),
                 scn: Default::default(),
                 entry: Index(1),
-                said_s: number,
+                reported_unix_s: number,
             };
             Command::Consume {
                 by: 1,
@@ -65,7 +69,11 @@ fn consumers_are_bounded_and_those_that_are_there_go_on() {
         });
     let consumers = after(all).catalog.consumers;
     assert_eq!(consumers.iter().count(), CONSUMERS_MAX);
-    assert!(consumers.get("0").is_some_and(|first| first.said_s > 0));
+    assert!(
+        consumers
+            .get("0")
+            .is_some_and(|first| first.reported_unix_s > 0)
+    );
 }
 
 #[test]
@@ -102,14 +110,14 @@ fn sources_that_were_replaced_are_candidates_up_to_the_bound() {
             to: source.server(),
             promotes: true,
             left: true,
-            retires: false,
+            fences: false,
             stays: false,
         };
         [
-            Command::Succeed {
+            Command::ChangeFailover {
                 by: 1,
                 number: 1,
-                change: SuccessionChange::Switch(Some(switch)),
+                change: FailoverChange::Switch(Some(switch)),
             },
             Command::SetSource {
                 by: 1,
@@ -118,9 +126,9 @@ fn sources_that_were_replaced_are_candidates_up_to_the_bound() {
             },
         ]
     });
-    let succession = after(all).catalog.succession;
+    let failover_state = after(all).catalog.failover_state;
     assert_eq!(
-        (succession.candidates.len(), succession.switch),
+        (failover_state.candidates.len(), failover_state.switch),
         (CANDIDATES_MAX, None)
     );
 }
@@ -129,7 +137,7 @@ fn sources_that_were_replaced_are_candidates_up_to_the_bound() {
 fn servers_of_a_service_are_candidates_up_to_the_bound_and_go_with_it() {
     let service = server("_mysql._tcp.test", 0);
     let add = |definition| {
-        SuccessionChange::Add(Box::new(Candidate {
+        FailoverChange::Add(Box::new(Candidate {
             definition,
             priority: 0,
             named_by: None,
@@ -138,20 +146,20 @@ fn servers_of_a_service_are_candidates_up_to_the_bound_and_go_with_it() {
     let targets = (0..20).map(|port| (server("db", port).server(), 0));
     let changes = [
         add(service.clone()),
-        SuccessionChange::Named(service.server(), targets.collect()),
+        FailoverChange::Resolved(service.server(), targets.collect()),
         add(server("other", 1)),
-        SuccessionChange::Remove(service.server()),
+        FailoverChange::Remove(service.server()),
     ];
     let count_after = |count: usize| {
         let commands = changes[..count]
             .iter()
             .cloned()
-            .map(|change| Command::Succeed {
+            .map(|change| Command::ChangeFailover {
                 by: 1,
                 number: 1,
                 change,
             });
-        after(commands).catalog.succession.candidates.len()
+        after(commands).catalog.failover_state.candidates.len()
     };
     assert_eq!(
         [1, 2, 3, 4].map(count_after),

@@ -72,7 +72,7 @@ fn any_node_has_the_leader_carry_out_a_request_and_passes_its_answer_on() {
     let changes = vec![MemberChange::Remove(NodeId(9))];
     let answer = cluster.ask(follower, AdminInput::ChangeMembers { token: 2, changes });
     assert!(matches!(&answer, AdminEffect::Refused { token: 2, text } if text.contains('9')));
-    let answer = cluster.ask(follower, AdminInput::HandOver { token: 3 });
+    let answer = cluster.ask(follower, AdminInput::TransferLeadership { token: 3 });
     assert!(
         matches!(answer, AdminEffect::Done { token: 3 }),
         "{answer:?}"
@@ -88,7 +88,7 @@ fn nodes_know_how_far_the_others_are() {
 }
 
 #[test]
-fn node_that_was_removed_while_it_was_away_is_told_so() {
+fn node_removed_while_offline_is_notified() {
     let mut cluster = Cluster::founded();
     let (leader, follower) = cluster.roles();
     let away = cluster.machines.remove(&follower).expect("it runs");
@@ -116,7 +116,7 @@ fn with_learner() -> (Cluster, u64) {
 }
 
 #[test]
-fn learner_that_has_fallen_silent_is_not_promoted() {
+fn unreachable_learner_is_not_promoted() {
     let (mut cluster, leader) = with_learner();
     let away = cluster.machines.remove(&4).expect("it runs");
     cluster.wait(6_000);
@@ -134,7 +134,7 @@ fn learner_that_has_fallen_silent_is_not_promoted() {
 fn learner_whose_disk_failed_after_its_check_is_not_promoted() {
     let (mut cluster, leader) = with_learner();
     let text = "a write failed".to_owned();
-    cluster.tell(4, Input::Disk(DiskInput::Damaged { text }));
+    cluster.tell(4, Input::Disk(DiskInput::Corrupt { text }));
     cluster.wait(2_000);
     let refusal = cluster.change(leader, MemberChange::Promote(NodeId(4)));
     assert!(refusal.is_err_and(|text| text.contains("node 4")));
@@ -162,7 +162,7 @@ fn node_that_runs_twice_does_not_count() {
     let wait_beside_a_copy = |cluster: &mut Cluster, seconds| {
         for _ in 0..seconds {
             let to = [NodeId(leader)].into_iter();
-            for word in words::of_damaged(NodeId(follower), "a copy", to) {
+            for word in words::for_corrupt_node(NodeId(follower), "a copy", to) {
                 cluster.tell(leader, Input::Peer(PeerInput::Message(word)));
             }
             cluster.wait(1_000);

@@ -407,7 +407,7 @@ fn statements_and_their_errors_are_read() {
 }
 
 #[test]
-fn files_of_others_and_cut_files_do_no_harm() {
+fn foreign_and_truncated_files_are_handled_safely() {
     for file in [
         "mariadb-10.11/after-domains.binlog",
         "mariadb-10.11/compressed-events.binlog",

@@ -28,10 +28,10 @@ fn status(node: &mut Node) -> Status {
 fn node_without_a_leader_says_so_after_a_moment() {
     let mut node = member::two();
     pass(&mut node, 1_500);
-    assert_eq!(status(&mut node).findings, []);
+    assert_eq!(status(&mut node).alerts, []);
     pass(&mut node, 10_000);
-    let findings = status(&mut node).findings;
-    let names: Vec<&str> = findings.iter().map(|found| &*found.name).collect();
+    let alerts = status(&mut node).alerts;
+    let names: Vec<&str> = alerts.iter().map(|found| &*found.name).collect();
     assert_eq!(names, ["no-leader"]);
-    assert!((8..=10).contains(&findings[0].for_s), "{findings:?}");
+    assert!((8..=10).contains(&alerts[0].for_s), "{alerts:?}");
 }

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use kingbus_core::archive::TextSearch;
-use kingbus_core::binlog::event::listing::{FIRST_BYTES, INFO_BYTES_MAX, Listed, Listing};
+use kingbus_core::binlog::event::listing::{FIRST_BYTES, INFO_BYTES_MAX, Listing, ListingRow};
 use kingbus_core::binlog::event::{Header, kind, make_rotate};
 use kingbus_core::server::{EventRow, EventRows, Events};
 use proptest::prelude::*;
@@ -34,8 +34,8 @@ fn listed(file: &str) -> Vec<String> {
     rows
 }
 
-fn row(position: usize, end: usize, listed: Listed) -> String {
-    let Listed {
+fn row(position: usize, end: usize, listed: ListingRow) -> String {
+    let ListingRow {
         kind,
         server_id,
         info,
@@ -98,7 +98,7 @@ fn a_dump_is_listed_as_its_file_is_and_within_its_limit() {
                 row(
                     position as usize,
                     end as usize,
-                    Listed {
+                    ListingRow {
                         kind,
                         server_id,
                         info,

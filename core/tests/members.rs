@@ -58,12 +58,12 @@ fn what_cannot_be_is_refused_with_the_reason() {
     assert_eq!(refused(&[]), MembersError::Nothing);
     assert_eq!(refused(&[promote(9)]), MembersError::Unknown(NodeId(9)));
     assert_eq!(refused(&[remove(9)]), MembersError::Unknown(NodeId(9)));
-    assert_eq!(refused(&[add(2)]), MembersError::Known(NodeId(2)));
+    assert_eq!(refused(&[add(2)]), MembersError::AlreadyMember(NodeId(2)));
     assert_eq!(refused(&[add(0)]), MembersError::Zero);
     assert_eq!(refused(&[promote(1)]), MembersError::Voter(NodeId(1)));
     assert_eq!(refused(&[demote(4)]), MembersError::Learner(NodeId(4)));
     let twice = [promote(4), remove(4)];
-    assert_eq!(refused(&twice), MembersError::Twice(NodeId(4)));
+    assert_eq!(refused(&twice), MembersError::DuplicateNodeId(NodeId(4)));
     let all = [remove(1), remove(2), demote(3)];
     assert_eq!(refused(&all), MembersError::NoVoter);
     for address in ["", "n1", &"x".repeat(256)] {
@@ -121,7 +121,7 @@ fn voters_change_by_a_joint_configuration() {
 }
 
 #[test]
-fn majority_is_one_of_the_voters_and_while_they_change_of_both() {
+fn quorum_is_one_of_the_voters_and_while_they_change_of_both() {
     let quorum = |members: &Members, nodes: &[u64]| members.is_quorum(&ids(nodes.to_vec()));
     assert!(quorum(&four(), &[1, 3]));
     assert!(!quorum(&four(), &[1, 4]), "a learner counts for nothing");
@@ -189,7 +189,7 @@ fn future_voters_keep_their_places_among_the_voters() {
 #[test]
 fn only_a_change_with_a_future_voter_needs_the_second_version() {
     let entry = four().change(&[add_voter(5)]).expect("it is possible");
-    let read = |knows| Reconfiguration::decode(&entry.encode(), knows);
+    let read = |supported_version| Reconfiguration::decode(&entry.encode(), supported_version);
     assert_eq!(read(Version::SECOND), Ok(entry.clone()));
     assert!(read(Version::FIRST).is_err_and(|error| error.is_later()));
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{
     Coordinate, Epoch, Index, NodeId, ReplicaId, SegmentId, Span, Term,
@@ -19,7 +19,7 @@ use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::{
     AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput,
 };
-use kingbus_core::node::recording::{Part, Reading, Recorder, Replay, Unreadable};
+use kingbus_core::node::recording::{Part, Recorder, RecordingReader, Replay, Unreadable};
 use kingbus_core::node::{Config, Node};
 use raft::eraftpb::{Entry, Message, MessageType};
 
@@ -46,8 +46,8 @@ fn config() -> Config {
             held_bytes: 1 << 20,
             ..Limits::default()
         },
-        conduct: Default::default(),
-        knows: kingbus_core::base::version::Version::LAST,
+        options: Default::default(),
+        supported_version: kingbus_core::base::version::Version::LAST,
     }
 }
 
@@ -167,9 +167,9 @@ fn every_input() -> Vec<Input> {
         gone: false,
         nearly_full: false,
         disk: None,
-        disk_known: None,
+        receiver_disk: None,
         founder: None,
-        knows: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_core::base::version::Version::LAST,
         message: message(),
     };
     let checkpoint = Checkpoint {
@@ -229,7 +229,7 @@ fn every_input() -> Vec<Input> {
             token: 4,
             body: Bytes::from_static(b"body"),
         }),
-        Input::Disk(DiskInput::Damaged {
+        Input::Disk(DiskInput::Corrupt {
             text: "segment 3".to_owned(),
         }),
         Input::Admin(AdminInput::Status { token: 1 }),
@@ -279,7 +279,7 @@ fn parts(file: &[u8]) -> Result<(Vec<Part>, bool), Unreadable> {
         let to = (from + len).min(file.len());
         Ok(Bytes::copy_from_slice(&file[from..to]))
     };
-    let (mut reading, mut parts) = (Reading::default(), Vec::new());
+    let (mut reading, mut parts) = (RecordingReader::default(), Vec::new());
     while let Some(part) = reading.next(&mut read)? {
         parts.push(part);
     }
@@ -307,7 +307,7 @@ fn long_life() -> Vec<Input> {
     let quiet = every_input().into_iter().filter(|input| {
         !matches!(
             input,
-            Input::Disk(DiskInput::Damaged { .. } | DiskInput::Written { .. })
+            Input::Disk(DiskInput::Corrupt { .. } | DiskInput::Written { .. })
         )
     });
     let quiet: Vec<Input> = quiet.collect();
@@ -401,7 +401,7 @@ fn a_flipped_byte_is_named_with_its_frame() {
         let mut bad = file.clone();
         bad[at] ^= 0x10;
         match parts(&bad) {
-            Err(Unreadable::Damaged { offset, .. }) => assert!(offset as usize <= at),
+            Err(Unreadable::Corrupt { offset, .. }) => assert!(offset as usize <= at),
             Err(Unreadable::Foreign) => assert!(at < 8),
             other => panic!("byte {at}: {other:?}"),
         }

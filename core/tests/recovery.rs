@@ -13,7 +13,7 @@ use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::{Command, SourceDefinition, Start};
 use kingbus_core::log::state::index::{Checkpoint, IndexOp, Row};
 use kingbus_core::log::{
-    Bookmarks, Damage, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery, SegmentStart,
+    Bookmarks, Corruption, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery, SegmentStart,
     Writer, record_len,
 };
 use kingbus_core::node::port::DiskEffect;
@@ -85,7 +85,7 @@ impl Disk {
         }
     }
 
-    fn recover(&self) -> Result<Recovered, Damage> {
+    fn recover(&self) -> Result<Recovered, Corruption> {
         self.recover_with(None, &[], None)
     }
 
@@ -103,7 +103,7 @@ impl Disk {
         checkpoint: Option<Checkpoint>,
         bookmark: &[u8],
         last_row: Option<&Row>,
-    ) -> Result<Recovered, Damage> {
+    ) -> Result<Recovered, Corruption> {
         let mut recovery = Recovery::new(CLUSTER, 1 << 20, None, checkpoint, Version::LAST);
         recovery.skip_to(bookmark, &mut |id, offset, len| self.read(id, offset, len));
         let last = self.files.keys().max().copied();
@@ -296,7 +296,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_before_the_tail_is_damage(acts in acts(), at in any::<u64>(), bit in 0u8..8) {
+    fn a_flipped_bit_before_the_tail_is_corruption(acts in acts(), at in any::<u64>(), bit in 0u8..8) {
         let mut log = run(&acts);
         log.sync();
         // A final record in the segment marks the earlier ones as durable.
@@ -313,7 +313,7 @@ proptest! {
         let offset = (at % end) as usize;
         file[offset] ^= 1 << bit;
         match log.disk.recover() {
-            Err(damage) => prop_assert_eq!(damage.segment, durable),
+            Err(corruption) => prop_assert_eq!(corruption.segment, durable),
             // Padding between records holds no data and is not covered by a checksum.
             Ok(after) => prop_assert_eq!(found(&after), found(&before)),
         }
@@ -372,15 +372,18 @@ fn a_log_of_another_cluster_is_refused() {
     };
     let mut recovery = Recovery::new(Uuid([8; 16]), 1 << 20, None, None, Version::LAST);
     let len = file.len() as u64;
-    let damage = recovery
+    let corruption = recovery
         .segment(SegmentId(1), len, true, &mut read, &mut |_| {})
         .unwrap_err();
-    assert!(damage.what.contains("belongs to cluster"), "{damage}");
+    assert!(
+        corruption.what.contains("belongs to cluster"),
+        "{corruption}"
+    );
 }
 
 /// After a downgrade, records written by a newer binary must not be mistaken for a torn tail.
 #[test]
-fn what_a_later_program_wrote_is_neither_damage_nor_cut() {
+fn data_from_a_newer_binary_is_neither_corrupt_nor_truncated() {
     let append = Act::Append {
         back: 0,
         count: 3,
@@ -401,7 +404,7 @@ fn what_a_later_program_wrote_is_neither_damage_nor_cut() {
         let crc = crc32c::crc32c(&header[..60]);
         header[60..].copy_from_slice(&crc.to_le_bytes());
         let text = match disk.recover() {
-            Err(damage) if damage.later => damage.to_string(),
+            Err(corruption) if corruption.later => corruption.to_string(),
             other => panic!("a later program's, not {other:?}"),
         };
         assert!(
@@ -414,14 +417,14 @@ fn what_a_later_program_wrote_is_neither_damage_nor_cut() {
 /// The disk may keep a later write and lose an earlier one. If the node resumes at the truncation
 /// point with a record of the same length, the stale record must not be accepted after it.
 #[test]
-fn what_a_crash_left_behind_a_torn_record_does_not_come_back() {
+fn stale_record_after_a_torn_record_does_not_come_back() {
     written_again(HardState { term: 2, vote: 3 });
 }
 
 /// The same holds if it resumes with an identical record: a single voter whose term was lost along
 /// with the record becomes leader in that term again.
 #[test]
-fn what_a_crash_left_behind_does_not_follow_the_same_record_either() {
+fn stale_record_is_not_accepted_after_an_identical_rewrite() {
     written_again(HardState { term: 1, vote: 1 });
 }
 
@@ -454,7 +457,7 @@ fn written_again(hard: HardState) {
 /// The log's last record can be lost with no later record to prove that it existed. The index
 /// detects this.
 #[test]
-fn a_log_that_ends_before_its_index_is_damaged() {
+fn a_log_that_ends_before_its_index_is_corrupt() {
     let mut log = run(&[
         Act::Append {
             back: 0,
@@ -475,9 +478,12 @@ fn a_log_that_ends_before_its_index_is_damaged() {
     log.disk.files.get_mut(&1).expect("the segment")[from..].fill(0);
     // After a clean shutdown there is a checkpoint after the entry, so no entry has to be read.
     for checkpoint in [None, Some(behind(&row))] {
-        let damage = recover(&log, checkpoint).expect_err("its last record is gone");
-        assert_eq!(damage.segment, SegmentId(1));
-        assert!(damage.what.contains("the index has entry 3"), "{damage}");
+        let corruption = recover(&log, checkpoint).expect_err("its last record is gone");
+        assert_eq!(corruption.segment, SegmentId(1));
+        assert!(
+            corruption.what.contains("the index has entry 3"),
+            "{corruption}"
+        );
     }
 }
 
@@ -494,7 +500,7 @@ fn behind(row: &Row) -> Checkpoint {
 }
 
 #[test]
-fn a_bookmark_spares_a_start_the_log_only_if_it_is_sound_and_of_this_log() {
+fn a_bookmark_shortens_recovery_only_if_intact_and_from_this_log() {
     let mut log = Log::new();
     for index in 1..=30 {
         log.append(index, 1, 600);
@@ -550,7 +556,7 @@ fn a_bookmark_spares_a_start_the_log_only_if_it_is_sound_and_of_this_log() {
 }
 
 #[test]
-fn a_segment_that_was_cut_behind_its_last_record_is_sealed() {
+fn a_segment_truncated_after_its_last_record_is_sealed() {
     let mut log = Log::new();
     log.append(1, 3, 0);
     log.sync();

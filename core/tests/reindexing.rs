@@ -9,8 +9,8 @@ use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::base::Base;
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_core::log::{
-    Chore, Done, HardState, Layout, Place, RECORD_HEADER_LEN, Recovered, SegmentStart, Settled,
-    Store, Writer,
+    Done, HardState, Job, Layout, LogPosition, RECORD_HEADER_LEN, Recovered, SegmentStart,
+    StableLog, Store, Writer,
 };
 use kingbus_core::node::port::DiskEffect;
 use raft::eraftpb::Entry;
@@ -34,7 +34,7 @@ struct Log {
 }
 
 /// Builds a log whose last segment records a purge, while the purged files still exist.
-fn purged_log() -> (Log, Settled) {
+fn purged_log() -> (Log, StableLog) {
     let (mut log, mut out) = (Log::default(), Vec::new());
     let mut writer = Writer::new(LAYOUT, 6, &Recovered::default());
     let mut base = Base {
@@ -72,7 +72,7 @@ fn purged_log() -> (Log, Settled) {
             log.files.entry(segment).or_default().extend(parts.concat());
         }
     }
-    let settled = Settled {
+    let settled = StableLog {
         cluster: LAYOUT.cluster,
         disk: writer.disk().expect("it has written"),
         first: base.first(),
@@ -89,7 +89,7 @@ impl Store for Log {
         Ok(self.files.keys().copied().collect())
     }
 
-    fn read(&mut self, (segment, offset): Place, len: usize) -> Result<Bytes, String> {
+    fn read(&mut self, (segment, offset): LogPosition, len: usize) -> Result<Bytes, String> {
         self.read.insert(segment);
         let rest = self.files[&segment].iter().skip(offset as usize);
         Ok(rest.take(len).copied().collect())
@@ -115,7 +115,7 @@ impl Store for Log {
 
     fn resume_index(&mut self) {}
 
-    fn write(&mut self, _: Place, _: &[Bytes]) -> Result<(), String> {
+    fn write(&mut self, _: LogPosition, _: &[Bytes]) -> Result<(), String> {
         unreachable!("a new index changes no segment")
     }
 
@@ -137,12 +137,12 @@ fn purged_segments_are_read_once() {
     let (mut log, settled) = purged_log();
     let mut read = None;
     for _ in 0..ENTRIES {
-        let chore = Chore::Reindex {
+        let job = Job::Reindex {
             read,
             durable: settled.end,
             checkpoint_bytes: 1 << 20,
         };
-        match chore.carry_out(&settled, &mut log) {
+        match job.carry_out(&settled, &mut log) {
             Done::Reindexed(more) => read = more,
             other => panic!("{other:?}"),
         }
@@ -186,7 +186,7 @@ fn index_of_a_replaced_entry(lost: usize) -> Done {
     let kept = bytes.len() - lost;
     bytes[kept..].fill(0);
     log.files.insert(writer.segment(), bytes);
-    let settled = Settled {
+    let settled = StableLog {
         cluster: LAYOUT.cluster,
         disk: writer.disk().expect("it has written"),
         first: Index(1),
@@ -195,12 +195,12 @@ fn index_of_a_replaced_entry(lost: usize) -> Done {
         end: writer.durable(),
         open: writer.segment(),
     };
-    let chore = Chore::Reindex {
+    let job = Job::Reindex {
         read: None,
         durable: settled.end,
         checkpoint_bytes: 1 << 20,
     };
-    chore.carry_out(&settled, &mut log)
+    job.carry_out(&settled, &mut log)
 }
 
 #[test]

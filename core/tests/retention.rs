@@ -1,6 +1,6 @@
 //! Tests automatic purging by the leader, and what it reports when purging is blocked.
 
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{Index, NodeId, SegmentId, Span, Term};
@@ -43,8 +43,8 @@ impl Alone {
             checkpoint_bytes: 16 << 10,
             recent_rows_max: 16,
             limits,
-            conduct: Default::default(),
-            knows: kingbus_core::base::version::Version::LAST,
+            options: Default::default(),
+            supported_version: kingbus_core::base::version::Version::LAST,
         };
         Alone {
             node: Node::new(config, Recovered::default()),
@@ -66,7 +66,7 @@ impl Alone {
 
     /// Sets the wall clock and returns the status after the next retention check, which runs once a
     /// minute.
-    fn status_behind(&mut self, unix_s: u64) -> Status {
+    fn status_after(&mut self, unix_s: u64) -> Status {
         self.told(Input::Clock(unix_s));
         (0..70)
             .map(|_| self.status_after_a_second())
@@ -152,8 +152,8 @@ impl Alone {
     /// Whether the purge alert is raised (or cleared, if `wanted` is false) within ten seconds.
     fn is_found(&mut self, wanted: bool) -> bool {
         (0..10).any(|_| {
-            let findings = self.status_after_a_second().findings;
-            let found = findings.iter().any(|one| one.name == "purge-hindered");
+            let alerts = self.status_after_a_second().alerts;
+            let found = alerts.iter().any(|one| one.name == "purge-hindered");
             found == wanted
         })
     }
@@ -239,13 +239,13 @@ fn a_leader_that_cannot_purge_says_why_until_it_can() {
 }
 
 #[test]
-fn file_goes_when_it_was_ended_long_enough_ago() {
+fn file_is_purged_once_it_is_old_enough() {
     let mut alone = Alone::with_an_old_file(Limits {
         seconds: Some(3_600),
         ..Limits::default()
     });
-    assert_eq!(alone.status_behind(BEGUN + 3_000).first, 1);
-    assert_eq!(alone.status_behind(BEGUN + 3_600).first, file().first.0);
+    assert_eq!(alone.status_after(BEGUN + 3_000).first, 1);
+    assert_eq!(alone.status_after(BEGUN + 3_600).first, file().first.0);
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn consumer_holds_an_old_file_for_so_long_and_is_named_meanwhile() {
         name: "search".to_owned(),
         scn: Default::default(),
         entry: Index(1),
-        said_s: 0,
+        reported_unix_s: 0,
     });
     alone.told(Input::Admin(AdminInput::Consume { token: 3, change }));
     for (age_s, first, is_named) in [
@@ -267,7 +267,7 @@ fn consumer_holds_an_old_file_for_so_long_and_is_named_meanwhile() {
         (3_600, 1, true),
         (4_600, file().first.0, false),
     ] {
-        let status = alone.status_behind(BEGUN + age_s);
+        let status = alone.status_after(BEGUN + age_s);
         let named = status
             .disk
             .error
@@ -278,12 +278,12 @@ fn consumer_holds_an_old_file_for_so_long_and_is_named_meanwhile() {
 
 /// Otherwise the leader would purge repeatedly for the same shortage.
 #[test]
-fn behind_a_purge_the_disks_have_time_to_say_how_much_is_free() {
+fn after_a_purge_the_disks_get_time_to_report_free_space() {
     let mut alone = Alone::with_an_old_file(Limits {
         free_bytes: Some(1 << 30),
         ..Limits::default()
     });
-    assert_eq!(alone.status_behind(BEGUN).first, 1);
+    assert_eq!(alone.status_after(BEGUN).first, 1);
     alone.told(Input::Disk(DiskInput::Free(1 << 29)));
     assert_eq!(alone.status_after_a_second().first, file().first.0);
     let searches = alone.searches;

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind, make_clock};
+use kingbus_core::binlog::event::{HEADER_LEN, Header, flags, kind, make_scn_event};
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::rows::schema::{History, Statement};
-use kingbus_core::rows::{Changes, Filter, Format, Unreadable, Wanted};
+use kingbus_core::rows::{Changes, Filter, Format, StreamOptions, Unreadable};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -54,9 +54,9 @@ fn lines_of<'a>(
 ) -> Result<Vec<Value>, Unreadable> {
     let filter: Filter = tables.parse().expect("tables");
     let (mut changes, mut out) = (
-        Changes::new(Wanted {
+        Changes::new(StreamOptions {
             filter,
-            ..Wanted::default()
+            ..StreamOptions::default()
         }),
         Vec::new(),
     );
@@ -116,9 +116,9 @@ fn history_tells_what_full_metadata_does() {
     );
     let named = told(
         &events(unnamed),
-        Wanted {
+        StreamOptions {
             history: Some(Default::default()),
-            ..Wanted::default()
+            ..StreamOptions::default()
         },
     );
     assert_eq!(images(&named[..full.len()]), images(&full));
@@ -138,9 +138,9 @@ fn update_of_all_types_in_each_format() {
     let all = [Format::Kingbus, Format::Debezium, Format::Maxwell].map(|format| {
         let lines = told(
             &events,
-            Wanted {
+            StreamOptions {
                 format,
-                ..Wanted::default()
+                ..StreamOptions::default()
             },
         );
         let line = lines
@@ -155,11 +155,11 @@ fn update_of_all_types_in_each_format() {
 }
 
 #[test]
-fn server_sent_events_are_the_lines_with_an_id_behind_each_transaction() {
+fn server_sent_events_are_the_lines_with_an_id_after_each_transaction() {
     let (file, mut out) = ("mysql-9.7/xa.binlog", Vec::new());
-    Changes::new(Wanted {
+    Changes::new(StreamOptions {
         is_event_stream: true,
-        ..Wanted::default()
+        ..StreamOptions::default()
     })
     .take(&events(file), &mut out)
     .expect("lines");
@@ -202,9 +202,9 @@ fn names_change_with_the_transaction_that_the_history_says() {
     history.until = 1_000;
     let told = told(
         &events(file),
-        Wanted {
+        StreamOptions {
             history: Some(history.into()),
-            ..Wanted::default()
+            ..StreamOptions::default()
         },
     );
     let keys: Vec<_> = of(&told, "update")
@@ -220,7 +220,7 @@ fn names_change_with_the_transaction_that_the_history_says() {
 #[test]
 fn a_reader_does_not_remember_every_table() {
     let mut events = events("mysql-9.7/json-partial.binlog");
-    let (bounds, mut changes) = (bounds(&events), Changes::new(Wanted::default()));
+    let (bounds, mut changes) = (bounds(&events), Changes::new(StreamOptions::default()));
     let gtids = bounds
         .iter()
         .rev()
@@ -247,7 +247,7 @@ fn a_reader_does_not_remember_every_table() {
 }
 
 #[test]
-fn documents_that_the_binlog_has_not_whole_are_told_by_their_changes() {
+fn partial_json_updates_are_reported_as_diffs() {
     let lines = lines("mysql-9.7/json-partial.binlog");
     let changed: Vec<&Value> = of(&lines, "update")
         .iter()
@@ -262,7 +262,7 @@ fn documents_that_the_binlog_has_not_whole_are_told_by_their_changes() {
 }
 
 #[test]
-fn what_is_no_row_is_told_as_what_it_is() {
+fn non_row_events_are_reported_by_kind() {
     let xa = lines("mysql-9.7/xa.binlog");
     let prepared: Vec<&Value> = xa.iter().filter(|line| !line["xa"].is_null()).collect();
     let names: Vec<&str> = prepared
@@ -297,7 +297,7 @@ fn compressed_transactions_say_the_same_as_others() {
 }
 
 #[test]
-fn only_wanted_tables_are_told_and_the_clock_counts_all() {
+fn only_selected_tables_are_reported_and_the_scn_counts_all() {
     let file = events("mysql-9.7/row-full-metadata.binlog");
     let all = lines_of([&*file], "").expect("lines");
     let table = all
@@ -326,7 +326,7 @@ fn only_wanted_tables_are_told_and_the_clock_counts_all() {
     );
     assert!(!others.iter().any(is_it));
     // The store announces its current SCN.
-    let clock = make_clock(1_000);
+    let clock = make_scn_event(1_000);
     let later = lines_of([&clock[..], &file], "").expect("lines");
     let moved = |line: &Value| line["scn"].as_u64().expect("a number") + 1_000;
     let expected: Vec<u64> = all.iter().map(moved).collect();
@@ -390,7 +390,7 @@ proptest! {
             }
         }
         let history = Some(Default::default());
-        let told = told(&events, Wanted { format, tolerant, history, ..Wanted::default() });
+        let told = told(&events, StreamOptions { format, tolerant, history, ..StreamOptions::default() });
         prop_assert!(!tolerant || told.iter().all(|line| line["text"] != "unreadable"));
     }
 
@@ -412,7 +412,7 @@ const WORDS: &str = "a b t é ( ) , . ' ` \\ /* */ /*! -- ADD DROP CHANGE MODIFY
                      ENUM 'x' FIRST AFTER PRIMARY KEY CONVERT CHARSET LIKE INDEX";
 
 /// Returns all output lines, plus a final one that says why the stream ended.
-fn told(mut events: &[u8], wanted: Wanted) -> Vec<Value> {
+fn told(mut events: &[u8], wanted: StreamOptions) -> Vec<Value> {
     let (mut changes, mut all, mut why) = (Changes::new(wanted), Vec::new(), "end");
     while (!events.is_empty() || changes.has_more()) && !changes.is_done() && why == "end" {
         let mut out = Vec::new();
@@ -430,13 +430,13 @@ fn told(mut events: &[u8], wanted: Wanted) -> Vec<Value> {
 }
 
 #[test]
-fn stream_ends_behind_the_transaction_that_was_asked_for() {
+fn stream_ends_after_the_requested_transaction() {
     let until = Some(Scn(3));
     let told = told(
         &events("mysql-9.7/ddl.binlog"),
-        Wanted {
+        StreamOptions {
             until,
-            ..Wanted::default()
+            ..StreamOptions::default()
         },
     );
     assert_eq!(
@@ -446,11 +446,11 @@ fn stream_ends_behind_the_transaction_that_was_asked_for() {
 }
 
 #[test]
-fn history_names_columns_until_a_transaction_is_passed_over() {
+fn history_names_columns_until_a_transaction_is_skipped() {
     let file = events("mysql-5.6/row-types.binlog");
-    let wanted = Wanted {
+    let wanted = StreamOptions {
         history: Some(Default::default()),
-        ..Wanted::default()
+        ..StreamOptions::default()
     };
     let named = told(&file, wanted.clone());
     let first = of(&named, "insert")[0];
@@ -468,7 +468,7 @@ fn history_names_columns_until_a_transaction_is_passed_over() {
             .last()
             .expect("it has rows"),
     );
-    let unnamed = told(&[made, &make_clock(1_000), filled].concat(), wanted);
+    let unnamed = told(&[made, &make_scn_event(1_000), filled].concat(), wanted);
     assert_eq!(
         of(&unnamed, "insert")[0]["after"]["@1"],
         first["after"]["id"]
@@ -477,7 +477,7 @@ fn history_names_columns_until_a_transaction_is_passed_over() {
 
 #[test]
 fn a_clock_is_no_event_of_a_source() {
-    let event = make_clock(7);
+    let event = make_scn_event(7);
     let head = Header::parse(&event).expect("a header");
     assert_eq!(
         (head.kind, head.flags & flags::ARTIFICIAL),
@@ -495,9 +495,9 @@ fn each_line_for_debezium_has_the_position_of_its_own_event() {
         let (events, format) = (events(file), Format::Debezium);
         let mut lines = told(
             &events,
-            Wanted {
+            StreamOptions {
                 format,
-                ..Wanted::default()
+                ..StreamOptions::default()
             },
         );
         lines.retain(|line| line["source"].is_object());

@@ -8,7 +8,7 @@ mod binlog;
 use kingbus_core::archive::TextSearch;
 use kingbus_core::binlog::event::{MAGIC, kind};
 use kingbus_core::rows::schema::History;
-use kingbus_core::rows::{Changes, Wanted};
+use kingbus_core::rows::{Changes, StreamOptions};
 use serde_json::Value;
 
 use crate::binlog::Binlog;
@@ -33,9 +33,9 @@ fn events(transactions: &[&[&str]]) -> Vec<u8> {
 fn told(transactions: &[&[&str]], tables: &str) -> Vec<Value> {
     let filter = tables.parse().expect("tables");
     let (mut changes, mut out) = (
-        Changes::new(Wanted {
+        Changes::new(StreamOptions {
             filter,
-            ..Wanted::default()
+            ..StreamOptions::default()
         }),
         Vec::new(),
     );
@@ -132,11 +132,11 @@ fn a_history_that_is_brought_up_to_date_keeps_the_past_unless_in_doubt() {
 
 /// Otherwise a browser would resume after transaction 0.
 #[test]
-fn an_error_before_the_first_transaction_is_no_place_to_go_on_from() {
+fn an_error_before_the_first_transaction_has_no_resume_id() {
     let (is_event_stream, mut out) = (true, Vec::new());
-    Changes::new(Wanted {
+    Changes::new(StreamOptions {
         is_event_stream,
-        ..Wanted::default()
+        ..StreamOptions::default()
     })
     .put_error(&mut out, "why");
     let text = String::from_utf8(out).expect("text");

@@ -9,7 +9,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 /// Timeout for a case without a mutation.
-const ENDLESS: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The simulator's exit code for a scenario that missed its expectations. Any timing shift can
 /// cause that, so it counts only if it also happens with at least `VARIANTS_MIN` other seeds.
@@ -17,7 +17,7 @@ const EXPECTATION: i32 = 13;
 const VARIANTS_MIN: usize = 2;
 
 /// Number of mutations before and after a given one that form its neighborhood.
-const AROUND: u32 = 60;
+const NEIGHBORHOOD: u32 = 60;
 
 /// A test binary with its arguments.
 #[derive(Debug)]
@@ -35,20 +35,20 @@ pub struct Case {
 impl Case {
     /// Runs the case without a mutation, using a scratch file in `folder`. Returns an error if it
     /// fails even so.
-    pub fn survey(program: &Path, arguments: &[&str], folder: &Path) -> Result<Case, String> {
+    pub fn survey(program: &Path, arguments: &[&str], directory: &Path) -> Result<Case, String> {
         let arguments = arguments.iter().map(|&one| one.to_owned()).collect();
         let mut case = Case {
             program: program.to_owned(),
             arguments,
-            takes: ENDLESS,
+            takes: TIMEOUT,
             reached: Vec::new(),
             variants: Vec::new(),
         };
-        let file = folder.join(format!("reached-{:?}", thread::current().id()));
+        let file = directory.join(format!("reached-{:?}", thread::current().id()));
         fs::write(&file, []).map_err(crate::failed(&file))?;
         let begun = Instant::now();
         if !case
-            .run("KINGBUS_REACHED", &file, ENDLESS)
+            .run("KINGBUS_REACHED", &file, TIMEOUT)
             .is_some_and(|ended| ended.success())
         {
             return Err(format!(
@@ -79,14 +79,14 @@ impl Case {
     }
 
     /// Returns the mutations near `change` that this case reaches.
-    pub fn around(&self, change: u32) -> &[u32] {
-        let [from, to] = [change.saturating_sub(AROUND), change + AROUND]
+    pub fn reached_near(&self, change: u32) -> &[u32] {
+        let [from, to] = [change.saturating_sub(NEIGHBORHOOD), change + NEIGHBORHOOD]
             .map(|end| self.reached.partition_point(|id| *id < end));
         &self.reached[from..to]
     }
 
     /// Whether the case fails or times out with the mutation enabled.
-    pub fn notices(&self, change: u32) -> bool {
+    pub fn detects(&self, change: u32) -> bool {
         match self.exit_code(change) {
             Some(EXPECTATION) => {
                 self.variants.len() >= VARIANTS_MIN

@@ -5,7 +5,7 @@
 //! `KINGBUS_MUTANT` enables one.
 
 mod case;
-mod changes;
+mod mutations;
 mod report;
 mod trial;
 
@@ -16,7 +16,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::changes::Change;
+use crate::mutations::Mutation;
 
 /// The runtime that the mutated files call.
 const SWITCH: &str = include_str!("switch.rs");
@@ -69,12 +69,12 @@ fn main() -> ExitCode {
 }
 
 /// Collects the Rust files under a directory, as relative paths.
-fn files(folder: &Path, below: &Path, all: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    for entry in fs::read_dir(folder.join(below))? {
+fn files(directory: &Path, below: &Path, all: &mut Vec<PathBuf>) -> std::io::Result<()> {
+    for entry in fs::read_dir(directory.join(below))? {
         let entry = entry?;
         let path = below.join(entry.file_name());
         match entry.file_type()?.is_dir() {
-            true => files(folder, &path, all)?,
+            true => files(directory, &path, all)?,
             false if path.extension().is_some_and(|end| end == "rs") => all.push(path),
             false => {}
         }
@@ -95,7 +95,7 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
     let mut all = Vec::new();
     files(from, Path::new(""), &mut all).map_err(failed(from))?;
     all.sort();
-    let (mut known, mut lines) = (Vec::<Change>::new(), String::new());
+    let (mut known, mut lines) = (Vec::<Mutation>::new(), String::new());
     for path in all {
         let text = fs::read_to_string(from.join(&path)).map_err(failed(&path))?;
         let name = path.display().to_string();
@@ -104,7 +104,7 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
         let is_left = name == "planted.rs" || name.ends_with("tests.rs");
         let changed = match is_left {
             true => text,
-            false => changes::change(&name, &text, &wrong, &mut known)?,
+            false => mutations::change(&name, &text, &wrong, &mut known)?,
         };
         let changed = match name.as_str() {
             "lib.rs" => changed.replacen(
@@ -118,7 +118,7 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
     }
     update(&to.join("mutants.rs"), SWITCH)?;
     for change in known.iter().filter(|change| change.is_written) {
-        let Change {
+        let Mutation {
             id,
             file,
             line,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// One line of the mutation list.
 #[derive(Debug)]
-pub struct Listed {
+pub struct ListedMutation {
     pub id: u32,
     pub line: u32,
     /// The file, the mutation and the source line, separated by tabs. This key is stable under
@@ -21,11 +21,11 @@ pub enum Caught {
     Nobody,
 }
 
-impl Listed {
-    pub fn parse(text: &str) -> Option<Listed> {
+impl ListedMutation {
+    pub fn parse(text: &str) -> Option<ListedMutation> {
         let mut parts = text.splitn(3, '\t');
         let (id, line) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        Some(Listed {
+        Some(ListedMutation {
             id,
             line,
             key: parts.next()?.to_owned(),
@@ -38,7 +38,7 @@ impl Listed {
 }
 
 /// Formats a table with one row per file and a total.
-pub fn table(tried: &[(&Listed, Caught)]) -> String {
+pub fn table(tried: &[(&ListedMutation, Caught)]) -> String {
     let (mut files, mut all) = (BTreeMap::<&str, [usize; 3]>::new(), [0; 3]);
     for (one, caught) in tried {
         files.entry(one.file()).or_default()[*caught as usize] += 1;
@@ -55,7 +55,7 @@ pub fn table(tried: &[(&Listed, Caught)]) -> String {
 }
 
 /// Returns the surviving mutations that are not listed in `explained`.
-pub fn unexplained<'a>(tried: &[(&'a Listed, Caught)], explained: &str) -> Vec<&'a Listed> {
+pub fn unexplained<'a>(tried: &[(&'a ListedMutation, Caught)], explained: &str) -> Vec<&'a ListedMutation> {
     let survivors = tried
         .iter()
         .filter(|(_, caught)| *caught == Caught::Nobody)

@@ -11,7 +11,7 @@ use clap::Args;
 
 use crate::case::Case;
 use crate::failed;
-use crate::report::{Caught, Listed, table, unexplained};
+use crate::report::{Caught, ListedMutation, table, unexplained};
 
 /// The additional seeds with which each scenario is run.
 const VARIANTS: [u64; 3] = [101, 102, 103];
@@ -62,9 +62,9 @@ impl Trial {
     pub fn run(&self) -> Result<(), String> {
         let read = |path: &Path| fs::read_to_string(path).map_err(failed(path));
         let explained = read(&self.tables.join("survivors.tsv"))?;
-        let mut all: Vec<Listed> = read(&self.list)?
+        let mut all: Vec<ListedMutation> = read(&self.list)?
             .lines()
-            .filter_map(Listed::parse)
+            .filter_map(ListedMutation::parse)
             .collect();
         let count = all.len();
         let clock = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -80,7 +80,7 @@ impl Trial {
         };
         let (tests, schedules) = (self.survey_tests()?, self.survey_schedules()?);
         let tried = self.each(&drawn, |one| {
-            let (caught, how) = self.who_notices(one.id, &schedules, &tests);
+            let (caught, how) = self.find_detector(one.id, &schedules, &tests);
             println!("{caught:?}\t{}\t{}\t{}\t{how}", one.id, one.line, one.key);
             (one, caught)
         });
@@ -105,7 +105,7 @@ impl Trial {
         }
     }
 
-    fn who_notices(&self, id: u32, schedules: &[Case], tests: &[Case]) -> (Caught, String) {
+    fn find_detector(&self, id: u32, schedules: &[Case], tests: &[Case]) -> (Caught, String) {
         let [mut schedules, tests] = [schedules, tests].map(|all| {
             all.iter()
                 .filter(|case| case.reaches(id))
@@ -116,7 +116,7 @@ impl Trial {
         let mut ways = BTreeMap::<&[u32], usize>::new();
         schedules.sort_by_cached_key(|&case| match case.variants.is_empty() {
             true => *ways
-                .entry(case.around(id))
+                .entry(case.reached_near(id))
                 .and_modify(|nth| *nth += 1)
                 .or_insert(1),
             false => 0,
@@ -127,11 +127,11 @@ impl Trial {
                 *left = left.checked_sub(case.takes)?;
                 Some(case)
             });
-        if let Some(case) = in_time.find(|case| case.notices(id)) {
+        if let Some(case) = in_time.find(|case| case.detects(id)) {
             return (Caught::Simulator, case.name());
         }
         let reached = format!("reached by {} schedules", schedules.len());
-        match tests.iter().find(|case| case.notices(id)) {
+        match tests.iter().find(|case| case.detects(id)) {
             Some(case) => (Caught::Tests, format!("{reached}; {}", case.name())),
             None => (
                 Caught::Nobody,
@@ -232,7 +232,7 @@ fn quickest_first(cases: Vec<Result<Case, String>>) -> Result<Vec<Case>, String>
 }
 
 /// Draws a uniform random sample of `count` mutations.
-fn sample(all: &mut Vec<Listed>, count: usize, draw: u64) -> Vec<Listed> {
+fn sample(all: &mut Vec<ListedMutation>, count: usize, draw: u64) -> Vec<ListedMutation> {
     let mut state = draw | 1;
     let mut drawn = Vec::new();
     while drawn.len() < count && !all.is_empty() {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_sim::connection::{Connection, Taken};
+use kingbus_sim::connection::{Connection, SendResult};
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::{Moment, Target};
 
@@ -16,9 +16,9 @@ pub struct Connections {
 }
 
 /// The result of sending a frame.
-pub enum Fate {
+pub enum SendOutcome {
     /// The frame is sent on the connection with this ID.
-    Goes(u64),
+    InFlight(u64),
     /// The frame is lost.
     Lost {
         /// Whether the sender detects the loss.
@@ -44,12 +44,12 @@ impl Connections {
     }
 
     /// Sends a frame of `len` bytes.
-    pub fn send(&mut self, ends: (usize, usize), len: u64) -> Fate {
+    pub fn send(&mut self, ends: (usize, usize), len: u64) -> SendOutcome {
         let (rng, connection) = self.of(ends);
         match connection.take(rng, now_us(), len) {
-            Taken::Sent => Fate::Goes(connection.number()),
-            Taken::Lost { noticed } => Fate::Lost { noticed },
-            Taken::DiesInside => Fate::Lost { noticed: false },
+            SendResult::Sent => SendOutcome::InFlight(connection.number()),
+            SendResult::Lost { noticed } => SendOutcome::Lost { noticed },
+            SendResult::BreaksMidFrame => SendOutcome::Lost { noticed: false },
         }
     }
 
@@ -76,7 +76,7 @@ impl World {
         let (rng, connection) = self.connections.of(ends);
         let unnoticed_us = unnoticed_ms * 1_000;
         match moment {
-            Moment::Inside => connection.die_inside(unnoticed_us),
+            Moment::Inside => connection.arm_break_mid_frame(unnoticed_us),
             Moment::Now | Moment::Syncing | Moment::Effects(_) | Moment::Starting => {
                 connection.die(rng, now_us(), unnoticed_us);
             }

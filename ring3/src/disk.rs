@@ -28,7 +28,7 @@ pub async fn sync(shared: Shared, node: usize, life: u64, inbox: mpsc::Sender<In
             wants.notified().await;
             continue;
         };
-        strike(&shared, node, life);
+        crash_during_sync(&shared, node, life);
         sleep(Duration::from_micros(us)).await;
         while shared.lock().hosts[node].disk.stuck > 0 {
             wants.notified().await;
@@ -43,7 +43,7 @@ pub async fn sync(shared: Shared, node: usize, life: u64, inbox: mpsc::Sender<In
 }
 
 /// Triggers a crash that is armed for an `fdatasync`, while one is in progress.
-fn strike(shared: &Shared, node: usize, life: u64) {
+fn crash_during_sync(shared: &Shared, node: usize, life: u64) {
     let mut world = shared.lock();
     let Some(fault) = world.take_armed(node, Moment::Syncing) else {
         return;
@@ -90,14 +90,14 @@ impl World {
         if let DiskEffect::ReadBody { token, span } = *question {
             return match disk.read_body(span, settings) {
                 Ok(body) => body.map(|body| DiskInput::Body { token, body }),
-                Err(text) => Some(DiskInput::Damaged { text }),
+                Err(text) => Some(DiskInput::Corrupt { text }),
             };
         }
         if disk.index_fails() {
             let text = "the index cannot be read".to_owned();
-            return Some(DiskInput::Damaged { text });
+            return Some(DiskInput::Corrupt { text });
         }
-        let there = !disk.index_gone;
+        let there = !disk.index_failed;
         there.then(|| disk.answer(question, settings)).flatten()
     }
 }
@@ -139,11 +139,11 @@ impl Driver {
                 sync,
             } => self.write(world, (seq, segment, offset, parts, sync)),
             DiskEffect::Index(ops) => self.index(world, ops),
-            DiskEffect::Chore(given) => {
-                let done = host.disk.chore(given.0, &given.1);
+            DiskEffect::Job(given) => {
+                let done = host.disk.job(given.0, &given.1);
                 host.disk.segments.patches_are_durable();
                 self.soon.push_back(Input::Disk(match done {
-                    Done::Stuck(_, text) => DiskInput::Damaged { text },
+                    Done::Stuck(_, text) => DiskInput::Corrupt { text },
                     done => DiskInput::Done(done),
                 }));
                 Ok(())

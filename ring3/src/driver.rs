@@ -15,7 +15,7 @@ use madsim::task::spawn;
 use madsim::time::sleep;
 use tokio::sync::mpsc;
 
-use crate::link::{self, Ends, Request};
+use crate::source_connection::{self, Endpoints, Request};
 use crate::world::{Shared, World};
 use crate::{address, disk, peers, serve};
 
@@ -122,10 +122,10 @@ impl Driver {
         loop {
             while let Some(effect) = self.machine.poll() {
                 let mut world = shared.lock();
-                if !world.hosts[self.node].is(self.life) || world.strikes_now(self.node) {
+                if !world.hosts[self.node].is(self.life) || world.crashes_now(self.node) {
                     return false;
                 }
-                let done = self.carry_out(&mut world, effect);
+                let done = self.execute_effect(&mut world, effect);
                 if world.judge(done).is_none() {
                     return false;
                 }
@@ -146,8 +146,8 @@ impl Driver {
         }
         let mut world = self.shared.lock();
         world.oracles.members.step(self.node);
-        if let Input::Disk(DiskInput::Damaged { text }) = &input {
-            world.told_of_damage(self.node, text);
+        if let Input::Disk(DiskInput::Corrupt { text }) = &input {
+            world.on_corruption_reported(self.node, text);
         }
         self.machine.step(input);
         world
@@ -155,7 +155,7 @@ impl Driver {
             .knows_committed(self.node, self.machine.commit());
     }
 
-    fn carry_out(&mut self, world: &mut World, effect: Effect) -> Result<(), Violation> {
+    fn execute_effect(&mut self, world: &mut World, effect: Effect) -> Result<(), Violation> {
         match effect {
             Effect::Peer(envelope) => self.send(world, envelope),
             Effect::Source(effect) => self.source(world, effect),
@@ -164,10 +164,10 @@ impl Driver {
             Effect::Admin(AdminEffect::Status { status, .. }) => {
                 world.status(self.node, self.life, &status)
             }
-            Effect::Admin(AdminEffect::Want { first, .. }) => {
-                self.soon.push_back(Input::Admin(AdminInput::Spares {
+            Effect::Admin(AdminEffect::RequestRepairCopies { first, .. }) => {
+                self.soon.push_back(Input::Admin(AdminInput::RepairCopies {
                     first,
-                    spares: None,
+                    repair_copies: None,
                 }));
                 Ok(())
             }
@@ -188,11 +188,11 @@ impl Driver {
                 Ok(())
             }
             // Nodes address each other by node ID here.
-            Effect::Members(_) | Effect::Speaks(_) | Effect::Accounts(_) => Ok(()),
+            Effect::Members(_) | Effect::ClusterVersion(_) | Effect::Accounts(_) => Ok(()),
             Effect::Serving(serving) => {
                 let yes = matches!(serving, Serving::Yes { .. });
                 if yes {
-                    world.damaged_is_silent(self.node, "serves")?;
+                    world.check_corrupt_node_is_idle(self.node, "serves")?;
                 }
                 if let Serving::Yes {
                     version,
@@ -225,7 +225,7 @@ impl Driver {
                     epoch: epoch.0,
                 });
                 let number = definition.host.parse();
-                let ends = Ends {
+                let ends = Endpoints {
                     shared: self.shared.clone(),
                     node: self.node,
                     life: self.life,
@@ -233,7 +233,7 @@ impl Driver {
                     source: number.expect("sources go by their numbers"),
                     inbox: self.inbox.clone(),
                 };
-                spawn(link::run(ends, taken));
+                spawn(source_connection::run(ends, taken));
                 Ok(())
             }
             SourceEffect::Dump {
@@ -250,12 +250,12 @@ impl Driver {
                 self.ask(epoch, dump);
                 Ok(())
             }
-            SourceEffect::Look { epoch, .. } => {
-                self.ask(epoch, Request::Look);
+            SourceEffect::Probe { epoch, .. } => {
+                self.ask(epoch, Request::Probe);
                 Ok(())
             }
             // madsim schedules have no failover candidates.
-            SourceEffect::Order { .. } => Ok(()),
+            SourceEffect::Action { .. } => Ok(()),
             SourceEffect::Committed { epoch, seq } => {
                 let is_there = self.ask(epoch, Request::Committed(seq));
                 only_what_a_connection_brought_is_acknowledged(self.node, epoch, is_there)

@@ -12,11 +12,11 @@ use madsim::task::{NodeId, spawn};
 use madsim::time::sleep;
 
 use crate::address::node_name;
-use crate::world::{Shared, Word, World, now_us};
+use crate::world::{Shared, RunEvent, World, now_us};
 
 /// Network settings that madsim cannot model: its delays follow a single distribution, datagrams
 /// can always be reordered and are never duplicated, and links have unlimited capacity.
-const WITHOUT_COUNTERPART: [&str; 6] = [
+const UNSUPPORTED_SETTINGS: [&str; 6] = [
     "slow_ppm",
     "duplicate_ppm",
     "reorder_ppm",
@@ -30,7 +30,7 @@ pub async fn play(shared: Shared) {
     let faults = {
         let mut world = shared.lock();
         world.set_network();
-        world.pass_over_settings();
+        world.skip_unsupported_settings();
         world.schedule.faults.clone()
     };
     for (number, fault) in faults.iter().enumerate() {
@@ -63,7 +63,7 @@ async fn wait_until(at_ms: u64) {
 }
 
 /// The recovery action at the end of a fault.
-pub enum Over {
+pub enum ActiveFault {
     /// Resume a node.
     Pause(usize),
     /// Reconnect an isolated node.
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Starts a fault and returns its recovery action, if any.
-    fn fault(&mut self, number: usize) -> Option<Over> {
+    fn fault(&mut self, number: usize) -> Option<ActiveFault> {
         let Fault {
             at_ms,
             for_ms,
@@ -117,29 +117,29 @@ impl World {
                 let node = self.resolve(target);
                 self.hosts[node].paused += 1;
                 Handle::current().pause(node_name(node));
-                Some(Over::Pause(node))
+                Some(ActiveFault::Pause(node))
             }
             What::Isolate { target, sides } => {
                 let node = self.resolve(target);
                 self.isolate(node, sides, true);
-                Some(Over::Isolate(node, sides))
+                Some(ActiveFault::Isolate(node, sides))
             }
             What::Cut { from, to } => {
                 let (from, to) = (self.resolve(from), self.resolve(to));
                 (from != to).then(|| {
                     self.cut(from, to);
-                    Over::Cut(from, to)
+                    ActiveFault::Cut(from, to)
                 })
             }
             What::SlowDisk { target, by_ms } => {
                 let node = self.resolve(target);
                 self.hosts[node].disk.slow_us = by_ms * 1_000;
-                Some(Over::SlowDisk(node))
+                Some(ActiveFault::SlowDisk(node))
             }
             What::Program { target, version } => {
                 let (node, version) = (self.resolve(target), Version(version as u8));
                 if self.may_run(node, version) {
-                    self.hosts[node].knows = version;
+                    self.hosts[node].supported_version = version;
                     self.crash(node, self.hosts[node].life, number);
                 }
                 None
@@ -147,9 +147,9 @@ impl World {
             What::FullDisk { target } => {
                 let node = self.resolve(target);
                 self.disk_full(node, true);
-                Some(Over::FullDisk(node))
+                Some(ActiveFault::FullDisk(node))
             }
-            What::SourceCrash => self.source_down().then_some(Over::SourceDown),
+            What::SourceCrash => self.source_down().then_some(ActiveFault::SourceDown),
             What::SourceCut {
                 moment: Moment::Inside,
             } => {
@@ -162,8 +162,8 @@ impl World {
             }
             What::SourceWall { target } => {
                 let node = self.resolve(target);
-                self.hosts[node].walled.send_replace(true);
-                Some(Over::SourceWall(node))
+                self.hosts[node].source_unreachable.send_replace(true);
+                Some(ActiveFault::SourceWall(node))
             }
             What::Rotate => {
                 if self.sources.primary().up {
@@ -180,8 +180,8 @@ impl World {
             }
             What::Upstream(upstream) => self.upstream(upstream),
             What::Hardware(hardware) => self.hardware(hardware, (at_ms, for_ms)),
-            What::HandOver => {
-                self.ask_hand_over();
+            What::TransferLeadership => {
+                self.request_leadership_transfer();
                 None
             }
             What::Purge { keep } => {
@@ -191,11 +191,11 @@ impl World {
             // There are no failover candidates here, and a new cluster is never forced.
             What::SwitchSource | What::Recover { .. } => None,
             What::Members { changes } => {
-                self.wish(&changes);
+                self.queue_member_change(&changes);
                 None
             }
             What::SetSource => {
-                self.naming.again();
+                self.source_setup.again();
                 None
             }
             What::ReplicaCut { replica, moment } => {
@@ -217,27 +217,27 @@ impl World {
             What::ReplicaSlow { replica, by_ms } => {
                 let at = self.replica(replica)?;
                 self.clients[at].model.slow_us = by_ms * 1_000;
-                Some(Over::ReplicaSlow(at))
+                Some(ActiveFault::ReplicaSlow(at))
             }
         }
     }
 
-    fn over(&mut self, over: Over) {
+    fn over(&mut self, over: ActiveFault) {
         if self.healed_us.is_some() {
             return;
         }
         match over {
-            Over::Pause(node) => self.resume(node),
-            Over::Isolate(node, sides) => self.isolate(node, sides, false),
-            Over::Cut(from, to) => self.mend(from, to),
-            Over::SourceWall(node) => drop(self.hosts[node].walled.send_replace(false)),
-            Over::SlowDisk(node) => self.hosts[node].disk.slow_us = 0,
-            Over::FullDisk(node) => self.disk_full(node, false),
-            Over::BadReads(node) => self.hosts[node].disk.bad_reads = None,
-            Over::StuckDisk(node) => self.unstick(node),
-            Over::ClockStop(node) => self.clock_goes_on(node),
-            Over::SourceDown => self.source_up(),
-            Over::ReplicaSlow(replica) => self.clients[replica].model.slow_us = 0,
+            ActiveFault::Pause(node) => self.resume(node),
+            ActiveFault::Isolate(node, sides) => self.isolate(node, sides, false),
+            ActiveFault::Cut(from, to) => self.restore_link(from, to),
+            ActiveFault::SourceWall(node) => drop(self.hosts[node].source_unreachable.send_replace(false)),
+            ActiveFault::SlowDisk(node) => self.hosts[node].disk.slow_us = 0,
+            ActiveFault::FullDisk(node) => self.disk_full(node, false),
+            ActiveFault::BadReads(node) => self.hosts[node].disk.bad_reads = None,
+            ActiveFault::StuckDisk(node) => self.unstick(node),
+            ActiveFault::ClockStop(node) => self.resume_clock(node),
+            ActiveFault::SourceDown => self.source_up(),
+            ActiveFault::ReplicaSlow(replica) => self.clients[replica].model.slow_us = 0,
         }
     }
 
@@ -258,7 +258,7 @@ impl World {
             let host = &mut self.hosts[node];
             host.armed.clear();
             host.effects_left = None;
-            host.walled.send_replace(false);
+            host.source_unreachable.send_replace(false);
             host.disk.slow_us = 0;
             host.disk.healed = true;
             host.paused = host.paused.min(1);
@@ -299,7 +299,7 @@ impl World {
     }
 
     /// Counts a node's effects. Returns true if the node crashes before the next one.
-    pub fn strikes_now(&mut self, node: usize) -> bool {
+    pub fn crashes_now(&mut self, node: usize) -> bool {
         let host = &mut self.hosts[node];
         let life = host.life;
         match &mut host.effects_left {
@@ -324,7 +324,7 @@ impl World {
         let Fault { for_ms, what, .. } = &self.schedule.faults[fault];
         let (index, after_ms) = (what.index_loss(), (*for_ms).max(1));
         self.process_dies(node, index);
-        self.tell(Word::Start { node, after_ms });
+        self.tell(RunEvent::Start { node, after_ms });
     }
 
     /// Terminates a node's process.
@@ -358,7 +358,7 @@ impl World {
         NetSim::current().clog_link(machine(from), machine(to));
     }
 
-    fn mend(&mut self, from: usize, to: usize) {
+    fn restore_link(&mut self, from: usize, to: usize) {
         let Some(cuts) = self.cuts.get_mut(&(from, to)) else {
             return;
         };
@@ -373,7 +373,7 @@ impl World {
         for (from, to) in sides.links(node, self.hosts.len()) {
             match begins {
                 true => self.cut(from, to),
-                false => self.mend(from, to),
+                false => self.restore_link(from, to),
             }
         }
     }
@@ -447,16 +447,16 @@ impl World {
         });
     }
 
-    fn pass_over_settings(&mut self) {
+    fn skip_unsupported_settings(&mut self) {
         let usual = Settings::default().list();
         let set = self.schedule.settings.list().into_iter().zip(usual);
         for ((name, value), (_, default)) in set {
-            if value != default && WITHOUT_COUNTERPART.contains(&name) {
-                self.pass_over(name);
+            if value != default && UNSUPPORTED_SETTINGS.contains(&name) {
+                self.skip_unsupported(name);
             }
         }
         for _ in 0..self.schedule.expect.len() {
-            self.pass_over("expect");
+            self.skip_unsupported("expect");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::port::{DiskInput, Input};
-use kingbus_sim::oracles::{Violation, a_damaged_node_is_silent, a_damaged_node_says_so, a_sound_disk_is_trusted};
+use kingbus_sim::oracles::{Violation, a_damaged_node_is_silent, a_damaged_node_says_so, check_intact_disk_accepted};
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::Hardware;
 use kingbus_sim::trace::Note;
@@ -14,15 +14,15 @@ use madsim::runtime::Handle;
 use madsim::task::spawn;
 
 use crate::address::node_name;
-use crate::faults::Over;
-use crate::world::{Word, World, now_us};
+use crate::faults::ActiveFault;
+use crate::world::{RunEvent, World, now_us};
 
 /// Delay before the operator restarts a node with a corrupt disk.
 pub const RESTART: Duration = Duration::from_secs(2);
 
 impl World {
     /// Starts a hardware fault and returns its recovery action, if any.
-    pub fn hardware(&mut self, what: Hardware, (at_ms, for_ms): (u64, u64)) -> Option<Over> {
+    pub fn hardware(&mut self, what: Hardware, (at_ms, for_ms): (u64, u64)) -> Option<ActiveFault> {
         let mut rng = Rng::new(self.schedule.seed, "hardware", at_ms);
         match what {
             Hardware::Corrupt {
@@ -57,12 +57,12 @@ impl World {
             Hardware::BadReads { target, how } => {
                 let node = self.resolve(target);
                 self.hosts[node].disk.bad_reads = Some(how);
-                Some(Over::BadReads(node))
+                Some(ActiveFault::BadReads(node))
             }
             Hardware::StuckDisk { target } => {
                 let node = self.resolve(target);
                 self.hosts[node].disk.stuck += 1;
-                Some(Over::StuckDisk(node))
+                Some(ActiveFault::StuckDisk(node))
             }
             Hardware::Disconnect { from, to, moment } => {
                 self.disconnect((from, to), moment, for_ms);
@@ -75,7 +75,7 @@ impl World {
             Hardware::ClockStop { target } => {
                 let node = self.resolve(target);
                 self.hosts[node].stopped += 1;
-                Some(Over::ClockStop(node))
+                Some(ActiveFault::ClockStop(node))
             }
         }
     }
@@ -97,7 +97,7 @@ impl World {
         self.oracles.wiped(node);
         let node = node as u64 + 1;
         let text = "its disk is empty".to_owned();
-        self.note(Note::Damaged { node, text });
+        self.note(Note::Corrupt { node, text });
     }
 
     /// Kills a node's process and restarts it after `after_ms`. Its addresses are released once its
@@ -106,7 +106,7 @@ impl World {
         self.hosts[node].stop();
         Handle::current().resume(node_name(node));
         Handle::current().kill(node_name(node));
-        self.tell(Word::Start { node, after_ms });
+        self.tell(RunEvent::Start { node, after_ms });
     }
 
     /// Advances a node's clock by `by_ms` at once.
@@ -131,7 +131,7 @@ impl World {
     }
 
     /// Restarts a stopped clock. The node cannot tell how long it was stopped.
-    pub fn clock_goes_on(&mut self, node: usize) {
+    pub fn resume_clock(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         host.stopped = host.stopped.saturating_sub(1);
         host.heard_us = now_us();
@@ -142,7 +142,7 @@ impl World {
     pub fn heal_hardware(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         host.disk.bad_reads = None;
-        host.disk.segments.mend();
+        host.disk.segments.repair();
         (host.disk.stuck, host.stopped) = (0, 0);
         host.heard_us = now_us();
         host.wants_sync.notify_one();
@@ -152,32 +152,32 @@ impl World {
     }
 
     /// Records that a node was told that its disk is corrupt.
-    pub fn told_of_damage(&mut self, node: usize, text: &str) {
-        if !self.hosts[node].damaged {
-            self.damage(node, text);
+    pub fn on_corruption_reported(&mut self, node: usize, text: &str) {
+        if !self.hosts[node].corrupt {
+            self.corruption(node, text);
         }
     }
 
     /// Marks a node's disk as corrupt and schedules a restart.
-    pub fn damage(&mut self, node: usize, text: &str) {
+    pub fn corruption(&mut self, node: usize, text: &str) {
         let host = &mut self.hosts[node];
-        host.damaged = true;
+        host.corrupt = true;
         let life = host.life;
-        self.tell(Word::Restart { node, life });
+        self.tell(RunEvent::Restart { node, life });
         let text = text.to_owned();
         let node = node as u64 + 1;
-        self.note(Note::Damaged { node, text });
+        self.note(Note::Corrupt { node, text });
     }
 
     /// Restarts a node that considers its disk corrupt, in case the error was only a transient read
     /// failure.
     pub fn restart(&mut self, node: usize, life: u64) {
         let host = &mut self.hosts[node];
-        if host.life != life || !host.damaged {
+        if host.life != life || !host.corrupt {
             return;
         }
         if host.paused > 0 {
-            self.tell(Word::Restart { node, life });
+            self.tell(RunEvent::Restart { node, life });
             return;
         }
         if host.inbox.is_some() {
@@ -188,22 +188,22 @@ impl World {
     }
 
     /// Checks that a node that performs an action is not corrupt.
-    pub fn damaged_is_silent(&self, node: usize, does: &str) -> Result<(), Violation> {
-        a_damaged_node_is_silent(node, self.hosts[node].damaged, does)
+    pub fn check_corrupt_node_is_idle(&self, node: usize, does: &str) -> Result<(), Violation> {
+        a_damaged_node_is_silent(node, self.hosts[node].corrupt, does)
     }
 
     /// Checks the disk state in a node's status.
-    pub fn says_damaged(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
+    pub fn check_reported_corruption(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         host.given_up = host.wiped && status.disk.state == "damaged";
-        match host.damaged || host.given_up {
+        match host.corrupt || host.given_up {
             true => a_damaged_node_says_so(status),
-            false => a_sound_disk_is_trusted(status),
+            false => check_intact_disk_accepted(status),
         }
     }
 }
 
 /// Builds the input that reports an unreadable disk.
-pub fn damaged(text: String) -> Input {
-    Input::Disk(DiskInput::Damaged { text })
+pub fn corrupt(text: String) -> Input {
+    Input::Disk(DiskInput::Corrupt { text })
 }

@@ -22,11 +22,11 @@ pub struct Host {
     /// Number of starts so far. Tasks left over from an earlier incarnation have no effect.
     pub life: u64,
     /// The highest version that its binary supports.
-    pub knows: Version,
+    pub supported_version: Version,
     /// The node's input queue, while it is running.
     pub inbox: Option<mpsc::Sender<Input>>,
     /// Whether a firewall blocks its access to the sources.
-    pub walled: watch::Sender<bool>,
+    pub source_unreachable: monitor::Sender<bool>,
     /// It stays down until something starts it.
     pub down: bool,
     /// Number of faults that are pausing it.
@@ -34,7 +34,7 @@ pub struct Host {
     /// Number of faults that are stopping its clock.
     pub stopped: u32,
     /// It was told that its disk is corrupt, or detected that at startup.
-    pub damaged: bool,
+    pub corrupt: bool,
     /// Its disk was wiped.
     pub wiped: bool,
     /// It has reported that its disk was wiped, and has withdrawn from the cluster.
@@ -60,7 +60,7 @@ pub struct Host {
     /// The applied index in its last status.
     pub applied: u64,
     /// The cluster version in its last status.
-    pub speaks: u8,
+    pub cluster_version: u8,
     /// Signaled when there is something to sync.
     pub wants_sync: Arc<Notify>,
     /// Length of a tick of its clock.
@@ -99,13 +99,13 @@ impl Host {
         Host {
             disk: Disk::new(seed, number),
             life: 0,
-            knows: world.knows_first(number),
+            supported_version: world.initial_version(number),
             inbox: None,
-            walled: watch::Sender::new(false),
+            source_unreachable: monitor::Sender::new(false),
             down: false,
             paused: 0,
             stopped: 0,
-            damaged: false,
+            corrupt: false,
             wiped: false,
             given_up: false,
             heard_us: 0,
@@ -118,7 +118,7 @@ impl Host {
             greeting: None,
             executed: GtidSet::new(),
             applied: 0,
-            speaks: 0,
+            cluster_version: 0,
             wants_sync: Arc::new(Notify::new()),
             tick_us: clock.range(TICK_US - drift_us, TICK_US + drift_us),
             rng: Rng::new(seed, "ring3", number),
@@ -138,7 +138,7 @@ impl Host {
         self.last_seq = 0;
         self.effects_left = None;
         self.paused = 0;
-        self.damaged = false;
+        self.corrupt = false;
         self.given_up = false;
         self.down = true;
     }

@@ -20,11 +20,11 @@ mod driver;
 mod faults;
 mod hardware;
 mod host;
-mod link;
+mod source_connection;
 mod members;
 mod peers;
-mod play;
-mod programs;
+mod run;
+mod upgrades;
 mod purge;
 mod replica;
 mod serve;
@@ -32,7 +32,7 @@ mod soak;
 mod source;
 mod start;
 mod upstream;
-mod watch;
+mod monitor;
 mod wire;
 mod world;
 
@@ -42,13 +42,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::schedule::Schedule;
 
-use self::soak::{Order, soak};
+use self::soak::{RunRequest, soak};
 
 /// The exit code for an invalid request.
-const CANNOT: u8 = 2;
+const EXIT_CANNOT_RUN: u8 = 2;
 
 /// Plays fault schedules of the simulator on madsim's network and clock.
 ///
@@ -74,7 +74,7 @@ struct Arguments {
     jobs: u64,
     /// A defect planted into the models.
     #[arg(long)]
-    plant: Option<Plant>,
+    plant: Option<ModelBug>,
     /// Plays it once, without the check that a second run is the same, and tells its story.
     #[arg(long)]
     story: bool,
@@ -91,15 +91,15 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
 }
 
 impl Arguments {
-    fn orders(&self) -> Result<Vec<Order>, String> {
+    fn run_requests(&self) -> Result<Vec<RunRequest>, String> {
         let plant = self.plant;
-        let planted = plant.map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
+        let injected = plant.map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
         if let Some(file) = &self.file {
             let name = file.display();
             let text = fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?;
             let schedule = Schedule::parse(&text).map_err(|error| format!("{name}: {error}"))?;
-            let again = format!("ci/ring3 --file {name}{planted}");
-            return Ok(vec![Order {
+            let again = format!("ci/ring3 --file {name}{injected}");
+            return Ok(vec![RunRequest {
                 schedule,
                 plant,
                 again,
@@ -108,10 +108,10 @@ impl Arguments {
         let seeds = self.seed.map_or(self.seeds.clone(), |seed| seed..seed + 1);
         let nodes = self.nodes;
         let said = nodes.map_or_else(String::new, |nodes| format!(" --nodes {nodes}"));
-        let order = |seed| Order {
+        let order = |seed| RunRequest {
             schedule: Schedule::generate(seed, nodes),
             plant,
-            again: format!("ci/ring3 --seed {seed}{said}{planted}"),
+            again: format!("ci/ring3 --seed {seed}{said}{injected}"),
         };
         Ok(seeds.map(order).collect())
     }
@@ -119,11 +119,11 @@ impl Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    match arguments.orders() {
-        Ok(orders) => soak(&orders, arguments.jobs, arguments.story),
+    match arguments.run_requests() {
+        Ok(run_requests) => soak(&run_requests, arguments.jobs, arguments.story),
         Err(text) => {
             eprintln!("kingbus-ring3: {text}");
-            ExitCode::from(CANNOT)
+            ExitCode::from(EXIT_CANNOT_RUN)
         }
     }
 }

@@ -18,24 +18,24 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub async fn change(shared: Shared) {
     loop {
         sleep(PAUSE).await;
-        shared.lock().try_wish();
+        shared.lock().try_member_change();
     }
 }
 
 impl World {
     /// Queues another membership change.
-    pub fn wish(&mut self, changes: &[(Change, Target)]) {
+    pub fn queue_member_change(&mut self, changes: &[(Change, Target)]) {
         let resolved = changes.iter().map(|(change, target)| {
             let node = self.resolve(*target);
             (*change, node)
         });
         let resolved: Vec<_> = resolved.collect();
-        self.wishes.wish(resolved.into_iter());
+        self.member_changes.queue_member_change(resolved.into_iter());
     }
 
-    fn try_wish(&mut self) {
+    fn try_member_change(&mut self) {
         let runs = |node: usize, life| self.hosts[node].is(life);
-        let Some(ask) = self.wishes.next(runs) else {
+        let Some(ask) = self.member_changes.next(runs) else {
             return;
         };
         let node = self.oracles.elections.leader().unwrap_or(0);
@@ -45,7 +45,7 @@ impl World {
         };
         // If the node's queue is full, the request is retried.
         if inbox.try_send(Input::Admin(ask)).is_ok() {
-            self.wishes.asked(node, host.life);
+            self.member_changes.asked(node, host.life);
         }
     }
 

@@ -6,16 +6,16 @@ use kingbus_core::node::peer::Envelope;
 use kingbus_core::node::port::{Input, PeerInput};
 use kingbus_sim::frames::{alter, frame_bytes, kind_name};
 use kingbus_sim::oracles::{Violation, frames_read_back, nobody_is_sent_what_it_cannot_read};
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::trace::{Note, mark};
 use madsim::net::Endpoint;
 use raft::eraftpb::MessageType;
 use tokio::sync::mpsc;
 
 use crate::address;
-use crate::connections::Fate;
+use crate::connections::SendOutcome;
 use crate::driver::Driver;
-use crate::hardware::damaged;
+use crate::hardware::corrupt;
 use crate::world::{Shared, World, now_us};
 
 /// Maximum number of queued messages per peer.
@@ -54,9 +54,9 @@ pub async fn listen(
                 crc: mark(&frame),
             });
             let read = Envelope::from_frame(frame, &[]);
-            let knows = world.hosts[to].knows;
+            let supported_version = world.hosts[to].supported_version;
             let read = frames_read_back(read).and_then(|envelope| {
-                nobody_is_sent_what_it_cannot_read(to, knows, &envelope)?;
+                nobody_is_sent_what_it_cannot_read(to, supported_version, &envelope)?;
                 Ok(envelope)
             });
             world.judge(read)
@@ -73,8 +73,8 @@ pub async fn listen(
 impl Driver {
     /// Sends a message to another node.
     pub fn send(&mut self, world: &mut World, envelope: Envelope) -> Result<(), Violation> {
-        if !envelope.is_word() {
-            world.damaged_is_silent(self.node, "sends a message")?;
+        if !envelope.is_control_message() {
+            world.check_corrupt_node_is_idle(self.node, "sends a message")?;
         }
         let to = envelope.to.0 as usize - 1;
         let message = &envelope.message;
@@ -121,19 +121,19 @@ impl Driver {
             // Behave as if the connection had dropped the message.
             let peer = Input::Peer(PeerInput::Unreachable(NodeId(to as u64 + 1)));
             self.soon.push_back(peer);
-            self.soon.extend(harm.map(damaged));
+            self.soon.extend(harm.map(corrupt));
             return Ok(());
         };
-        if world.plant == Some(Plant::AlteredBytes) {
+        if world.plant == Some(ModelBug::AlteredBytes) {
             alter(&mut frame, &mut host.rng);
         }
         let len = frame.len() as u64;
         let (is_lost, noticed) = match world.connections.send((self.node, to), len) {
-            Fate::Goes(number) => {
+            SendOutcome::InFlight(number) => {
                 let sent = self.outboxes[to].try_send((number, frame.freeze()));
                 (sent.is_err(), sent.is_err())
             }
-            Fate::Lost { noticed } => (true, noticed),
+            SendOutcome::Lost { noticed } => (true, noticed),
         };
         if let Note::Sent { lost, .. } = &mut note {
             *lost = is_lost;

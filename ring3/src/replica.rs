@@ -19,7 +19,7 @@ use crate::wire::{self, Kind};
 use crate::world::{Shared, World};
 
 /// Time until a node detects a connection that was dropped silently.
-const FORGOTTEN: Duration = Duration::from_secs(8);
+const DEAD_CONNECTION_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Delay before reconnecting.
 const RETRY: Duration = Duration::from_millis(60);
@@ -33,7 +33,7 @@ pub async fn run(shared: Shared, replica: usize) {
         };
         let ended = connect(&shared, replica, node).await;
         // After any other failure, try the next node.
-        let again = matches!(ended, Ok(Ended::Untold));
+        let again = matches!(ended, Ok(Ended::Unaware));
         shared.lock().clients[replica].model.next_node = node + usize::from(!again);
         sleep(RETRY).await;
     }
@@ -42,9 +42,9 @@ pub async fn run(shared: Shared, replica: usize) {
 /// Whether the node knows that a connection has ended.
 enum Ended {
     /// The node knows.
-    Told,
+    Notified,
     /// The node does not know yet. The replica reconnects to the same node.
-    Untold,
+    Unaware,
 }
 
 async fn connect(shared: &Shared, replica: usize, node: usize) -> io::Result<Ended> {
@@ -69,7 +69,7 @@ async fn connect(shared: &Shared, replica: usize, node: usize) -> io::Result<End
     let silence = Duration::from_millis(shared.lock().schedule.settings.silence_ms_max);
     let welcome = timeout(silence, wire::get(&mut from)).await;
     if !matches!(welcome, Ok(Ok((Kind::Welcome, _)))) {
-        return Ok(Ended::Told);
+        return Ok(Ended::Notified);
     }
     reader.note(|replica, node| Note::ReplicaDump { replica, node });
     let (takes, taken) = mpsc::unbounded_channel();
@@ -83,13 +83,13 @@ async fn connect(shared: &Shared, replica: usize, node: usize) -> io::Result<End
     let why = if untold { "nobody told the node" } else { why };
     reader.note(|replica, node| Note::ReplicaLost { replica, node, why });
     if !untold {
-        return Ok(Ended::Told);
+        return Ok(Ended::Notified);
     }
     spawn(async move {
-        sleep(FORGOTTEN).await;
+        sleep(DEAD_CONNECTION_TIMEOUT).await;
         drop((from, to));
     });
-    Ok(Ended::Untold)
+    Ok(Ended::Unaware)
 }
 
 /// Reports consumed bytes to the node at the time they are consumed.
@@ -127,7 +127,7 @@ impl Reader {
         loop {
             let piece = timeout(silence, wire::get(from)).await;
             match piece {
-                Err(_) if self.must_hear() => return "heard nothing",
+                Err(_) if self.expects_traffic() => return "heard nothing",
                 Err(_) => {}
                 Ok(Err(_)) => return "the node is gone",
                 Ok(Ok((Kind::Data, bytes))) => {
@@ -141,7 +141,7 @@ impl Reader {
     }
 
     /// Whether silence means that the node is unreachable.
-    fn must_hear(&self) -> bool {
+    fn expects_traffic(&self) -> bool {
         let world = self.shared.lock();
         world.schedule.settings.heartbeat_ms > 0 || world.healed_us.is_none()
     }

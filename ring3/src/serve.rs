@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use kingbus_core::base::types::{ReplicaId, Slice};
 use kingbus_core::node::port::{Input, ReplicaEffect, ReplicaInput};
 use kingbus_sim::oracles::{Violation, credit_is_kept};
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::trace::Note;
 use madsim::net::{TcpListener, TcpStream};
 use madsim::task::spawn;
@@ -14,7 +14,7 @@ use tokio::io::{ReadHalf, WriteHalf, split};
 use tokio::sync::mpsc;
 
 use crate::driver::Driver;
-use crate::hardware::damaged;
+use crate::hardware::corrupt;
 use crate::host::{Conn, Out};
 use crate::wire::{self, Kind};
 use crate::world::{Shared, World};
@@ -134,7 +134,7 @@ impl Driver {
                 body,
                 ..
             } => {
-                world.damaged_is_silent(self.node, "sends to a replica")?;
+                world.check_corrupt_node_is_idle(self.node, "sends to a replica")?;
                 (replica, self.events(world, &head, body))
             }
             ReplicaEffect::Refuse { replica, text, .. } => {
@@ -167,12 +167,12 @@ impl Driver {
                     bytes.extend_from_slice(&body[slice.from as usize..slice.to as usize]);
                 }
                 Err(text) => {
-                    self.soon.push_back(damaged(text));
+                    self.soon.push_back(corrupt(text));
                     return Out::End;
                 }
             }
         }
-        let skips = world.plant == Some(Plant::SkippedTransaction);
+        let skips = world.plant == Some(ModelBug::SkippedTransaction);
         if skips && host.rng.chance(SKIPS_PPM) {
             bytes.clear();
         }
@@ -193,7 +193,7 @@ impl Driver {
         if text.starts_with("Replica has more GTIDs") {
             let number = conn.replica;
             let oracles = &world.oracles;
-            oracles.refuses_what_is_ahead(self.node, &conn.executed, text)?;
+            oracles.refuses_errant_gtids(self.node, &conn.executed, text)?;
             if let Some(at) = world.replica(number) {
                 let settings = &world.schedule.settings;
                 let model = &mut world.clients[at].model;

@@ -7,19 +7,19 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::run::{Failure, FailureKind};
 use kingbus_sim::schedule::Schedule;
 use madsim::Config;
 use madsim::runtime::Runtime;
 
-use crate::play::{Outcome, Part, cast, last_events, play};
+use crate::run::{Outcome, RunSpec, register_run, last_events, play};
 
 /// A requested run.
-pub struct Order {
+pub struct RunRequest {
     pub schedule: Schedule,
     /// A bug to inject into the models.
-    pub plant: Option<Plant>,
+    pub plant: Option<ModelBug>,
     /// The command that reproduces it.
     pub again: String,
 }
@@ -30,21 +30,21 @@ struct Total {
     runs: u64,
     messages: u64,
     simulated: Duration,
-    passed_over: BTreeMap<String, u64>,
+    skipped: BTreeMap<String, u64>,
     faults: u64,
     failed: Option<FailureKind>,
     failures: u64,
 }
 
 /// Executes all runs.
-pub fn soak(orders: &[Order], jobs: u64, story: bool) -> ExitCode {
+pub fn soak(run_requests: &[RunRequest], jobs: u64, story: bool) -> ExitCode {
     let begun = Instant::now();
     let next = AtomicUsize::new(0);
     let total = Mutex::new(Total::default());
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
-                while let Some(order) = orders.get(next.fetch_add(1, Ordering::Relaxed)) {
+                while let Some(order) = run_requests.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let outcome = one(order, story);
                     let mut total = total.lock().expect("nobody panics with it");
                     total.add(order, outcome);
@@ -59,14 +59,14 @@ pub fn soak(orders: &[Order], jobs: u64, story: bool) -> ExitCode {
 }
 
 /// Executes a run twice under madsim's determinism check, or once while printing its events.
-fn one(order: &Order, story: bool) -> Outcome {
+fn one(order: &RunRequest, story: bool) -> Outcome {
     let seed = order.schedule.seed;
-    let part = Part {
+    let part = RunSpec {
         schedule: order.schedule.clone(),
         plant: order.plant,
         story,
     };
-    cast(seed, part);
+    register_run(seed, part);
     let played = catch_unwind(|| match story {
         true => Runtime::with_seed_and_config(seed, Config::default()).block_on(play()),
         false => Runtime::check_determinism(seed, Config::default(), play),
@@ -75,30 +75,30 @@ fn one(order: &Order, story: bool) -> Outcome {
         hash: 0,
         messages: 0,
         simulated: Duration::ZERO,
-        passed_over: BTreeMap::new(),
+        skipped: BTreeMap::new(),
         failure: Some(Failure {
             kind: FailureKind::Crash,
-            text: said(&*panic),
+            text: panic_message(&*panic),
             story: last_events(seed),
         }),
     })
 }
 
-fn said(panic: &(dyn std::any::Any + Send)) -> String {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
     text.unwrap_or("a panic without a text").to_owned()
 }
 
 impl Total {
-    fn add(&mut self, order: &Order, outcome: Outcome) {
+    fn add(&mut self, order: &RunRequest, outcome: Outcome) {
         let seed = order.schedule.seed;
         self.runs += 1;
         self.messages += outcome.messages;
         self.simulated += outcome.simulated;
         self.faults += order.schedule.faults.len() as u64;
-        for (what, count) in &outcome.passed_over {
-            *self.passed_over.entry(what.clone()).or_default() += count;
+        for (what, count) in &outcome.skipped {
+            *self.skipped.entry(what.clone()).or_default() += count;
         }
         let Some(failure) = &outcome.failure else {
             println!(
@@ -120,7 +120,7 @@ impl Total {
     }
 
     fn summarise(&self, took: Duration) {
-        for (what, count) in &self.passed_over {
+        for (what, count) in &self.skipped {
             println!("{count:>12}  {what}: no counterpart here, passed over");
         }
         println!(

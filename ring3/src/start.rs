@@ -6,7 +6,7 @@ use kingbus_core::node::{Config, Node};
 use kingbus_sim::disk::Disk;
 use kingbus_sim::disk::open::Opened;
 use kingbus_sim::oracles::{Violation, a_crash_is_not_damage, cannot_read, damage_is_noticed};
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::schedule::{BadReads, CLUSTER, Moment};
 use kingbus_sim::trace::Note;
 use tokio::sync::mpsc;
@@ -26,39 +26,39 @@ impl World {
     ) -> Result<Option<(Node, u64)>, Violation> {
         let checkpoint_bytes = self.schedule.settings.checkpoint_bytes;
         let host = &mut self.hosts[node];
-        if host.life > 0 && self.plant == Some(Plant::ForgottenDisk) {
+        if host.life > 0 && self.plant == Some(ModelBug::ForgottenDisk) {
             host.disk = Disk::new(self.schedule.seed, node as u64 + 1);
         }
         host.life += 1;
         host.inbox = Some(inbox);
         host.heard_us = now_us();
-        host.disk.lies = self.plant == Some(Plant::WrittenBeforeDurable);
+        host.disk.lies = self.plant == Some(ModelBug::WrittenBeforeDurable);
         let starting = host.armed.take(&self.schedule.faults, Moment::Starting);
         if let Some(fault) = starting {
             host.effects_left = Some((host.rng.range(0, EFFECTS_MAX), fault));
         }
-        host.damaged = false;
-        if self.plant != Some(Plant::OpenedUnsynced) {
+        host.corrupt = false;
+        if self.plant != Some(ModelBug::OpenedUnsynced) {
             host.disk.sync_all();
         }
         let from = host.disk.read_from(CLUSTER, checkpoint_bytes);
-        let flaw = host.disk.segments.visible_flaw(from);
+        let corrupt_range = host.disk.segments.visible_corruption(from);
         let bad_reads = host.disk.bad_reads == Some(BadReads::Failing);
-        let opened = match host.disk.open(CLUSTER, checkpoint_bytes, host.knows) {
+        let opened = match host.disk.open(CLUSTER, checkpoint_bytes, host.supported_version) {
             Ok(opened) => opened,
-            Err(damage) if damage.later => {
-                return cannot_read(node, &format!("cannot start: {damage}"));
+            Err(corruption) if corruption.later => {
+                return cannot_read(node, &format!("cannot start: {corruption}"));
             }
-            Err(damage) if flaw.is_some() || bad_reads => {
+            Err(corruption) if corrupt_range.is_some() || bad_reads => {
                 host.stop();
-                self.damage(node, &damage.to_string());
+                self.corruption(node, &corruption.to_string());
                 return Ok(None);
             }
-            Err(damage) => return a_crash_is_not_damage(node, &damage.to_string()),
+            Err(corruption) => return a_crash_is_not_damage(node, &corruption.to_string()),
         };
-        let flaw =
-            flaw.filter(|_| opened.recovered.passed.is_none() && !host.disk.segments.is_patched());
-        damage_is_noticed(node, flaw.map(|flaw| format!("{flaw:?}")))?;
+        let corrupt_range =
+            corrupt_range.filter(|_| opened.recovered.passed.is_none() && !host.disk.segments.is_patched());
+        damage_is_noticed(node, corrupt_range.map(|corrupt_range| format!("{corrupt_range:?}")))?;
         self.applied_at_the_start(node, &opened)?;
         let recovered = opened.recovered;
         let disk = &self.hosts[node].disk;
@@ -72,13 +72,13 @@ impl World {
             last: recovered.applied.index.0 + recovered.metas.len() as u64,
             cut_bytes: opened.cut_bytes,
         });
-        let (life, knows) = (self.hosts[node].life, self.hosts[node].knows);
+        let (life, supported_version) = (self.hosts[node].life, self.hosts[node].supported_version);
         let mut config = Config {
-            knows,
+            supported_version,
             ..self.schedule.config(node, life)
         };
         // Node IDs never change here.
-        config.conduct.rejoins = false;
+        config.options.rejoins = false;
         Ok(Some((Node::new(config, recovered), life)))
     }
 

@@ -7,7 +7,7 @@ use kingbus_sim::trace::Note;
 use madsim::runtime::Handle;
 
 use crate::address::source_name;
-use crate::faults::Over;
+use crate::faults::ActiveFault;
 use crate::world::World;
 
 /// Returns the maximum number of sources in a run, including a standby and a final replacement.
@@ -19,7 +19,7 @@ pub fn sources_max(schedule: &Schedule) -> u64 {
 
 impl World {
     /// Starts a fault on the source's side and returns its recovery action, if any.
-    pub fn upstream(&mut self, what: Upstream) -> Option<Over> {
+    pub fn upstream(&mut self, what: Upstream) -> Option<ActiveFault> {
         match what {
             Upstream::Promote { lag, errant, dead } => {
                 self.promote(lag as usize, errant as usize, dead);
@@ -34,25 +34,25 @@ impl World {
                 if !up[number as usize - 1] {
                     Handle::current().restart(source_name(number));
                 }
-                self.name_again();
+                self.reconfigure_source();
                 None
             }
             Upstream::CatchUp => {
                 self.catch_up();
                 if self.sources.primary().lost {
-                    self.name_again();
+                    self.reconfigure_source();
                 }
                 None
             }
             Upstream::LoseTail { transactions } => self.lose_tail(transactions as usize),
             Upstream::LoseFile => self.lose_tail(self.sources.primary().in_last_file()),
             Upstream::Restore { transactions } => {
-                let lost = (transactions as usize).min(self.beyond_floor());
+                let lost = (transactions as usize).min(self.losable_transactions());
                 self.source_down().then(|| {
                     self.sources
                         .rewrite(|source, seed, life| source.restored(lost, seed, life));
                     self.sources.primary_mut().pass_a_second();
-                    Over::SourceDown
+                    ActiveFault::SourceDown
                 })
             }
             Upstream::Reset => self.source_down().then(|| {
@@ -60,7 +60,7 @@ impl World {
                 self.sources
                     .rewrite(|source, seed, life| source.reset(seed, world, life));
                 self.sources.primary_mut().up = false;
-                Over::SourceDown
+                ActiveFault::SourceDown
             }),
             Upstream::SetPurged { gtids } => {
                 let source = self.sources.primary_mut();
@@ -75,7 +75,7 @@ impl World {
             }
             Upstream::Upgrade => self.source_down().then(|| {
                 self.sources.primary_mut().upgrade();
-                Over::SourceDown
+                ActiveFault::SourceDown
             }),
             Upstream::Checksum => {
                 if self.sources.primary().up {
@@ -119,30 +119,30 @@ impl World {
     }
 
     /// Crashes the source's machine, which loses its last `lost` transactions.
-    fn lose_tail(&mut self, lost: usize) -> Option<Over> {
+    fn lose_tail(&mut self, lost: usize) -> Option<ActiveFault> {
         self.source_down().then(|| {
-            self.sources.lose_tail(lost.min(self.beyond_floor()));
+            self.sources.lose_tail(lost.min(self.losable_transactions()));
             self.sources.primary_mut().pass_a_second();
-            Over::SourceDown
+            ActiveFault::SourceDown
         })
     }
 
     /// Promotes a replica of the source, which the operator then configures as the source.
     fn promote(&mut self, lag: usize, errant: usize, dead: bool) {
-        let lag = lag.min(self.beyond_floor());
+        let lag = lag.min(self.losable_transactions());
         if dead {
             self.source_down();
         }
         self.sources.promote(&self.schedule.settings, lag, errant);
         self.note(Note::Source { up: true });
-        self.name_again();
+        self.reconfigure_source();
     }
 
     /// Returns how many of the primary's transactions a source is allowed to be missing.
-    fn beyond_floor(&self) -> usize {
+    fn losable_transactions(&self) -> usize {
         let begin_after = self.schedule.settings.begin_after;
         let purged = self.oracles.history.purged();
-        self.sources.beyond_floor(purged, begin_after)
+        self.sources.losable_transactions(purged, begin_after)
     }
 
     /// Gives the source the cluster's transactions that it is missing.
@@ -166,7 +166,7 @@ impl World {
     pub fn settle_upstream(&mut self) {
         if self.oracles.history.files.is_empty() {
             self.sources.restore_beginning(&self.schedule.settings);
-            self.name_again();
+            self.reconfigure_source();
         }
         if self.sources.cannot_be_followed(&self.oracles.history) {
             if self.oracles.history.files.is_empty() {
@@ -175,7 +175,7 @@ impl World {
                 let (world, history) = (&self.schedule.settings, &self.oracles.history);
                 self.sources.promote_follower(world, history);
                 self.note(Note::Source { up: true });
-                self.name_again();
+                self.reconfigure_source();
             }
         }
         self.watch_upstream();

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_sim::operator::{Naming, Wishes};
+use kingbus_sim::operator::{SourceSetup, PendingMemberChanges};
 use kingbus_sim::oracles::{Oracles, Violation};
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::replica::Replica;
 use kingbus_sim::schedule::Schedule;
 use kingbus_sim::source::Sources;
@@ -22,7 +22,7 @@ pub fn now_us() -> u64 {
 }
 
 /// A message to the task that coordinates the run.
-pub enum Word {
+pub enum RunEvent {
     /// Restart a crashed node after a delay.
     Start {
         node: usize,
@@ -45,7 +45,7 @@ pub enum Word {
 pub struct World {
     pub schedule: Schedule,
     /// A bug to inject into the models.
-    pub plant: Option<Plant>,
+    pub plant: Option<ModelBug>,
     /// The nodes' machines.
     pub hosts: Vec<Host>,
     /// The sources' data, which outlives their processes.
@@ -63,9 +63,9 @@ pub struct World {
     /// The replicas.
     pub clients: Vec<Client>,
     /// The operator's progress in configuring the source.
-    pub naming: Naming,
+    pub source_setup: SourceSetup,
     /// The operator's pending membership changes.
-    pub wishes: Wishes,
+    pub member_changes: PendingMemberChanges,
     pub oracles: Oracles,
     /// The event log.
     pub trace: Trace,
@@ -74,10 +74,10 @@ pub struct World {
     /// The number of faults that are cutting each link, keyed by its endpoints.
     pub cuts: BTreeMap<(usize, usize), u32>,
     /// The schedule features that madsim cannot model, by name.
-    pub passed_over: BTreeMap<String, u64>,
+    pub skipped: BTreeMap<String, u64>,
     /// When the faults ended.
     pub healed_us: Option<u64>,
-    leader: mpsc::UnboundedSender<Word>,
+    leader: mpsc::UnboundedSender<RunEvent>,
 }
 
 /// A replica.
@@ -101,9 +101,9 @@ impl Shared {
     /// Creates the initial world for a schedule.
     pub fn new(
         schedule: Schedule,
-        plant: Option<Plant>,
+        plant: Option<ModelBug>,
         trace: Trace,
-        leader: mpsc::UnboundedSender<Word>,
+        leader: mpsc::UnboundedSender<RunEvent>,
     ) -> Shared {
         let (seed, nodes) = (schedule.seed, schedule.nodes);
         let settings = &schedule.settings;
@@ -126,13 +126,13 @@ impl Shared {
             source_news: Arc::new(Notify::new()),
             source_cut: Arc::new(Notify::new()),
             armed_source: false,
-            naming: Naming::default(),
-            wishes: Wishes::default(),
+            source_setup: SourceSetup::default(),
+            member_changes: PendingMemberChanges::default(),
             oracles: Oracles::new(nodes as usize, schedule.members()),
             trace,
             connections: Connections::new(seed),
             cuts: BTreeMap::new(),
-            passed_over: BTreeMap::new(),
+            skipped: BTreeMap::new(),
             healed_us: None,
             leader,
             schedule,
@@ -159,19 +159,19 @@ impl World {
     }
 
     /// Sends a message to the coordinating task.
-    pub fn tell(&self, word: Word) {
+    pub fn tell(&self, word: RunEvent) {
         // The receiver is gone once the run has ended.
         let _ = self.leader.send(word);
     }
 
     /// Handles an oracle's result. On a violation, ends the run and returns `None`.
     pub fn judge<T>(&self, said: Result<T, Violation>) -> Option<T> {
-        said.map_err(|violation| self.tell(Word::Broken(violation)))
+        said.map_err(|violation| self.tell(RunEvent::Broken(violation)))
             .ok()
     }
 
     /// Records that a schedule feature was skipped because madsim cannot model it.
-    pub fn pass_over(&mut self, what: &str) {
-        *self.passed_over.entry(what.to_owned()).or_default() += 1;
+    pub fn skip_unsupported(&mut self, what: &str) {
+        *self.skipped.entry(what.to_owned()).or_default() += 1;
     }
 }

@@ -26,7 +26,7 @@ fn two_processes_give_the_same_runs() {
 }
 
 #[test]
-fn defects_of_the_models_are_found_by_the_oracle_they_belong_to() {
+fn model_bugs_are_found_by_their_oracle() {
     for (plant, oracles) in [
         (
             "written-before-durable",
@@ -58,7 +58,7 @@ fn defects_of_the_models_are_found_by_the_oracle_they_belong_to() {
 }
 
 #[test]
-fn a_failure_says_how_to_repeat_it_and_what_went_before() {
+fn failure_prints_repro_command_and_last_events() {
     let plant = "early-acknowledgement";
     let (code, text) = told(&["--seed", "1", "--plant", plant]);
     assert_eq!(code, Some(12), "{text}");
@@ -74,7 +74,7 @@ fn a_failure_says_how_to_repeat_it_and_what_went_before() {
 }
 
 #[test]
-fn what_has_no_counterpart_is_counted() {
+fn unsupported_faults_are_counted() {
     let file = std::env::temp_dir().join(format!("kingbus-ring3-{}", std::process::id()));
     let schedule = "expect: crash\nseed: 1\nset faults_ms 1000\nset duplicate_ppm 9\n";
     std::fs::write(&file, schedule).expect("a file can be written");
@@ -89,7 +89,7 @@ fn what_has_no_counterpart_is_counted() {
 }
 
 #[test]
-fn scenarios_of_ring_1_reach_here_what_they_tell_of() {
+fn core_scenarios_reach_their_expected_states() {
     for (scenario, fact) in [
         ("purged-while-a-follower-was-away", "purge at node "),
         (

@@ -28,12 +28,12 @@ pub struct Connection {
     again_us: u64,
     /// If set, the connection breaks in the middle of the next large frame, and the sender notices
     /// after this delay.
-    dies_inside: Option<u64>,
+    break_mid_frame: Option<u64>,
 }
 
 /// The result of sending a frame on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Taken {
+pub enum SendResult {
     /// The frame is in flight.
     Sent,
     /// The connection is down.
@@ -42,7 +42,7 @@ pub enum Taken {
         noticed: bool,
     },
     /// The connection breaks in the middle of the frame.
-    DiesInside,
+    BreaksMidFrame,
 }
 
 impl Connection {
@@ -60,34 +60,34 @@ impl Connection {
     }
 
     /// Makes the connection break in the middle of the next large frame.
-    pub fn die_inside(&mut self, unnoticed_us: u64) {
-        self.dies_inside = Some(unnoticed_us);
+    pub fn arm_break_mid_frame(&mut self, unnoticed_us: u64) {
+        self.break_mid_frame = Some(unnoticed_us);
     }
 
     /// Whether the connection is set to break in the next large frame.
-    pub fn waits_to_die(&self) -> bool {
-        self.dies_inside.is_some()
+    pub fn is_armed_to_break(&self) -> bool {
+        self.break_mid_frame.is_some()
     }
 
     /// Restores the connection and cancels any pending break.
     pub fn heal(&mut self) {
-        self.dies_inside = None;
+        self.break_mid_frame = None;
         (self.noticed_us, self.again_us) = (0, 0);
     }
 
     /// Sends a frame of `len` bytes.
-    pub fn take(&mut self, rng: &mut Rng, now_us: u64, len: u64) -> Taken {
+    pub fn take(&mut self, rng: &mut Rng, now_us: u64, len: u64) -> SendResult {
         if now_us < self.again_us {
-            return Taken::Lost {
+            return SendResult::Lost {
                 noticed: now_us >= self.noticed_us,
             };
         }
-        match self.dies_inside.take_if(|_| len >= LARGE_FRAME_BYTES) {
+        match self.break_mid_frame.take_if(|_| len >= LARGE_FRAME_BYTES) {
             Some(unnoticed_us) => {
                 self.die(rng, now_us, unnoticed_us);
-                Taken::DiesInside
+                SendResult::BreaksMidFrame
             }
-            None => Taken::Sent,
+            None => SendResult::Sent,
         }
     }
 

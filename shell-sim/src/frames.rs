@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kingbus_core::base::types::Span;
-use kingbus_core::node::peer::{Body, Envelope, NOTE};
+use kingbus_core::node::peer::{Body, ENVELOPE_ONLY, Envelope};
 use raft::eraftpb::MessageType;
 
 use crate::rng::Rng;
@@ -55,7 +55,7 @@ pub fn kind_name(kind: MessageType) -> &'static str {
         MessageType::MsgTransferLeader => "transfer",
         MessageType::MsgReadIndex => "read-index",
         MessageType::MsgReadIndexResp => "read-index-answer",
-        NOTE => "note",
+        ENVELOPE_ONLY => "note",
         MessageType::MsgHup
         | MessageType::MsgUnreachable
         | MessageType::MsgSnapStatus

@@ -7,29 +7,29 @@
 //! converge within a deadline.
 
 pub mod connection;
+pub mod convergence;
 pub mod disk;
 pub mod frames;
-pub mod lacks;
+#[cfg(feature = "planted")]
+pub mod injected;
+pub mod model_bugs;
 pub mod mysql;
 pub mod network;
 pub mod operator;
 pub mod oracles;
-pub mod plant;
-#[cfg(feature = "planted")]
-pub mod planted;
+pub mod output;
 pub mod probe;
 pub mod progress;
 pub mod recorded;
 pub mod replica;
-#[cfg(feature = "ring2")]
-pub mod ring2;
 pub mod rng;
 pub mod run;
-pub mod say;
 pub mod schedule;
+#[cfg(feature = "ring2")]
+pub mod shell;
 pub mod shrink;
 pub mod soak;
 pub mod source;
-pub mod story;
+pub mod summary;
 pub mod trace;
 pub mod world;

@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
+use kingbus_sim::output::{put, say};
 use kingbus_sim::progress::Progress;
 use kingbus_sim::recorded::replay_file;
 use kingbus_sim::run::{Failure, FailureKind, Outcome, run};
-use kingbus_sim::say::{put, say};
 use kingbus_sim::schedule::Schedule;
 use kingbus_sim::shrink::shrink;
 use kingbus_sim::soak::{Summary, soak};
 use kingbus_sim::trace::Print;
 
 /// The exit code for a request that cannot be carried out.
-const CANNOT: u8 = 2;
+const EXIT_USAGE: u8 = 2;
 
 /// Simulates a cluster of kingbus nodes, its source and its replicas, with faults.
 ///
@@ -31,8 +31,8 @@ struct Arguments {
     command: Command,
     /// A defect planted into the core, by its name in `ci/planted`.
     #[cfg(feature = "planted")]
-    #[arg(long, global = true, value_parser = kingbus_sim::planted::bug)]
-    bug: Option<kingbus_core::base::planted::Bug>,
+    #[arg(long, global = true, value_parser = kingbus_sim::injected::bug)]
+    bug: Option<kingbus_core::base::injected::Bug>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -40,7 +40,7 @@ enum Command {
     /// Plays a schedule, prints the event log and, as the last line, its hash.
     Run {
         #[command(flatten)]
-        which: Which,
+        which: ScheduleArgs,
         /// Only the hash.
         #[arg(long)]
         quiet: bool,
@@ -48,7 +48,7 @@ enum Command {
     /// Plays a schedule and tells its story: what decides, with counts of the rest.
     Explain {
         #[command(flatten)]
-        which: Which,
+        which: ScheduleArgs,
         /// Every event.
         #[arg(long)]
         full: bool,
@@ -65,7 +65,7 @@ enum Command {
         recorded: Option<PathBuf>,
         /// A defect planted into the models.
         #[arg(long)]
-        plant: Option<Plant>,
+        plant: Option<ModelBug>,
         /// Only the hash.
         #[arg(long)]
         quiet: bool,
@@ -73,12 +73,12 @@ enum Command {
     /// Prints the schedule of a seed.
     Schedule {
         #[command(flatten)]
-        which: Which,
+        which: ScheduleArgs,
     },
     /// Leaves out of a failing schedule whatever the failure does not need, and prints what is left.
     Shrink {
         #[command(flatten)]
-        which: Which,
+        which: ScheduleArgs,
         /// Writes it to this file instead.
         #[arg(long)]
         out: Option<PathBuf>,
@@ -96,7 +96,7 @@ enum Command {
         jobs: u64,
         /// A defect planted into the models.
         #[arg(long)]
-        plant: Option<Plant>,
+        plant: Option<ModelBug>,
         /// Fails if a probe that is expected of the seeds of `ci/test` was never hit.
         #[arg(long)]
         all_probes: bool,
@@ -108,7 +108,7 @@ enum Command {
 
 /// A schedule.
 #[derive(Debug, Args)]
-struct Which {
+struct ScheduleArgs {
     /// The schedule of this seed.
     #[arg(long, required_unless_present = "file", conflicts_with = "file")]
     seed: Option<u64>,
@@ -120,10 +120,10 @@ struct Which {
     nodes: Option<u64>,
     /// A defect planted into the models.
     #[arg(long)]
-    plant: Option<Plant>,
+    plant: Option<ModelBug>,
 }
 
-impl Which {
+impl ScheduleArgs {
     fn schedule(&self) -> Result<Schedule, String> {
         match (&self.file, self.seed) {
             (Some(file), _) => read(file).map_err(|text| format!("{}: {text}", file.display())),
@@ -135,20 +135,22 @@ impl Which {
     fn again(&self) -> String {
         match (&self.file, self.seed) {
             (Some(file), _) => command(&format!("--file {}", file.display()), self.plant),
-            (None, seed) => seed_again(seed.unwrap_or_default(), self.nodes, self.plant),
+            (None, seed) => {
+                repro_command_for_seed(seed.unwrap_or_default(), self.nodes, self.plant)
+            }
         }
     }
 }
 
-fn seed_again(seed: u64, nodes: Option<u64>, plant: Option<Plant>) -> String {
+fn repro_command_for_seed(seed: u64, nodes: Option<u64>, plant: Option<ModelBug>) -> String {
     let nodes = nodes.map_or_else(String::new, |nodes| format!(" --nodes {nodes}"));
     command(&format!("--seed {seed}{nodes}"), plant)
 }
 
-fn command(which: &str, plant: Option<Plant>) -> String {
+fn command(which: &str, plant: Option<ModelBug>) -> String {
     let plant = plant.map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
     #[cfg(feature = "planted")]
-    let plant = match kingbus_sim::planted::planted_everywhere() {
+    let plant = match kingbus_sim::injected::injected_globally() {
         Some(bug) => format!("{plant} --bug {}", bug.name()),
         None => plant,
     };
@@ -174,10 +176,24 @@ fn read(file: &Path) -> Result<Schedule, String> {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     #[cfg(feature = "planted")]
-    kingbus_sim::planted::plant_everywhere(arguments.bug);
+    kingbus_sim::injected::inject_globally(arguments.bug);
     let done = match arguments.command {
-        Command::Run { which, quiet } => play(&which, if quiet { How::Quiet } else { How::Full }),
-        Command::Explain { which, full } => play(&which, if full { How::Full } else { How::Story }),
+        Command::Run { which, quiet } => play(
+            &which,
+            if quiet {
+                Verbosity::Quiet
+            } else {
+                Verbosity::Full
+            },
+        ),
+        Command::Explain { which, full } => play(
+            &which,
+            if full {
+                Verbosity::Full
+            } else {
+                Verbosity::Story
+            },
+        ),
         Command::Replay {
             recorded: Some(file),
             ..
@@ -188,19 +204,26 @@ fn main() -> ExitCode {
         Command::Replay {
             file, plant, quiet, ..
         } => {
-            let which = Which {
+            let which = ScheduleArgs {
                 seed: None,
                 file,
                 nodes: None,
                 plant,
             };
-            play(&which, if quiet { How::Quiet } else { How::Full })
+            play(
+                &which,
+                if quiet {
+                    Verbosity::Quiet
+                } else {
+                    Verbosity::Full
+                },
+            )
         }
         Command::Schedule { which } => which.schedule().map(|schedule| {
             put(schedule);
             0
         }),
-        Command::Shrink { which, out } => make_small(&which, out),
+        Command::Shrink { which, out } => shrink_command(&which, out),
         Command::Soak {
             seeds,
             nodes,
@@ -213,7 +236,7 @@ fn main() -> ExitCode {
             let told = |seed: u64, failure: Option<&Failure>| {
                 if let Some(failure) = failure {
                     progress.clear();
-                    failed(seed, failure, &seed_again(seed, nodes, plant));
+                    failed(seed, failure, &repro_command_for_seed(seed, nodes, plant));
                 }
                 progress.done(failure.is_some());
             };
@@ -225,7 +248,7 @@ fn main() -> ExitCode {
     done.map_or_else(
         |text| {
             eprintln!("kingbus-sim: {text}");
-            ExitCode::from(CANNOT)
+            ExitCode::from(EXIT_USAGE)
         },
         ExitCode::from,
     )
@@ -233,29 +256,29 @@ fn main() -> ExitCode {
 
 /// How much of a run is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum How {
+enum Verbosity {
     Full,
     Story,
     Quiet,
 }
 
-fn play(which: &Which, how: How) -> Result<u8, String> {
+fn play(which: &ScheduleArgs, how: Verbosity) -> Result<u8, String> {
     let schedule = which.schedule()?;
     let out = Box::new(BufWriter::new(stdout()));
     let print = match how {
-        How::Full => Print::Full(out),
-        How::Story => {
+        Verbosity::Full => Print::Full(out),
+        Verbosity::Story => {
             put(&schedule);
             Print::Story(out)
         }
-        How::Quiet => Print::Nothing,
+        Verbosity::Quiet => Print::Nothing,
     };
     let Outcome { hash, failure, .. } = run(&schedule, which.plant, print);
     let code = match failure {
         None => 0,
         Some(failure) => {
             failed(schedule.seed, &failure, &which.again());
-            if how != How::Story {
+            if how != Verbosity::Story {
                 story(&failure);
             }
             failure.kind.exit_code()
@@ -287,7 +310,7 @@ fn story(failure: &Failure) {
     failure.story.iter().for_each(say);
 }
 
-fn make_small(which: &Which, out: Option<PathBuf>) -> Result<u8, String> {
+fn shrink_command(which: &ScheduleArgs, out: Option<PathBuf>) -> Result<u8, String> {
     let Some(shrunk) = shrink(&which.schedule()?, which.plant) else {
         return Err("it does not fail".to_owned());
     };

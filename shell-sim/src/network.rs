@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::connection::{Connection, Taken};
+use crate::connection::{Connection, SendResult};
 use crate::rng::Rng;
 use crate::schedule::Settings;
 
@@ -47,7 +47,7 @@ const DOUBLINGS_MAX: u32 = 10;
 
 /// The result of sending a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     /// The arrival time, the connection number, and the arrival time of a duplicate, if any.
     Arrives(u64, u64, Option<u64>),
     /// The message is lost.
@@ -86,7 +86,7 @@ impl Network {
     }
 
     /// Removes one cut from a link.
-    pub fn mend(&mut self, ends: Ends) {
+    pub fn repair(&mut self, ends: Ends) {
         let link = self.link(ends);
         link.cuts = link.cuts.saturating_sub(1);
     }
@@ -109,7 +109,7 @@ impl Network {
     }
 
     /// Whether no link is cut.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_fully_connected(&self) -> bool {
         self.links.values().all(|link| link.cuts == 0)
     }
 
@@ -117,19 +117,19 @@ impl Network {
     pub fn kill(&mut self, now_us: u64, ends: Ends, unnoticed_us: u64) {
         let link = self.link(ends);
         link.connection.die(&mut link.rng, now_us, unnoticed_us);
-        link.begins_anew();
+        link.reset_queue();
     }
 
     /// Makes the connection break in the middle of the next large frame.
-    pub fn kill_inside(&mut self, ends: Ends, unnoticed_us: u64) {
-        self.link(ends).connection.die_inside(unnoticed_us);
+    pub fn kill_mid_frame(&mut self, ends: Ends, unnoticed_us: u64) {
+        self.link(ends).connection.arm_break_mid_frame(unnoticed_us);
     }
 
     /// Whether the connection is set to break in the next large frame.
-    pub fn waits_to_die(&self, ends: Ends) -> bool {
+    pub fn is_armed_to_break(&self, ends: Ends) -> bool {
         self.links
             .get(&ends)
-            .is_some_and(|link| link.connection.waits_to_die())
+            .is_some_and(|link| link.connection.is_armed_to_break())
     }
 
     /// Whether a message in flight on this connection can be delivered now.
@@ -139,25 +139,25 @@ impl Network {
     }
 
     /// Sends a message of `len` bytes.
-    pub fn send(&mut self, now_us: u64, ends: Ends, len: u64, world: &Settings) -> Fate {
+    pub fn send(&mut self, now_us: u64, ends: Ends, len: u64, world: &Settings) -> Delivery {
         let healed = self.healed;
         let link = self.link(ends);
         let full = link.bytes > 0 && link.bytes + len > world.link_bytes_max;
         if link.cuts > 0 || full {
-            return Fate::Lost {
+            return Delivery::Lost {
                 noticed: full || link.rng.chance(300_000),
             };
         }
         match link.connection.take(&mut link.rng, now_us, len) {
-            Taken::Sent => {}
-            Taken::Lost { noticed } => return Fate::Lost { noticed },
-            Taken::DiesInside => {
-                link.begins_anew();
-                return Fate::Lost { noticed: false };
+            SendResult::Sent => {}
+            SendResult::Lost { noticed } => return Delivery::Lost { noticed },
+            SendResult::BreaksMidFrame => {
+                link.reset_queue();
+                return Delivery::Lost { noticed: false };
             }
         }
         if !healed && link.rng.chance(world.loss_ppm) {
-            return Fate::Lost {
+            return Delivery::Lost {
                 noticed: link.rng.chance(300_000),
             };
         }
@@ -166,7 +166,7 @@ impl Network {
         let first = link.arrival(sent_us, world, healed);
         let doubled = !healed && link.rng.chance(world.duplicate_ppm);
         let again = doubled.then(|| first + link.rng.range(0, 10 * world.delay_us_max));
-        Fate::Arrives(first, link.connection.number(), again)
+        Delivery::Arrives(first, link.connection.number(), again)
     }
 
     /// Records that a message was delivered or lost in flight.
@@ -178,7 +178,7 @@ impl Network {
 
 impl Link {
     /// Resets the link so that a new connection does not queue behind the old one's data.
-    fn begins_anew(&mut self) {
+    fn reset_queue(&mut self) {
         (self.last_us, self.busy_us) = (0, 0);
     }
 
@@ -226,8 +226,8 @@ mod tests {
         let arrivals = |world: &Settings| {
             let mut network = Network::new(3);
             let sent = (0..200).map(|n| match network.send(n, (0, 1), 1, world) {
-                Fate::Arrives(at, ..) => at,
-                Fate::Lost { .. } => panic!("nothing is lost here"),
+                Delivery::Arrives(at, ..) => at,
+                Delivery::Lost { .. } => panic!("nothing is lost here"),
             });
             sent.collect::<Vec<u64>>()
         };
@@ -245,21 +245,21 @@ mod tests {
         network.cut((0, 1));
         assert!(matches!(
             network.send(0, (0, 1), 1, &world),
-            Fate::Lost { .. }
+            Delivery::Lost { .. }
         ));
         assert!(matches!(
             network.send(0, (1, 0), 1, &world),
-            Fate::Arrives(..)
+            Delivery::Arrives(..)
         ));
-        network.mend((0, 1));
+        network.repair((0, 1));
         assert!(matches!(
             network.send(0, (0, 1), 1, &world),
-            Fate::Arrives(..)
+            Delivery::Arrives(..)
         ));
     }
 
     #[test]
-    fn large_messages_take_their_time_and_hold_up_what_is_behind() {
+    fn large_messages_delay_later_ones() {
         let world = Settings {
             link_kib_s: 1_000,
             delay_us_max: 200,
@@ -267,8 +267,8 @@ mod tests {
         };
         let mut network = Network::new(3);
         let mut arrives = |len| match network.send(0, (0, 1), len, &world) {
-            Fate::Arrives(at, ..) => at,
-            Fate::Lost { .. } => panic!("nothing is lost here"),
+            Delivery::Arrives(at, ..) => at,
+            Delivery::Lost { .. } => panic!("nothing is lost here"),
         };
         assert!(arrives(10) < 1_000);
         assert!(arrives(1 << 20) > 1_000_000);
@@ -276,20 +276,20 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dead_connection_had_on_its_way_is_lost() {
+    fn messages_in_flight_are_lost_when_a_connection_breaks() {
         let (mut network, world) = (Network::new(3), Settings::default());
-        let Fate::Arrives(_, old, _) = network.send(0, (0, 1), 1, &world) else {
+        let Delivery::Arrives(_, old, _) = network.send(0, (0, 1), 1, &world) else {
             panic!("nothing is lost here");
         };
         assert!(network.passes(10, (0, 1), old));
         network.kill(10, (0, 1), 1_000);
         assert!(!network.passes(10 + BUFFERED_US_MAX, (0, 1), old));
         let unnoticed = network.send(500, (0, 1), 1, &world);
-        assert_eq!(unnoticed, Fate::Lost { noticed: false });
+        assert_eq!(unnoticed, Delivery::Lost { noticed: false });
         let noticed = network.send(1_500, (0, 1), 1, &world);
-        assert_eq!(noticed, Fate::Lost { noticed: true });
+        assert_eq!(noticed, Delivery::Lost { noticed: true });
         let later = 1_010 + RECONNECT_US_MAX;
-        let Fate::Arrives(at, new, _) = network.send(later, (0, 1), 1, &world) else {
+        let Delivery::Arrives(at, new, _) = network.send(later, (0, 1), 1, &world) else {
             panic!("it is connected again");
         };
         assert!(network.passes(at, (0, 1), new) && !network.passes(at, (0, 1), old));
@@ -298,13 +298,13 @@ mod tests {
     #[test]
     fn a_connection_dies_inside_of_a_large_frame() {
         let (mut network, world) = (Network::new(3), Settings::default());
-        network.kill_inside((0, 1), 0);
+        network.kill_mid_frame((0, 1), 0);
         assert!(matches!(
             network.send(0, (0, 1), 1, &world),
-            Fate::Arrives(..)
+            Delivery::Arrives(..)
         ));
         let large = network.send(0, (0, 1), LARGE_FRAME_BYTES, &world);
-        assert_eq!(large, Fate::Lost { noticed: false });
-        assert!(!network.waits_to_die((0, 1)));
+        assert_eq!(large, Delivery::Lost { noticed: false });
+        assert!(!network.is_armed_to_break((0, 1)));
     }
 }

@@ -22,10 +22,10 @@ pub const STATUS_TOKEN: u64 = 0;
 /// configuring the source.
 const MEMBERS_TOKENS: u64 = 1 << 32;
 const PURGE_TOKEN: u64 = 1 << 40;
-const HAND_OVER_TOKEN: u64 = 1 << 41;
+const TRANSFER_LEADERSHIP_TOKEN: u64 = 1 << 41;
 
 /// The first token of failover requests.
-pub const SUCCESSION_TOKEN: u64 = 1 << 42;
+pub const FAILOVER_TOKEN: u64 = 1 << 42;
 
 /// The token of the request that sets the retention period.
 pub const RETENTION_TOKEN: u64 = 1 << 43;
@@ -44,7 +44,7 @@ const TRIES_MAX: u32 = 8;
 
 /// The kind of an admin request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum RequestKind {
     /// Configure the source.
     Source,
     /// Change the membership.
@@ -52,26 +52,26 @@ pub enum Asked {
     /// Purge binlog.
     Purge,
     /// Transfer leadership.
-    HandOver,
+    TransferLeadership,
     /// Configure failover candidates.
-    Succession,
+    FailoverState,
     /// Set the retention period.
     Retention,
     /// Find a transaction.
     Find,
 }
 
-impl Asked {
+impl RequestKind {
     /// Returns the kind of the request with this token.
-    pub fn of(token: u64) -> Asked {
+    pub fn of(token: u64) -> RequestKind {
         match token {
-            FIND_TOKENS.. => Asked::Find,
-            RETENTION_TOKEN.. => Asked::Retention,
-            SUCCESSION_TOKEN.. => Asked::Succession,
-            HAND_OVER_TOKEN.. => Asked::HandOver,
-            PURGE_TOKEN.. => Asked::Purge,
-            MEMBERS_TOKENS.. => Asked::Members,
-            _ => Asked::Source,
+            FIND_TOKENS.. => RequestKind::Find,
+            RETENTION_TOKEN.. => RequestKind::Retention,
+            FAILOVER_TOKEN.. => RequestKind::FailoverState,
+            TRANSFER_LEADERSHIP_TOKEN.. => RequestKind::TransferLeadership,
+            PURGE_TOKEN.. => RequestKind::Purge,
+            MEMBERS_TOKENS.. => RequestKind::Members,
+            _ => RequestKind::Source,
         }
     }
 }
@@ -85,20 +85,20 @@ pub fn purge(to: String, nth: u64) -> AdminInput {
 }
 
 /// Builds a leadership transfer request.
-pub fn hand_over() -> AdminInput {
-    AdminInput::HandOver {
-        token: HAND_OVER_TOKEN,
+pub fn transfer_leadership() -> AdminInput {
+    AdminInput::TransferLeadership {
+        token: TRANSFER_LEADERSHIP_TOKEN,
     }
 }
 
 /// Tracks the operator's attempts to configure the source.
 #[derive(Debug, Default)]
-pub struct Naming {
+pub struct SourceSetup {
     done: bool,
     tried: u64,
 }
 
-impl Naming {
+impl SourceSetup {
     /// Whether the source has been configured.
     pub fn is_done(&self) -> bool {
         self.done
@@ -191,7 +191,7 @@ pub fn server(host: String, settings: &Settings) -> SourceDefinition {
 
 /// The membership changes that the operator has yet to make.
 #[derive(Debug, Default)]
-pub struct Wishes {
+pub struct PendingMemberChanges {
     steps: VecDeque<Vec<MemberChange>>,
     tries: u32,
     /// The number of requests sent.
@@ -200,7 +200,7 @@ pub struct Wishes {
     waits: Option<(usize, u64)>,
 }
 
-impl Wishes {
+impl PendingMemberChanges {
     /// Whether nothing is left to do.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
@@ -208,14 +208,14 @@ impl Wishes {
 
     /// Drops all pending changes.
     pub fn forget(&mut self) {
-        *self = Wishes {
+        *self = PendingMemberChanges {
             asked: self.asked,
-            ..Wishes::default()
+            ..PendingMemberChanges::default()
         };
     }
 
     /// Queues one step. Node indexes are zero-based.
-    pub fn wish(&mut self, changes: impl Iterator<Item = (Change, usize)>) {
+    pub fn queue_member_change(&mut self, changes: impl Iterator<Item = (Change, usize)>) {
         let step = changes.map(|(change, node)| {
             let id = NodeId(node as u64 + 1);
             let address = address(id.0);

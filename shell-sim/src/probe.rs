@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use kingbus_core::api::finding::Kind;
+use kingbus_core::api::alert::Kind;
 
-use crate::schedule::{Harm, Structure};
+use crate::schedule::{CorruptionKind, Structure};
 
 /// Situations that the seeds of `ci/test` must each reach at least once. A probe that is no longer
 /// hit means that the simulator has lost coverage.
@@ -234,18 +234,20 @@ pub fn known() -> impl Iterator<Item = &'static str> {
 fn expected() -> impl Iterator<Item = &'static str> {
     EXPECTED
         .into_iter()
-        .chain(ATLAS.iter().flatten().map(String::as_str))
+        .chain(FAULT_MATRIX.iter().flatten().map(String::as_str))
 }
 
 /// The fault matrix: each kind of corruption is also expected in each structure.
-static ATLAS: LazyLock<[[String; Harm::ALL.len()]; Structure::ALL.len()]> = LazyLock::new(|| {
-    Structure::ALL
-        .map(|(_, name)| Harm::ALL.map(|harm| format!("atlas_{name}_{harm}").replace('-', "_")))
-});
+static FAULT_MATRIX: LazyLock<[[String; CorruptionKind::ALL.len()]; Structure::ALL.len()]> =
+    LazyLock::new(|| {
+        Structure::ALL.map(|(_, name)| {
+            CorruptionKind::ALL.map(|harm| format!("atlas_{name}_{harm}").replace('-', "_"))
+        })
+    });
 
 /// Returns the probe name of one cell of the fault matrix.
-pub fn cell(structure: Structure, harm: Harm) -> &'static str {
-    &ATLAS[structure as usize][harm as usize]
+pub fn cell(structure: Structure, harm: CorruptionKind) -> &'static str {
+    &FAULT_MATRIX[structure as usize][harm as usize]
 }
 
 /// Whether a probe with this name exists.
@@ -344,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_came_up_is_missed() {
+    fn probes_without_hits_are_reported() {
         let mut probes = Probes::default();
         assert_eq!(probes.missed().len(), expected().count());
         probes.hit(EXPECTED[3]);

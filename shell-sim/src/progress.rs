@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const BAR: usize = 30;
 
 /// The update intervals on a terminal and elsewhere.
-const PICTURE: Duration = Duration::from_millis(200);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 const LINE: Duration = Duration::from_secs(10);
 
 /// The progress of a batch of runs.
@@ -46,7 +46,7 @@ impl Progress {
         let mut state = self.state.lock().expect("nobody panics with it");
         state.done += 1;
         state.failed += u64::from(failed);
-        let pause = if self.terminal { PICTURE } else { LINE };
+        let pause = if self.terminal { REDRAW_INTERVAL } else { LINE };
         if state.shown.elapsed() < pause {
             return;
         }
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_how_far_how_fast_and_how_long() {
+    fn shows_count_rate_and_remaining_time() {
         let shown = Instant::now();
         let state = State {
             done: 50,

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use kingbus_core::node::recording::{Difference, Part, Reading, Replay};
+use kingbus_core::node::recording::{Difference, Part, RecordingReader, Replay};
 
 use crate::run::{self, FailureKind};
 
@@ -104,7 +104,7 @@ pub fn replay(
     len: u64,
     read: &mut dyn FnMut(u64, usize) -> Result<Bytes, String>,
 ) -> Result<Report, String> {
-    let mut reading = Reading::default();
+    let mut reading = RecordingReader::default();
     let mut next = || reading.next(read).map_err(|error| error.to_string());
     let Some(Part::Begin(begin)) = next()? else {
         return Err("the recording ends before the node began".to_owned());

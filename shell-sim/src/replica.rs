@@ -6,7 +6,9 @@ use kingbus_core::base::types::{Coordinate, ReplicaId};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 use crate::mysql::client::{Client, REPLICA, Reply};
-use crate::oracles::{Have, OneHistory, ReplicaStream, Violation, clients_are_understood};
+use crate::oracles::{
+    OneHistory, ReplicaProgress, ReplicaStream, Violation, clients_are_understood,
+};
 use crate::rng::Rng;
 use crate::schedule::Settings;
 use crate::source::Source;
@@ -20,7 +22,7 @@ pub struct Replica {
     /// Its one-based number.
     pub number: u64,
     /// The transactions that it has.
-    pub have: Have,
+    pub have: ReplicaProgress,
     pub conn: Option<Conn>,
     /// The node it tries next.
     pub next_node: usize,
@@ -81,7 +83,7 @@ impl Conn {
         &mut self,
         bytes: &[u8],
         history: &OneHistory,
-        have: &mut Have,
+        have: &mut ReplicaProgress,
         semi_sync: bool,
     ) -> Result<Vec<usize>, Violation> {
         let mut got = Vec::new();
@@ -124,7 +126,7 @@ impl Replica {
     pub fn new(seed: u64, number: u64, world: &Settings, source: &Source) -> Replica {
         let mut replica = Replica {
             number,
-            have: Have::default(),
+            have: ReplicaProgress::default(),
             conn: None,
             next_node: number as usize,
             conns: 0,
@@ -166,7 +168,7 @@ impl Replica {
     /// Resets the replica to only the transactions from before the store's start, or to an empty
     /// set, for which it will be refused.
     pub fn forget(&mut self, world: &Settings, source: &Source) {
-        self.have = Have::default();
+        self.have = ReplicaProgress::default();
         if self.rng.chance(200_000) {
             return;
         }
@@ -223,7 +225,7 @@ impl Replica {
     }
 
     /// Returns a random one-way network latency.
-    pub fn way_us(&mut self, world: &Settings) -> u64 {
+    pub fn latency_us(&mut self, world: &Settings) -> u64 {
         self.rng.range(20, world.client_us_max.max(20))
     }
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, Once};
 
-use crate::plant::Plant;
+use crate::model_bugs::ModelBug;
 use crate::probe::Probes;
 use crate::schedule::Schedule;
 use crate::trace::{Print, Trace};
@@ -79,7 +79,7 @@ thread_local! {
 }
 
 static QUIET: Once = Once::new();
-static SPEAKS: Mutex<()> = Mutex::new(());
+static PRINT_LOCK: Mutex<()> = Mutex::new(());
 
 /// Installs a panic hook that captures panics during a run for the report instead of printing them.
 fn keep_panics() {
@@ -90,7 +90,7 @@ fn keep_panics() {
             if inside {
                 PANIC.with(|kept| *kept.borrow_mut() = Some(panic.to_string()));
             } else {
-                let _one_at_a_time = SPEAKS.lock();
+                let _one_at_a_time = PRINT_LOCK.lock();
                 usual(panic);
             }
         }));
@@ -105,7 +105,7 @@ thread_local! {
 pub(crate) fn guarded<T>(act: impl FnOnce() -> T) -> Result<T, String> {
     keep_panics();
     #[cfg(feature = "planted")]
-    crate::planted::plant_here();
+    crate::injected::inject_on_this_thread();
     RUNNING.with(|running| *running.borrow_mut() = true);
     let done = catch_unwind(AssertUnwindSafe(act));
     RUNNING.with(|running| *running.borrow_mut() = false);
@@ -117,7 +117,7 @@ pub(crate) fn guarded<T>(act: impl FnOnce() -> T) -> Result<T, String> {
 }
 
 /// Runs a schedule. `print` selects how much of the event log is printed.
-pub fn run(schedule: &Schedule, plant: Option<Plant>, print: Print) -> Outcome {
+pub fn run(schedule: &Schedule, plant: Option<ModelBug>, print: Print) -> Outcome {
     let trace = Trace::new(print);
     let mut world = None;
     let played = guarded(|| {

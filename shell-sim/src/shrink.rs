@@ -4,7 +4,7 @@
 //! Randomness is keyed, so removing one part does not affect the others. What remains is what the
 //! failure needs.
 
-use crate::plant::Plant;
+use crate::model_bugs::ModelBug;
 use crate::run::{Failure, FailureKind, run};
 use crate::schedule::{Fault, Schedule, Settings, What};
 use crate::trace::Print;
@@ -37,7 +37,7 @@ pub struct Shrunk {
 }
 
 /// Shrinks a schedule until nothing more can be removed. Returns `None` if it does not fail.
-pub fn shrink(schedule: &Schedule, plant: Option<Plant>) -> Option<Shrunk> {
+pub fn shrink(schedule: &Schedule, plant: Option<ModelBug>) -> Option<Shrunk> {
     let failure = run(schedule, plant, Print::Nothing).failure?;
     let mut shrinking = Shrinking {
         plant,
@@ -76,16 +76,14 @@ fn title(failure: &Failure) -> String {
 }
 
 struct Shrinking {
-    plant: Option<Plant>,
+    plant: Option<ModelBug>,
     best: Shrunk,
 }
 
 impl Shrinking {
     /// Keeps a smaller schedule, if it fails in the same way.
     fn attempt(&mut self, schedule: Schedule) -> bool {
-        if self.best.runs >= RUNS_MAX
-            || schedule == self.best.schedule
-            || !schedule.keeps_majority()
+        if self.best.runs >= RUNS_MAX || schedule == self.best.schedule || !schedule.keeps_quorum()
         {
             return false;
         }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::plant::Plant;
+use crate::model_bugs::ModelBug;
 use crate::probe::Probes;
 use crate::run::{Failure, FailureKind, Outcome, run};
 use crate::schedule::Schedule;
@@ -21,7 +21,7 @@ const FAILURES_MAX: usize = 50;
 
 /// A seed takes milliseconds, rarely seconds. One that uses more CPU time than this is considered
 /// hung.
-const ENDLESS: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The combined results of many runs.
 #[derive(Debug, Default)]
@@ -97,17 +97,17 @@ pub fn soak(
     seeds: Range<u64>,
     nodes: Option<u64>,
     jobs: u64,
-    plant: Option<Plant>,
+    plant: Option<ModelBug>,
     told: impl FnMut(u64, Option<&Failure>),
 ) -> Summary {
-    let play = move |seed| twice_now_and_then(seed, nodes, plant);
+    let play = move |seed| run_and_check_determinism(seed, nodes, plant);
     // Use CPU time. By the wall clock a seed would also time out on a suspended or busy machine.
     let clock = || Duration::from_secs_f64(cpu_seconds() / jobs.max(1) as f64);
-    soak_with(play, seeds, jobs, (clock, ENDLESS), told)
+    soak_with(play, seeds, jobs, (clock, HANG_TIMEOUT), told)
 }
 
 /// A message from a worker thread.
-enum Said {
+enum WorkerMessage {
     Begins(u64),
     Done(u64, Box<Outcome>),
 }
@@ -123,16 +123,16 @@ fn soak_with(
     let (start, cpu) = (Instant::now(), cpu_seconds());
     let next = Arc::new(AtomicU64::new(seeds.start));
     let (sender, said) = channel();
-    let work = |sender: Sender<Said>| {
+    let work = |sender: Sender<WorkerMessage>| {
         let (next, end) = (next.clone(), seeds.end);
         thread::spawn(move || {
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 // The receiver is dropped once all results are reported.
-                if seed >= end || sender.send(Said::Begins(seed)).is_err() {
+                if seed >= end || sender.send(WorkerMessage::Begins(seed)).is_err() {
                     return;
                 }
-                let _ = sender.send(Said::Done(seed, Box::new(play(seed))));
+                let _ = sender.send(WorkerMessage::Done(seed, Box::new(play(seed))));
             }
         });
     };
@@ -140,15 +140,15 @@ fn soak_with(
     let (mut summary, mut running) = (Summary::default(), BTreeMap::new());
     while summary.seeds < seeds.end - seeds.start {
         match said.recv_timeout(endless / 4) {
-            Ok(Said::Begins(seed)) => {
+            Ok(WorkerMessage::Begins(seed)) => {
                 running.insert(seed, clock());
             }
-            Ok(Said::Done(seed, outcome)) if running.remove(&seed).is_some() => {
+            Ok(WorkerMessage::Done(seed, outcome)) if running.remove(&seed).is_some() => {
                 told(seed, outcome.failure.as_ref());
                 summary.add(seed, *outcome);
             }
             // A seed that was declared hung finished after all.
-            Ok(Said::Done(..)) | Err(RecvTimeoutError::Timeout) => {}
+            Ok(WorkerMessage::Done(..)) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => unreachable!("this thread can send, too"),
         }
         let now = clock();
@@ -156,7 +156,7 @@ fn soak_with(
         let late: Vec<u64> = late.map(|(seed, _)| *seed).collect();
         for seed in late {
             running.remove(&seed);
-            let outcome = without_end(endless);
+            let outcome = timed_out(endless);
             told(seed, outcome.failure.as_ref());
             summary.add(seed, outcome);
             work(sender.clone());
@@ -168,7 +168,7 @@ fn soak_with(
     summary
 }
 
-fn without_end(after: Duration) -> Outcome {
+fn timed_out(after: Duration) -> Outcome {
     let failure = Failure {
         kind: FailureKind::Liveness,
         text: format!("it loops for ever: no end after {} s", after.as_secs()),
@@ -189,7 +189,7 @@ fn cpu_seconds() -> f64 {
 }
 
 /// Runs a seed. Every 20th seed is run twice to check determinism.
-fn twice_now_and_then(seed: u64, nodes: Option<u64>, plant: Option<Plant>) -> Outcome {
+fn run_and_check_determinism(seed: u64, nodes: Option<u64>, plant: Option<ModelBug>) -> Outcome {
     let schedule = Schedule::generate(seed, nodes);
     let mut outcome = run(&schedule, plant, Print::Nothing);
     if seed.is_multiple_of(20) {
@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_without_end_is_named_and_the_others_go_on() {
+    fn a_hung_seed_is_reported_and_the_others_continue() {
         let play = |seed| {
             if seed == 3 {
                 loop {
@@ -236,7 +236,7 @@ mod tests {
             }
             Outcome {
                 failure: None,
-                ..without_end(Duration::ZERO)
+                ..timed_out(Duration::ZERO)
             }
         };
         let mut failed = Vec::new();

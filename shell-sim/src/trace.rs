@@ -6,17 +6,16 @@ use std::hash::{Hash, Hasher};
 use std::io::Write;
 
 use crate::rng::mix;
-use crate::story::{Teller, Told};
+use crate::summary::{Summarizer, SummaryLine};
 
 /// The number of summary lines kept for a failure report.
-const STORY_LINES_MAX: usize = 40;
+const SUMMARY_LINES_MAX: usize = 40;
 
 /// The number of final events kept in full.
 const TAIL_MAX: usize = 20;
 
 /// An entry in the event log. Node and replica numbers are one-based.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub enum Note {
     /// A fault started, was triggered or ended.
     Fault(String),
@@ -31,13 +30,13 @@ pub enum Note {
     /// A node crashed, and `lost` of its unsynced writes were lost or torn.
     Crashed { node: u64, writes: u64, lost: u64 },
     /// A node declared its disk corrupt.
-    Damaged { node: u64, text: String },
+    Corrupt { node: u64, text: String },
     /// A node sent its first message as leader of a term.
     Leads { node: u64, term: u64 },
     /// A node answered a purge request.
     Purge { node: u64, done: bool },
     /// A node answered a leadership transfer request.
-    HandOver { node: u64, done: bool },
+    TransferLeadership { node: u64, done: bool },
     /// A snapshot replaced a node's log.
     Restored { node: u64, index: u64 },
     /// A node deleted the segments before `before`.
@@ -148,7 +147,7 @@ impl fmt::Display for Note {
                     "node {node} down: {lost} of {writes} unsynced writes lost or torn"
                 )
             }
-            Note::Damaged { node, text } => {
+            Note::Corrupt { node, text } => {
                 write!(f, "node {node} does not trust its disk: {text}")
             }
             Note::Leads { node, term } => write!(f, "node {node} leads in term {term}"),
@@ -236,7 +235,7 @@ impl fmt::Display for Note {
                 let answer = if *done { "done" } else { "refused" };
                 write!(f, "purge at node {node}: {answer}")
             }
-            Note::HandOver { node, done } => {
+            Note::TransferLeadership { node, done } => {
                 let answer = if *done { "done" } else { "refused" };
                 write!(f, "hand-over at node {node}: {answer}")
             }
@@ -292,8 +291,8 @@ pub enum Print {
 pub struct Trace {
     hash: Fold,
     count: u64,
-    teller: Teller,
-    story: VecDeque<Told>,
+    summarizer: Summarizer,
+    story: VecDeque<SummaryLine>,
     tail: VecDeque<(u64, Note)>,
     print: Print,
 }
@@ -304,8 +303,8 @@ impl Trace {
         Trace {
             hash: Fold(0),
             count: 0,
-            teller: Teller::default(),
-            story: VecDeque::with_capacity(STORY_LINES_MAX),
+            summarizer: Summarizer::default(),
+            story: VecDeque::with_capacity(SUMMARY_LINES_MAX),
             tail: VecDeque::with_capacity(TAIL_MAX),
             print,
         }
@@ -319,9 +318,9 @@ impl Trace {
             // A closed pipe must not affect the run.
             let _ = writeln!(out, "{}", line(now_us, &note));
         }
-        if let Some((meanwhile, event)) = self.teller.tell(now_us, &note) {
+        if let Some((meanwhile, event)) = self.summarizer.tell(now_us, &note) {
             if let Some(meanwhile) = meanwhile {
-                self.told(Told::Meanwhile(meanwhile));
+                self.told(SummaryLine::RoutineCounts(meanwhile));
             }
             self.told(event);
         }
@@ -331,11 +330,11 @@ impl Trace {
         self.tail.push_back((now_us, note));
     }
 
-    fn told(&mut self, told: Told) {
+    fn told(&mut self, told: SummaryLine) {
         if let Print::Story(out) = &mut self.print {
             let _ = writeln!(out, "{told}");
         }
-        if self.story.len() == STORY_LINES_MAX {
+        if self.story.len() == SUMMARY_LINES_MAX {
             self.story.pop_front();
         }
         self.story.push_back(told);
@@ -353,8 +352,8 @@ impl Trace {
 
     /// Returns the last summary lines, followed by the last events in full.
     pub fn story(&self) -> Vec<String> {
-        let rest = self.teller.rest().map(Told::Meanwhile);
-        let story = self.story.iter().chain(&rest).map(Told::to_string);
+        let rest = self.summarizer.rest().map(SummaryLine::RoutineCounts);
+        let story = self.story.iter().chain(&rest).map(SummaryLine::to_string);
         let tail = self.tail.iter().map(|(at, note)| line(*at, note));
         let between = "and the last notes in full:".to_owned();
         story.chain([between]).chain(tail).collect()

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
 #[test]
-fn a_reader_that_goes_away_ends_the_printing_only() {
+fn a_closed_pipe_stops_only_the_output() {
     for arguments in [
         &["run", "--seed", "7"][..],
         &["explain", "--seed", "7"],
@@ -34,7 +34,7 @@ fn a_reader_that_goes_away_ends_the_printing_only() {
 }
 
 #[test]
-fn a_soak_tells_programs_what_it_found() {
+fn a_soak_writes_a_json_report() {
     let file = std::env::temp_dir().join(format!("kingbus-sim-soak-{}", std::process::id()));
     let status = Command::new(env!("CARGO_BIN_EXE_kingbus-sim"))
         .args([

@@ -12,7 +12,7 @@ fn told(arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_story_is_short_and_ends_with_the_hash_of_the_run() {
+fn a_summary_is_short_and_ends_with_the_hash_of_the_run() {
     let (code, story) = told(&["explain", "--seed", "7"]);
     let (_, full) = told(&["explain", "--seed", "7", "--full"]);
     assert_eq!(code, Some(0));

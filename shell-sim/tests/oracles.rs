@@ -9,8 +9,8 @@ const NO_ORACLES: [&str; 5] = ["mod", "all", "configurations", "logs", "record"]
 
 /// Returns the name and source text of each oracle file.
 fn oracles() -> Vec<(String, String)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracles");
-    let files = fs::read_dir(folder).expect("the folder is there");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracles");
+    let files = fs::read_dir(directory).expect("the folder is there");
     let files = files.map(|file| file.expect("it can be listed").path());
     let named = files.map(|file| {
         let stem = file.file_stem().expect("a file has a name");
@@ -29,14 +29,17 @@ fn an_oracle_is_in_the_file_of_its_name() {
             "{name} reports another name"
         );
         let doc: String = text.lines().take_while(|l| l.starts_with("//!")).collect();
-        let says_why = ["Promise ", "Raft,", "docs/internals/"];
-        let says_why = says_why.iter().any(|word| doc.contains(word));
-        assert!(says_why, "{name} names neither a promise nor the paper");
+        let check_source_error = ["Promise ", "Raft,", "docs/internals/"];
+        let check_source_error = check_source_error.iter().any(|word| doc.contains(word));
+        assert!(
+            check_source_error,
+            "{name} names neither a promise nor the paper"
+        );
     }
 }
 
 #[test]
-fn the_page_of_the_simulator_tells_of_every_oracle() {
+fn every_oracle_is_documented() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/simulator.md");
     let text = fs::read_to_string(file).expect("it is there");
     for (name, _) in oracles() {

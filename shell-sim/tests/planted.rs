@@ -1,6 +1,6 @@
 //! Tests that each bug injected into the models is caught, and by the right oracle.
 
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::run::{FailureKind, run};
 use kingbus_sim::schedule::Schedule;
 use kingbus_sim::trace::Print;
@@ -10,28 +10,28 @@ const SEEDS_MAX: u64 = 60;
 /// A scenario that exposes a bug that few seeds do.
 const KILLED_THEN_POWER: &str = include_str!("../../scenarios/killed-process-then-power.txt");
 
-fn caught_by(plant: Plant) -> &'static [&'static str] {
+fn caught_by(plant: ModelBug) -> &'static [&'static str] {
     match plant {
-        Plant::WrittenBeforeDurable => &[
+        ModelBug::WrittenBeforeDurable => &[
             "committed_is_durable_on_a_majority",
             "no_acknowledged_transaction_is_lost",
         ],
-        Plant::AlteredBytes => &[
+        ModelBug::AlteredBytes => &[
             "log_matching",
             "state_machine_safety",
             "frames_read_back",
             "a_crash_is_not_damage",
         ],
-        Plant::SkippedTransaction => &["no_gap_no_repeat"],
-        Plant::EarlyAcknowledgement => &["no_acknowledged_transaction_is_lost"],
-        Plant::ForgottenDisk => &["recovery_keeps_what_was_durable"],
-        Plant::OpenedUnsynced => &["recovery_keeps_what_was_durable", "a_crash_is_not_damage"],
+        ModelBug::SkippedTransaction => &["no_gap_no_repeat"],
+        ModelBug::EarlyAcknowledgement => &["no_acknowledged_transaction_is_lost"],
+        ModelBug::ForgottenDisk => &["recovery_keeps_what_was_durable"],
+        ModelBug::OpenedUnsynced => &["recovery_keeps_what_was_durable", "a_crash_is_not_damage"],
     }
 }
 
 #[test]
-fn every_planted_defect_is_caught() {
-    for plant in Plant::ALL {
+fn every_injected_bug_is_caught() {
+    for plant in ModelBug::ALL {
         let seeds = (0..SEEDS_MAX).map(|seed| Schedule::generate(seed, Some(3)));
         let scenario = Schedule::parse(KILLED_THEN_POWER).expect("a scenario");
         let found = seeds.chain([scenario]).find_map(|schedule| {

@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::Path;
 
-use kingbus_core::base::planted::{Bug, plant};
-use kingbus_sim::planted::{bug, caught};
+use kingbus_core::base::injected::{Bug, plant};
+use kingbus_sim::injected::{bug, caught};
 use kingbus_sim::run::{FailureKind, run};
 use kingbus_sim::schedule::Schedule;
 use kingbus_sim::trace::Print;
@@ -22,14 +22,14 @@ fn schedule(by: &str) -> Schedule {
     if let Ok(seed) = by.parse() {
         return Schedule::generate(seed, None);
     }
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let file = folder.join(by).with_extension("txt");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let file = directory.join(by).with_extension("txt");
     let text = fs::read_to_string(&file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
     Schedule::parse(&text).unwrap_or_else(|e| panic!("{}: {e}", file.display()))
 }
 
 #[test]
-fn every_defect_of_the_core_is_still_caught() {
+fn every_injected_core_bug_is_still_caught() {
     let lines = TABLE.lines().map(|line| line.split_once('\t').expect(line));
     let known: Vec<(Bug, &str)> = lines
         .map(|(name, by)| (bug(name).expect("a defect's name"), by))

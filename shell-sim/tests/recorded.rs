@@ -23,7 +23,7 @@ fn replayed(file: &[u8]) -> Result<Report, String> {
 }
 
 #[test]
-fn every_life_of_a_node_can_be_lived_again() {
+fn every_incarnation_of_a_node_can_be_replayed() {
     let (mut lives, mut inputs, mut whole) = (0, 0, 0);
     for seed in 0..30 {
         for file in recordings(Schedule::generate(seed, None)) {
@@ -53,7 +53,7 @@ fn a_torn_recording_is_replayed_up_to_its_end() {
 }
 
 #[test]
-fn a_replay_that_parts_is_a_failure() {
+fn a_replay_that_diverges_is_a_failure() {
     // Combine the header of one incarnation's recording with the inputs of another.
     let files = recordings(Schedule::generate(3, Some(3)));
     let head =

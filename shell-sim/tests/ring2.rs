@@ -6,15 +6,15 @@ use std::process::Command;
 use std::rc::Rc;
 
 use kingbus::disk::Files;
-use kingbus::disk::open::{Trouble, log_folder, open};
+use kingbus::disk::open::{OpenError, log_directory, open};
 use kingbus_core::base::types::SegmentId;
 use kingbus_core::binlog::gtid::Uuid;
-use kingbus_sim::ring2::plan::{ArchivePlan, Plan};
-use kingbus_sim::ring2::{Outcome, run};
+use kingbus_sim::shell::plan::{ArchivePlan, Plan};
+use kingbus_sim::shell::{Outcome, run};
 
 fn play(plan: Plan) -> Outcome {
-    let folder = tempfile::tempdir().expect("a folder for the indexes");
-    run(plan, folder.path())
+    let directory = tempfile::tempdir().expect("a folder for the indexes");
+    run(plan, directory.path())
 }
 
 #[track_caller]
@@ -26,7 +26,7 @@ fn holds(seed: u64, outcome: &Outcome) {
 }
 
 #[test]
-fn everything_gets_everywhere_where_nothing_fails() {
+fn the_cluster_converges_without_faults() {
     let outcome = play(Plan::new(1).calm());
     holds(1, &outcome);
     for what in ["replica 1: has", "replica 2: has", "source: acknowledged"] {
@@ -139,7 +139,7 @@ fn disks_that_lie_are_caught() {
 }
 
 #[test]
-fn two_processes_with_one_seed_tell_the_same() {
+fn two_processes_with_one_seed_print_the_same_trace() {
     for seed in ["2", "6", "4242"] {
         let tell = |environment: &[(&str, &str)]| {
             let mut program = Command::new(env!("CARGO_BIN_EXE_kingbus-ring2"));
@@ -163,15 +163,15 @@ fn two_processes_with_one_seed_tell_the_same() {
 /// Returns the segments that survive a machine crash after a process died with unsynced writes.
 /// With `opened`, another process opens the log in between.
 fn left(opened: bool) -> Vec<Vec<u8>> {
-    let folder = tempfile::tempdir().expect("a folder for the index");
-    let data = folder.path().to_owned();
+    let directory = tempfile::tempdir().expect("a folder for the index");
+    let data = directory.path().to_owned();
     let found = Rc::new(RefCell::new(Vec::new()));
     let finds = found.clone();
     let mut sim = turmoil::Builder::new().build();
     sim.host("node", move || {
         let (data, finds) = (data.clone(), finds.clone());
         async move {
-            let files = Files::open(&log_folder(&data))?;
+            let files = Files::open(&log_directory(&data))?;
             let segments = [SegmentId(1), SegmentId(2)];
             if files.list()?.is_empty() {
                 for segment in segments {
@@ -182,7 +182,7 @@ fn left(opened: bool) -> Vec<Vec<u8>> {
                 if opened {
                     assert!(matches!(
                         open(&data, Uuid([7; 16])),
-                        Err(Trouble::Damaged(_))
+                        Err(OpenError::Corrupt(_))
                     ));
                 }
             } else {

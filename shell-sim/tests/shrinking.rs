@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use kingbus_sim::plant::Plant;
+use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::run::run;
 use kingbus_sim::schedule::Schedule;
 use kingbus_sim::shrink::shrink;
@@ -12,7 +12,7 @@ use kingbus_sim::trace::Print;
 const SEEDS_MAX: u64 = 60;
 
 /// Returns a schedule that exposes the bug and has several faults to remove.
-fn failing(plant: Plant) -> Schedule {
+fn failing(plant: ModelBug) -> Schedule {
     let fails = |schedule: &Schedule| run(schedule, Some(plant), Print::Nothing).failure.is_some();
     (0..SEEDS_MAX)
         .map(|seed| Schedule::generate(seed, Some(3)))
@@ -23,7 +23,7 @@ fn failing(plant: Plant) -> Schedule {
 
 #[test]
 fn a_forgotten_disk_needs_one_crash_and_nothing_else() {
-    let plant = Plant::ForgottenDisk;
+    let plant = ModelBug::ForgottenDisk;
     let shrunk = shrink(&failing(plant), Some(plant)).expect("it fails");
     let Schedule { faults, nodes, .. } = &shrunk.schedule;
     assert_eq!(faults.len(), 1, "{}", shrunk.schedule);
@@ -33,7 +33,7 @@ fn a_forgotten_disk_needs_one_crash_and_nothing_else() {
 
 #[test]
 fn the_text_of_a_shrunk_schedule_fails_in_the_same_way() {
-    let plant = Plant::EarlyAcknowledgement;
+    let plant = ModelBug::EarlyAcknowledgement;
     let shrunk = shrink(&failing(plant), Some(plant)).expect("it fails");
     let read = Schedule::parse(&shrunk.schedule.to_string()).expect("its text is understood");
     let failure = run(&read, Some(plant), Print::Nothing)
@@ -49,8 +49,8 @@ fn a_schedule_that_does_not_fail_is_not_shrunk() {
 }
 
 #[test]
-fn the_program_writes_a_scenario() {
-    let seed = failing(Plant::ForgottenDisk).seed.to_string();
+fn the_shrink_command_writes_a_scenario() {
+    let seed = failing(ModelBug::ForgottenDisk).seed.to_string();
     let file = std::env::temp_dir().join(format!("kingbus-sim-shrunk-{}", std::process::id()));
     let status = Command::new(env!("CARGO_BIN_EXE_kingbus-sim"))
         .args([

@@ -12,17 +12,17 @@ use kingbus::cli::Cli;
 fn main() -> io::Result<()> {
     let share = env::args_os().nth(1).map(PathBuf::from);
     let share = share.ok_or_else(|| io::Error::other("usage: manual FOLDER"))?;
-    let folder = |name| {
-        let folder = share.join(name);
-        fs::create_dir_all(&folder).map(|()| folder)
+    let directory = |name| {
+        let directory = share.join(name);
+        fs::create_dir_all(&directory).map(|()| directory)
     };
-    clap_mangen::generate_to(Cli::command(), folder("man/man1")?)?;
+    clap_mangen::generate_to(Cli::command(), directory("man/man1")?)?;
     for (shell, place) in [
         (Shell::Bash, "bash-completion/completions"),
         (Shell::Zsh, "zsh/vendor-completions"),
         (Shell::Fish, "fish/vendor_completions.d"),
     ] {
-        generate_to(shell, &mut Cli::command(), "kingbus", folder(place)?)?;
+        generate_to(shell, &mut Cli::command(), "kingbus", directory(place)?)?;
     }
     Ok(())
 }

@@ -30,8 +30,8 @@ fn without_files<T>(work: impl FnOnce() -> T) -> T {
 
 #[test]
 fn too_many_open_files_delay_the_index_and_do_not_fail_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let folder = folder.path().join("index");
+    let directory = tempfile::tempdir().expect("a folder");
+    let directory = directory.path().join("index");
     let row = Row {
         index: LogIndex(1),
         term: Term(1),
@@ -42,11 +42,11 @@ fn too_many_open_files_delay_the_index_and_do_not_fail_it() {
         },
         content: Content::Empty,
     };
-    let mut index = without_files(|| Index::open(&folder)).expect("made");
+    let mut index = without_files(|| Index::open(&directory)).expect("made");
     without_files(|| index.put(&[IndexOp::Row(row.clone())])).expect("put");
     drop(index);
-    let index = without_files(|| Index::open(&folder)).expect("opened");
+    let index = without_files(|| Index::open(&directory)).expect("opened");
     assert_eq!(without_files(|| index.last_row()), Ok(Some(row)));
-    let index = without_files(|| Index::anew(&folder)).expect("made anew");
+    let index = without_files(|| Index::recreate(&directory)).expect("made anew");
     assert_eq!(index.last_row(), Ok(None));
 }

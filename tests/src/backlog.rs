@@ -71,19 +71,20 @@ impl Backlog {
 /// Starts a source with about `bytes` of binlog, generating it if it is not cached.
 pub fn source(size: Size, bytes: u64) -> Backlog {
     let name = format!("{}-{}-{}mib", mysqld::version(), size.name(), bytes >> 20);
-    let folder = cache().join("backlogs").join(name);
-    fs::create_dir_all(&folder).unwrap_or_else(|e| panic!("cannot make {}: {e}", folder.display()));
-    let lock = File::create(folder.join("lock")).expect("a lock file in the cache");
+    let directory = cache().join("backlogs").join(name);
+    fs::create_dir_all(&directory)
+        .unwrap_or_else(|e| panic!("cannot make {}: {e}", directory.display()));
+    let lock = File::create(directory.join("lock")).expect("a lock file in the cache");
     lock.lock().expect("the lock of the backlog");
-    let done = folder.join("done");
+    let done = directory.join("done");
     if !done.exists() {
-        let mut source = Server::start_in(&folder, "backlog", FLAGS);
+        let mut source = Server::start_in(&directory, "backlog", FLAGS);
         fill(&source, size, bytes);
         source.stop();
         fs::write(&done, "").expect("a mark in the cache");
     }
     Backlog {
-        source: Server::start_on(&folder, "backlog", FLAGS),
+        source: Server::start_on(&directory, "backlog", FLAGS),
         _lock: lock,
     }
 }

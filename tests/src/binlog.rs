@@ -5,8 +5,8 @@ use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::binaries;
 use crate::mysqld::REPL;
-use crate::programs;
 
 /// The magic number of a binlog file.
 const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
@@ -18,26 +18,27 @@ const CONTROL: [u8; 6] = [3, 4, 15, 27, 35, 41];
 const GTIDS: [u8; 2] = [33, 42];
 
 /// Fetches all binlog from a server on 127.0.0.1 into `folder`, keeping the server's file names.
-pub fn fetch(port: u16, first_file: &str, folder: &Path) {
-    if let Err(errors) = try_fetch(port, first_file, folder) {
+pub fn fetch(port: u16, first_file: &str, directory: &Path) {
+    if let Err(errors) = try_fetch(port, first_file, directory) {
         panic!("mysqlbinlog from port {port}: {errors}");
     }
 }
 
 /// Like [`fetch`], but returns the errors that `mysqlbinlog` prints.
-pub fn try_fetch(port: u16, first_file: &str, folder: &Path) -> Result<(), String> {
-    try_fetch_with(port, first_file, folder, &[])
+pub fn try_fetch(port: u16, first_file: &str, directory: &Path) -> Result<(), String> {
+    try_fetch_with(port, first_file, directory, &[])
 }
 
 /// Like [`try_fetch`], with more options.
 pub fn try_fetch_with(
     port: u16,
     first_file: &str,
-    folder: &Path,
+    directory: &Path,
     options: &[&str],
 ) -> Result<(), String> {
-    fs::create_dir_all(folder).unwrap_or_else(|e| panic!("cannot make {}: {e}", folder.display()));
-    let output = Command::new(programs::mysql_tool("mysqlbinlog"))
+    fs::create_dir_all(directory)
+        .unwrap_or_else(|e| panic!("cannot make {}: {e}", directory.display()));
+    let output = Command::new(binaries::mysql_tool("mysqlbinlog"))
         .args([
             "--no-defaults",
             "--read-from-remote-source=BINLOG-DUMP-GTIDS",
@@ -54,7 +55,7 @@ pub fn try_fetch_with(
             format!("--password={REPL}"),
         ])
         .args(options)
-        .arg(format!("--result-file={}/", folder.display()))
+        .arg(format!("--result-file={}/", directory.display()))
         .arg(first_file)
         .output()
         .unwrap_or_else(|e| panic!("cannot run mysqlbinlog: {e}"));
@@ -93,9 +94,9 @@ impl Event {
 
 impl Events {
     /// Reads all binlog files in a directory, in order of name.
-    pub fn of_folder(folder: &Path) -> Events {
-        let mut files: Vec<PathBuf> = fs::read_dir(folder)
-            .unwrap_or_else(|e| panic!("cannot read {}: {e}", folder.display()))
+    pub fn of_directory(directory: &Path) -> Events {
+        let mut files: Vec<PathBuf> = fs::read_dir(directory)
+            .unwrap_or_else(|e| panic!("cannot read {}: {e}", directory.display()))
             .flatten()
             .map(|entry| entry.path())
             .filter(|path| {
@@ -163,7 +164,7 @@ impl Iterator for Events {
 pub fn assert_same(wanted: &Path, found: &Path) -> u64 {
     let mut transactions = 0;
     let mut events = 0_u64;
-    let (mut left, mut right) = (Events::of_folder(wanted), Events::of_folder(found));
+    let (mut left, mut right) = (Events::of_directory(wanted), Events::of_directory(found));
     loop {
         match (left.next(), right.next()) {
             (None, None) => return transactions,

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::programs;
+use crate::binaries;
 
 /// Returns the DOM of a local page after a few seconds. `profile` must be an empty directory.
 pub fn page(profile: &Path, port: u16, behind: &str) -> String {
-    let mut browser = Command::new(programs::browser());
+    let mut browser = Command::new(binaries::browser());
     browser.args([
         "--headless",
         "--disable-gpu",

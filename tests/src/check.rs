@@ -129,11 +129,11 @@ fn checksums(server: &Server) -> Vec<(String, Option<u64>)> {
 pub fn assert_same_events(scratch: &Scratch, source: &Server, cluster: &Cluster) -> u64 {
     let first: Option<(String, u64, String)> = source.row("SHOW BINARY LOGS");
     let first = first.expect("a source has a binlog").0;
-    let wanted = scratch.folder("events-of-source");
+    let wanted = scratch.directory("events-of-source");
     binlog::fetch(source.port(), &first, &wanted);
     let mut transactions = 0;
     for node in &cluster.nodes {
-        let found = scratch.folder(&format!("events-of-node{}", node.id));
+        let found = scratch.directory(&format!("events-of-node{}", node.id));
         binlog::fetch(node.port(), &first, &found);
         transactions = binlog::assert_same(&wanted, &found);
         std::fs::remove_dir_all(&found).expect("a folder to remove");

@@ -29,9 +29,9 @@ pub fn index(data: &Path) -> PathBuf {
     found.unwrap_or_else(|| panic!("no index in {}", data.display()))
 }
 
-fn collect(folder: &Path, each: &mut dyn FnMut(&Path, bool)) {
-    let is_index = folder.ends_with("index");
-    for entry in fs::read_dir(folder).expect("a folder").flatten() {
+fn collect(directory: &Path, each: &mut dyn FnMut(&Path, bool)) {
+    let is_index = directory.ends_with("index");
+    for entry in fs::read_dir(directory).expect("a folder").flatten() {
         let path = entry.path();
         if path.is_dir() {
             collect(&path, each)

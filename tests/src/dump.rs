@@ -23,7 +23,7 @@ const NARROW_BYTES: usize = 64 * 1024;
 /// Size of the packet header and status byte before each event.
 const FRAME_BYTES: usize = HEADER_LEN + 1;
 /// Read timeout.
-const SILENCE: Duration = Duration::from_secs(300);
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// LONG_PASSWORD, LONG_FLAG, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION, PLUGIN_AUTH.
 const CAPABILITIES: u32 = 0x0008_a205;
@@ -56,7 +56,7 @@ pub struct Dump {
 
 /// The transport mode of a connection.
 #[derive(Clone, Copy)]
-enum Way {
+enum Transport {
     Plain,
     Compressed(Method),
     Encrypted,
@@ -77,13 +77,13 @@ impl Dump {
     /// # Panics
     /// If the server refuses.
     pub fn start(port: u16, server_id: u32, executed: &str) -> Dump {
-        Dump::on(connect(port), server_id, executed, Way::Plain)
+        Dump::on(connect(port), server_id, executed, Transport::Plain)
     }
 
     /// Logs in without requesting a dump.
     pub fn idle(port: u16) -> Dump {
         let mut dump = Dump::of(connect(port));
-        dump.log_in(Way::Plain);
+        dump.log_in(Transport::Plain);
         dump
     }
 
@@ -102,12 +102,17 @@ impl Dump {
 
     /// Like [`start`](Self::start), with compression.
     pub fn start_compressed(port: u16, server_id: u32, executed: &str, method: Method) -> Dump {
-        Dump::on(connect(port), server_id, executed, Way::Compressed(method))
+        Dump::on(
+            connect(port),
+            server_id,
+            executed,
+            Transport::Compressed(method),
+        )
     }
 
     /// Like [`start`](Self::start), over TLS.
     pub fn start_encrypted(port: u16, server_id: u32, executed: &str) -> Dump {
-        Dump::on(connect(port), server_id, executed, Way::Encrypted)
+        Dump::on(connect(port), server_id, executed, Transport::Encrypted)
     }
 
     /// Like [`start`](Self::start), with a small receive buffer, so that the kernel buffers little
@@ -117,10 +122,10 @@ impl Dump {
         SockRef::from(&stream)
             .set_recv_buffer_size(NARROW_BYTES)
             .expect("an option of the socket");
-        Dump::on(stream, server_id, executed, Way::Plain)
+        Dump::on(stream, server_id, executed, Transport::Plain)
     }
 
-    fn on(stream: TcpStream, server_id: u32, executed: &str, way: Way) -> Dump {
+    fn on(stream: TcpStream, server_id: u32, executed: &str, way: Transport) -> Dump {
         let mut dump = Dump::of(stream);
         dump.log_in(way);
         dump.ask(server_id, executed);
@@ -130,7 +135,7 @@ impl Dump {
     fn of(stream: TcpStream) -> Dump {
         stream.set_nodelay(true).expect("an option of the socket");
         stream
-            .set_read_timeout(Some(SILENCE))
+            .set_read_timeout(Some(READ_TIMEOUT))
             .expect("an option of the socket");
         Dump {
             stream: Wire::new(stream),
@@ -143,12 +148,12 @@ impl Dump {
         }
     }
 
-    fn log_in(&mut self, way: Way) {
+    fn log_in(&mut self, way: Transport) {
         let greeting = self.answer();
         let nonce = nonce(&greeting).expect("a greeting");
         let response = response(&nonce, way);
         let mut seq = 1;
-        if let Way::Encrypted = way {
+        if let Transport::Encrypted = way {
             self.send(seq, &response[..SSL_REQUEST_BYTES]);
             self.stream.encrypt();
             seq += 1;
@@ -156,7 +161,7 @@ impl Dump {
         self.send(seq, &response);
         // The server has cached this account's password, so fast authentication succeeds.
         while self.answer().first() != Some(&0) {}
-        if let Way::Compressed(method) = way {
+        if let Transport::Compressed(method) = way {
             self.stream.compress(method);
         }
     }
@@ -226,7 +231,7 @@ impl Dump {
                 Some(kind::XID) => Some(Event::Xid),
                 Some(_) | None => None,
             };
-            self.pass_packet(head);
+            self.skip_packet(head);
             if let Some(event) = event {
                 return event;
             }
@@ -274,7 +279,7 @@ impl Dump {
             };
             let begins = matches!(head.kind, Some(kind::GTID | kind::GTID_TAGGED));
             seen += u64::from(begins);
-            self.pass_packet(head);
+            self.skip_packet(head);
         }
         self.bytes
     }
@@ -291,7 +296,7 @@ impl Dump {
         }
         self.read_begin();
         if let Some(encrypted) = self.stream.encrypted() {
-            let passed = encrypted.pass_over(bytes.saturating_sub(self.bytes));
+            let passed = encrypted.skip_bytes(bytes.saturating_sub(self.bytes));
             self.bytes += passed.unwrap_or_else(|e| panic!("the dump ended: {e}"));
         }
         self.bytes
@@ -313,14 +318,14 @@ impl Dump {
         })
     }
 
-    fn pass_packet(&mut self, head: Head) {
+    fn skip_packet(&mut self, head: Head) {
         self.continues = head.len == PACKET_BYTES_MAX;
         self.pass = HEADER_LEN + head.len;
-        self.pass_over();
+        self.skip_bytes();
     }
 
     /// Skips the buffered part of the bytes to be skipped. Nothing is ready until all of them are.
-    fn pass_over(&mut self) {
+    fn skip_bytes(&mut self) {
         let passed = self.pass.min(self.ready.len());
         self.ready.start += passed;
         self.pass -= passed;
@@ -331,11 +336,11 @@ impl Dump {
         self.buffer.copy_within(self.ready.clone(), 0);
         self.ready = 0..self.ready.len();
         let read = self.stream.read(&mut self.buffer[self.ready.end..]);
-        let read = read.unwrap_or_else(|e| panic!("nothing came for {SILENCE:?}: {e}"));
+        let read = read.unwrap_or_else(|e| panic!("nothing came for {READ_TIMEOUT:?}: {e}"));
         assert!(read > 0, "the server closed the connection");
         self.ready.end += read;
         self.bytes += read as u64;
-        self.pass_over();
+        self.skip_bytes();
     }
 }
 
@@ -364,13 +369,13 @@ fn nonce(greeting: &[u8]) -> Option<Nonce> {
     nonce.try_into().ok()
 }
 
-fn response(nonce: &Nonce, way: Way) -> Vec<u8> {
+fn response(nonce: &Nonce, way: Transport) -> Vec<u8> {
     let scramble = scramble(Plugin::CachingSha2, nonce, &Password::new(REPL));
     let (capability, zstd_level) = match way {
-        Way::Plain => (0, None),
-        Way::Compressed(Method::Zlib) => (COMPRESS, None),
-        Way::Compressed(Method::Zstd { level }) => (ZSTD_COMPRESSION_ALGORITHM, Some(level)),
-        Way::Encrypted => (SSL, None),
+        Transport::Plain => (0, None),
+        Transport::Compressed(Method::Zlib) => (COMPRESS, None),
+        Transport::Compressed(Method::Zstd { level }) => (ZSTD_COMPRESSION_ALGORITHM, Some(level)),
+        Transport::Encrypted => (SSL, None),
     };
     let mut response = (CAPABILITIES | capability).to_le_bytes().to_vec();
     response.extend_from_slice(&(1u32 << 30).to_le_bytes());
@@ -431,7 +436,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "purged")]
-    fn an_error_of_the_server_is_told() {
+    fn server_error_is_reported() {
         let mut stream = event(kind::GTID, 44);
         write_packet(&mut stream, &mut 0, b"\xff\x94\x04#HY000purged");
         dump(stream).read_transactions(2);

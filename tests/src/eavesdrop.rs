@@ -7,7 +7,7 @@ use std::thread;
 
 /// Forwards connections to a port and records the traffic. Returns the proxy's port and the
 /// recording.
-pub fn listen_in(to: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
+pub fn record_traffic(to: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
     let seen = Arc::<Mutex<Vec<u8>>>::default();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("an address").port();
@@ -43,7 +43,7 @@ fn pass(mut from: TcpStream, mut to: TcpStream, seen: &Mutex<Vec<u8>>) {
 }
 
 /// Whether the recorded traffic contains `text`.
-pub fn holds(seen: &Mutex<Vec<u8>>, text: &str) -> bool {
+pub fn contains_text(seen: &Mutex<Vec<u8>>, text: &str) -> bool {
     let seen = seen.lock().expect("no panic");
     seen.windows(text.len())
         .any(|bytes| bytes == text.as_bytes())

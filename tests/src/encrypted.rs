@@ -48,7 +48,7 @@ impl Encrypted {
 
     /// Skips records until they have contained `bytes` of plaintext, and returns the actual amount.
     /// Nothing is decrypted, so nothing can be read afterwards.
-    pub(crate) fn pass_over(&mut self, bytes: u64) -> io::Result<u64> {
+    pub(crate) fn skip_bytes(&mut self, bytes: u64) -> io::Result<u64> {
         let mut passed = 0;
         while passed < bytes {
             let ready = &self.input[self.ready.clone()];
@@ -168,15 +168,15 @@ fn config() -> ClientConfig {
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("a version that the provider has")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anyone))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCert))
         .with_no_client_auth()
 }
 
 /// Accepts any certificate, since the servers were just started by the test.
 #[derive(Debug)]
-struct Anyone;
+struct AcceptAnyCert;
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for AcceptAnyCert {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

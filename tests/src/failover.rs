@@ -33,14 +33,14 @@ pub fn kill_leader(
     let leader = read_from_leader(cluster, replicas);
     let start = Instant::now();
     cluster.nodes[leader].kill();
-    let gap = news(source, replicas, number, start);
+    let gap = measure_gap(source, replicas, number, start);
     cluster.nodes[leader].start();
     cluster.wait_serving();
     gap
 }
 
 /// Like [`kill_leader`], but transfers leadership instead.
-pub fn hand_over(
+pub fn transfer_leadership(
     cluster: &mut Cluster,
     source: &Server,
     replicas: [&Server; 2],
@@ -51,7 +51,7 @@ pub fn hand_over(
     let answer = http::request(cluster.nodes[leader].admin(), "POST", "/handover", "");
     let answer = answer.expect("an answer of the leader");
     assert_eq!(answer.code, 200, "POST /handover: {}", answer.body);
-    let gap = news(source, replicas, number, start);
+    let gap = measure_gap(source, replicas, number, start);
     cluster.wait_serving();
     gap
 }
@@ -61,7 +61,7 @@ pub fn stop_leader(cluster: &mut Cluster, source: &Server, replicas: [&Server; 2
     let leader = read_from_leader(cluster, replicas);
     let start = Instant::now();
     cluster.nodes[leader].stop();
-    news(source, replicas, number, start);
+    measure_gap(source, replicas, number, start);
     cluster.nodes[leader].start();
     cluster.wait_serving();
 }
@@ -70,13 +70,13 @@ pub fn stop_leader(cluster: &mut Cluster, source: &Server, replicas: [&Server; 2
 fn read_from_leader(cluster: &Cluster, replicas: [&Server; 2]) -> usize {
     let leader = cluster.leader();
     let other = (leader + 1) % cluster.nodes.len();
-    place(replicas[0], cluster.nodes[leader].port());
-    place(replicas[1], cluster.nodes[other].port());
+    attach_replica(replicas[0], cluster.nodes[leader].port());
+    attach_replica(replicas[1], cluster.nodes[other].port());
     leader
 }
 
 /// Commits a row and waits until it is on both replicas.
-fn news(source: &Server, replicas: [&Server; 2], number: u64, start: Instant) -> Gap {
+fn measure_gap(source: &Server, replicas: [&Server; 2], number: u64, start: Instant) -> Gap {
     let mut writer = source.connect();
     let insert = format!("INSERT INTO load_.kills VALUES ({number})");
     let count = format!("SELECT COUNT(*) FROM load_.kills WHERE number = {number}");
@@ -97,7 +97,7 @@ fn news(source: &Server, replicas: [&Server; 2], number: u64, start: Instant) ->
 }
 
 /// Points a replica at this node, and waits until it is connected.
-pub fn place(replica: &Server, port: u16) {
+pub fn attach_replica(replica: &Server, port: u16) {
     if connected_port(replica) != Some(port) {
         move_to(replica, port);
     }

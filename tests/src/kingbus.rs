@@ -14,7 +14,7 @@ use crate::process::Process;
 use crate::proxy::{Mode, Proxy};
 use crate::scratch::Scratch;
 use crate::wait::seconds;
-use crate::{ports, programs, s3, wait};
+use crate::{binaries, ports, s3, wait};
 
 /// Timeout for a cluster to elect a leader and start serving.
 const READY: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ pub const SECRET: &str = "a secret of these tests, long enough";
 pub struct Node {
     /// Node ID, starting at 1.
     pub id: usize,
-    folder: PathBuf,
+    directory: PathBuf,
     replicas: u16,
     admin: u16,
     process: Option<Process>,
@@ -57,7 +57,7 @@ impl Node {
         command
             .arg("serve")
             .arg("--config")
-            .arg(self.folder.join("kingbus.toml"));
+            .arg(self.directory.join("kingbus.toml"));
         if let Some(file) = &self.record {
             command.arg("--record").arg(file);
         }
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// Adds a `[cluster]` section that lists only this node to its configuration.
-    fn belongs_to(&self, secret: &str, address: &str, more: &str) {
+    fn add_cluster_section(&self, secret: &str, address: &str, more: &str) {
         let id = self.id;
         let config = fs::read_to_string(self.config()).expect("it was written");
         let cluster = format!(
@@ -104,7 +104,7 @@ impl Node {
 
     /// Records its inputs from the next start on, and returns the file.
     pub fn record(&mut self) -> PathBuf {
-        let file = self.folder.join("recording");
+        let file = self.directory.join("recording");
         self.record = Some(file.clone());
         file
     }
@@ -145,12 +145,12 @@ impl Node {
 
     /// Returns its data directory.
     pub fn data(&self) -> PathBuf {
-        self.folder.join("data")
+        self.directory.join("data")
     }
 
     /// Returns the path of its configuration file.
     pub fn config(&self) -> PathBuf {
-        self.folder.join("kingbus.toml")
+        self.directory.join("kingbus.toml")
     }
 
     /// Returns its server log.
@@ -160,7 +160,7 @@ impl Node {
     }
 
     fn log_file(&self) -> PathBuf {
-        self.folder.join("log")
+        self.directory.join("log")
     }
 
     /// Returns the result of `GET /status`, or `None` if the node does not respond.
@@ -182,7 +182,7 @@ impl Node {
     }
 
     /// Returns its alerts, each as a name and the affected node.
-    pub fn findings(&self) -> Option<Vec<(String, Option<u64>)>> {
+    pub fn alerts(&self) -> Option<Vec<(String, Option<u64>)>> {
         let status = self.status()?;
         let all = status["findings"].as_array()?.iter();
         let all = all.map(|one| {
@@ -268,7 +268,7 @@ impl Cluster {
                     .map(|to| link(to).map_or(peers[to], |l| l.2.port()))
                     .collect();
                 prepare_node(
-                    &scratch.folder(&format!("node{}", at + 1)),
+                    &scratch.directory(&format!("node{}", at + 1)),
                     at + 1,
                     &addresses,
                 )
@@ -286,10 +286,10 @@ impl Cluster {
     /// address.
     pub fn join(&mut self, scratch: &Scratch) -> String {
         let (id, port) = (self.nodes.len() + 1, ports::free());
-        let folder = scratch.folder(&format!("node{id}"));
-        let mut node = prepare_node(&folder, id, &[]);
+        let directory = scratch.directory(&format!("node{id}"));
+        let mut node = prepare_node(&directory, id, &[]);
         let address = format!("127.0.0.1:{port}");
-        node.belongs_to(&self.secret, &address, "join = true");
+        node.add_cluster_section(&self.secret, &address, "join = true");
         node.start();
         self.nodes.push(node);
         address
@@ -297,12 +297,12 @@ impl Cluster {
 
     /// Restarts a node that was bootstrapped without `[cluster]` with that section, so that other
     /// nodes can join.
-    pub fn open_to_others(&mut self) {
+    pub fn enable_clustering(&mut self) {
         let node = &mut self.nodes[0];
         node.stop();
         let secret = fs::read_to_string(node.data().join("secret"));
         self.secret = secret.expect("a node alone has its own");
-        node.belongs_to(&self.secret, &format!("127.0.0.1:{}", ports::free()), "");
+        node.add_cluster_section(&self.secret, &format!("127.0.0.1:{}", ports::free()), "");
         node.start();
         wait::until("it answers again", READY, || node.status());
     }
@@ -363,7 +363,7 @@ impl Cluster {
 
     /// Like [`follow`](Self::follow), but without TLS, so that results are comparable with those of
     /// version 0.1.
-    pub fn follow_plainly(&self, port: u16, start: &str) {
+    pub fn follow_without_tls(&self, port: u16, start: &str) {
         let body = json!({
             "host": "127.0.0.1", "port": port, "user": REPL, "password": REPL, "start": start,
             "ssl_mode": "disabled", "get_public_key": true,
@@ -433,7 +433,7 @@ impl Cluster {
     }
 
     /// Sets the one-way network delay between nodes.
-    pub fn set_distance(&self, delay: Duration) {
+    pub fn set_link_delay(&self, delay: Duration) {
         for (_, _, link) in &self.links {
             link.set_delay(delay);
         }
@@ -445,7 +445,7 @@ impl Cluster {
     }
 }
 
-fn prepare_node(folder: &Path, id: usize, addresses: &[u16]) -> Node {
+fn prepare_node(directory: &Path, id: usize, addresses: &[u16]) -> Node {
     let replicas = ports::free();
     let admin = ports::free();
     let mut text = format!(
@@ -454,7 +454,7 @@ fn prepare_node(folder: &Path, id: usize, addresses: &[u16]) -> Node {
          [admin]\nlisten = \"127.0.0.1:{admin}\"\n\
          [identity]\nserver_id = 33070\n\
          server_uuid = \"{SERVER_UUID}\"\n",
-        folder.display(),
+        directory.display(),
     );
     if addresses.len() > 1 {
         text.push_str(&format!(
@@ -470,14 +470,14 @@ fn prepare_node(folder: &Path, id: usize, addresses: &[u16]) -> Node {
         }
         text.push_str("]\n");
     }
-    fs::write(folder.join("kingbus.toml"), text).expect("a configuration file");
+    fs::write(directory.join("kingbus.toml"), text).expect("a configuration file");
     Node {
         id,
-        folder: folder.to_owned(),
+        directory: directory.to_owned(),
         replicas,
         admin,
         process: None,
-        program: programs::kingbus(),
+        program: binaries::kingbus(),
         wrap: Vec::new(),
         record: None,
     }

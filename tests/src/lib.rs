@@ -5,7 +5,9 @@
 //! every directory removed when its value is dropped (`KEEP=1` keeps the directories). Binaries are
 //! located by [`programs`].
 
+pub mod alerts;
 pub mod backlog;
+pub mod binaries;
 pub mod binlog;
 pub mod browser;
 pub mod check;
@@ -23,13 +25,11 @@ pub mod load;
 pub mod mysqld;
 pub mod ports;
 pub mod process;
-pub mod programs;
 pub mod proxy;
 pub mod s3;
 pub mod scratch;
 pub mod side_by_side;
-pub mod stage;
 pub mod standby;
-pub mod told;
+pub mod topology;
 pub mod tree;
 pub mod wait;

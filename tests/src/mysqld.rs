@@ -8,9 +8,9 @@ use mysql::prelude::{FromRow, Queryable};
 use mysql::{Conn, OptsBuilder, Row};
 
 use crate::process::{Process, tail};
-use crate::scratch::{Scratch, cache, copy_folder};
+use crate::scratch::{Scratch, cache, copy_directory};
 use crate::wait::seconds;
-use crate::{ports, programs, wait};
+use crate::{binaries, ports, wait};
 
 /// The account that kingbus and replicas use, and its password.
 pub const REPL: &str = "repl";
@@ -42,7 +42,7 @@ const FLAGS: &[&str] = &[
 #[derive(Debug)]
 pub struct Server {
     name: String,
-    folder: PathBuf,
+    directory: PathBuf,
     port: u16,
     flags: Vec<String>,
     process: Option<Process>,
@@ -51,24 +51,24 @@ pub struct Server {
 impl Server {
     /// Starts a new, empty server in the directory `name`. `flags` override the defaults.
     pub fn start(scratch: &Scratch, name: &str, flags: &[&str]) -> Server {
-        Server::start_in(&scratch.folder(name), name, flags)
+        Server::start_in(&scratch.directory(name), name, flags)
     }
 
     /// Starts a new, empty server in this directory.
-    pub fn start_in(folder: &Path, name: &str, flags: &[&str]) -> Server {
-        let data = folder.join("data");
+    pub fn start_in(directory: &Path, name: &str, flags: &[&str]) -> Server {
+        let data = directory.join("data");
         let _ = fs::remove_dir_all(&data);
-        copy_folder(&template(), &data).expect("a copy of the prepared data");
-        Server::start_on(folder, name, flags)
+        copy_directory(&template(), &data).expect("a copy of the prepared data");
+        Server::start_on(directory, name, flags)
     }
 
     /// Starts a server on the existing data in `folder/data`.
-    pub fn start_on(folder: &Path, name: &str, flags: &[&str]) -> Server {
+    pub fn start_on(directory: &Path, name: &str, flags: &[&str]) -> Server {
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
-        let folder = folder.to_owned();
+        let directory = directory.to_owned();
         let mut server = Server {
             name: name.to_owned(),
-            folder,
+            directory,
             port: ports::free(),
             flags,
             process: None,
@@ -80,27 +80,27 @@ impl Server {
     /// Restarts the server on the same port after [`stop`](Self::stop) or [`kill`](Self::kill).
     pub fn resume(&mut self) {
         assert!(self.process.is_none(), "{} is running", self.name);
-        let mut command = Command::new(programs::mysqld());
-        let folder = self.folder.display();
+        let mut command = Command::new(binaries::mysqld());
+        let directory = self.directory.display();
         command.arg("--no-defaults").args(FLAGS).args([
-            format!("--datadir={folder}/data"),
+            format!("--datadir={directory}/data"),
             format!("--socket={}", self.socket().display()),
-            format!("--pid-file={folder}/pid"),
-            format!("--log-error={folder}/error.log"),
-            format!("--log-bin={folder}/data/binlog"),
-            format!("--relay-log={folder}/data/relay"),
+            format!("--pid-file={directory}/pid"),
+            format!("--log-error={directory}/error.log"),
+            format!("--log-bin={directory}/data/binlog"),
+            format!("--relay-log={directory}/data/relay"),
             format!("--port={}", self.port),
             format!("--server-id={}", self.port),
         ]);
         as_root(&mut command);
         command.args(&self.flags);
-        let process = Process::start(&self.name, command, &self.folder.join("error.log"));
+        let process = Process::start(&self.name, command, &self.directory.join("error.log"));
         self.process = Some(process);
         self.wait_ready();
     }
 
     fn wait_ready(&mut self) {
-        let log = self.folder.join("error.log");
+        let log = self.directory.join("error.log");
         let opts = self.options();
         let process = self.process.as_mut().expect("just started");
         wait::until(&format!("{} answers", self.name), seconds(120), || {
@@ -131,8 +131,8 @@ impl Server {
     }
 
     /// Returns its directory, which contains `data` and `error.log`.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Sets the flags for the next start.
@@ -156,7 +156,7 @@ impl Server {
 
     /// Logs in once as [`REPL`] so that the server caches the password. Unencrypted clients can
     /// then use fast authentication.
-    pub fn knows_password(&self) {
+    pub fn cache_password(&self) {
         let account = self.options().user(Some(REPL)).pass(Some(REPL));
         Conn::new(account).unwrap_or_else(|e| panic!("{}: cannot connect: {e}", self.name));
     }
@@ -193,7 +193,7 @@ impl Server {
     /// Feeds a file of statements to the `mysql` client, ignoring statements that fail.
     pub fn run_file(&self, file: &Path) {
         let input = File::open(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        let output = Command::new(programs::mysql_tool("mysql"))
+        let output = Command::new(binaries::mysql_tool("mysql"))
             .args([
                 "--no-defaults",
                 "--user=root",
@@ -211,7 +211,7 @@ impl Server {
     /// Dumps the database `shop` together with the executed GTID set.
     pub fn back_up(&self, file: &Path) {
         let output = File::create(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        let ended = Command::new(programs::mysql_tool("mysqldump"))
+        let ended = Command::new(binaries::mysql_tool("mysqldump"))
             .args(["--no-defaults", "--user=root", "--single-transaction"])
             .args(["--set-gtid-purged=ON", "--databases", "shop"])
             .arg(format!("--socket={}", self.socket().display()))
@@ -285,18 +285,19 @@ pub fn as_root(command: &mut Command) {
 /// Returns a data directory with the test accounts, which is built once per server version and
 /// copied for each new server.
 fn template() -> PathBuf {
-    let folder = cache().join("templates");
-    fs::create_dir_all(&folder).unwrap_or_else(|e| panic!("cannot make {}: {e}", folder.display()));
-    let lock = File::create(folder.join("lock")).expect("a lock file in the cache");
+    let directory = cache().join("templates");
+    fs::create_dir_all(&directory)
+        .unwrap_or_else(|e| panic!("cannot make {}: {e}", directory.display()));
+    let lock = File::create(directory.join("lock")).expect("a lock file in the cache");
     lock.lock().expect("the lock of the prepared data");
     let name = version().replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
-    let ready = folder.join(name);
+    let ready = directory.join(name);
     if !ready.is_dir() {
         let fresh = Scratch::new("template");
         make_template(&fresh);
-        let part = folder.join("part");
+        let part = directory.join("part");
         let _ = fs::remove_dir_all(&part);
-        copy_folder(&fresh.path().join("template/data"), &part).expect("a copy into the cache");
+        copy_directory(&fresh.path().join("template/data"), &part).expect("a copy into the cache");
         fs::rename(&part, &ready).expect("a name for the prepared data");
     }
     ready
@@ -304,7 +305,7 @@ fn template() -> PathBuf {
 
 /// Returns the version of the server in use.
 pub fn version() -> String {
-    let output = Command::new(programs::mysqld())
+    let output = Command::new(binaries::mysqld())
         .args(["--no-defaults", "--version"])
         .output();
     let output = output.unwrap_or_else(|e| panic!("cannot run mysqld: {e}"));
@@ -319,16 +320,16 @@ pub fn version() -> String {
 }
 
 fn make_template(scratch: &Scratch) {
-    let folder = scratch.folder("template");
-    let log = folder.join("error.log");
-    let mut command = Command::new(programs::mysqld());
+    let directory = scratch.directory("template");
+    let log = directory.join("error.log");
+    let mut command = Command::new(binaries::mysqld());
     command
         .arg("--no-defaults")
         .args(["--initialize-insecure", "--skip-log-bin"])
         .args([
             "--innodb-use-native-aio=0",
             "--innodb-redo-log-capacity=8M",
-            &format!("--datadir={}/data", folder.display()),
+            &format!("--datadir={}/data", directory.display()),
         ]);
     as_root(&mut command);
     let mut process = Process::start("mysqld --initialize", command, &log);
@@ -339,7 +340,7 @@ fn make_template(scratch: &Scratch) {
         tail(&log, 20)
     );
 
-    let mut server = Server::start_on(&folder, "template", &["--innodb-redo-log-capacity=8M"]);
+    let mut server = Server::start_on(&directory, "template", &["--innodb-redo-log-capacity=8M"]);
     server.run(&[
         "SET SESSION sql_log_bin = 0",
         "CREATE USER 'root'@'%'",
@@ -349,7 +350,7 @@ fn make_template(scratch: &Scratch) {
         "RESET BINARY LOGS AND GTIDS",
     ]);
     server.stop();
-    for entry in fs::read_dir(folder.join("data"))
+    for entry in fs::read_dir(directory.join("data"))
         .expect("the data folder")
         .flatten()
     {

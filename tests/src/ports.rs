@@ -78,16 +78,16 @@ fn queued_of(line: &str, port: u16) -> Option<u64> {
 }
 
 fn take_block() -> (File, u16) {
-    let folder = cache().join("ports");
-    fs::create_dir_all(&folder).expect("a folder for port locks");
+    let directory = cache().join("ports");
+    fs::create_dir_all(&directory).expect("a folder for port locks");
     for block in 0..BLOCKS {
         let first = FIRST + block * BLOCK;
-        let file = File::create(folder.join(first.to_string())).expect("a file for a port lock");
+        let file = File::create(directory.join(first.to_string())).expect("a file for a port lock");
         if file.try_lock().is_ok() {
             return (file, first);
         }
     }
-    panic!("all blocks of ports are taken; see {}", folder.display());
+    panic!("all blocks of ports are taken; see {}", directory.display());
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ impl Process {
             .append(true)
             .open(log)
             .unwrap_or_else(|e| panic!("cannot write {}: {e}", log.display()));
-        let mut command = ends_with_us(&command);
+        let mut command = with_parent_death_signal(&command);
         let child = command
             .stdin(Stdio::null())
             .stdout(file.try_clone().expect("a second handle of the log"))
@@ -136,7 +136,7 @@ impl Drop for Process {
 }
 
 /// Wraps a command so that the kernel kills it if this process exits without dropping it.
-fn ends_with_us(command: &Command) -> Command {
+fn with_parent_death_signal(command: &Command) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
     let mut wrapped = if setpriv.exists() {
         let mut wrapped = Command::new(setpriv);

@@ -10,7 +10,7 @@ use std::{fs, thread};
 use crate::ports;
 
 /// Interval at which a waiting thread checks the mode.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Bytes forwarded at a time.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Maximum number of delayed buffers in flight, per connection and direction.
@@ -23,7 +23,7 @@ pub enum Mode {
     /// Traffic is forwarded.
     Pass,
     /// Traffic is blackholed, as when a cable is pulled: connections stay open but nothing arrives.
-    Hole,
+    Blackhole,
     /// Existing and new connections are closed.
     Closed,
 }
@@ -51,7 +51,7 @@ impl Shared {
     fn mode(&self) -> Mode {
         match self.mode.load(Ordering::SeqCst) {
             0 => Mode::Pass,
-            1 => Mode::Hole,
+            1 => Mode::Blackhole,
             _ => Mode::Closed,
         }
     }
@@ -130,7 +130,7 @@ fn accept(listener: &TcpListener, target: u16, shared: &Arc<Shared>, process: Op
                 let shared = Arc::clone(if is_meant { shared } else { &of_others });
                 thread::spawn(move || connect(client, target, &shared));
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(LOOK),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(POLL_INTERVAL),
             Err(_) => break,
         }
     }
@@ -156,8 +156,8 @@ fn has_port(process: u32, port: u16) -> bool {
 
 fn connect(client: TcpStream, target: u16, shared: &Arc<Shared>) {
     // While traffic is blackholed, do not even connect to the target.
-    while shared.mode() == Mode::Hole && !shared.ended() {
-        thread::sleep(LOOK);
+    while shared.mode() == Mode::Blackhole && !shared.ended() {
+        thread::sleep(POLL_INTERVAL);
     }
     if shared.mode() == Mode::Closed || shared.ended() {
         return;
@@ -171,7 +171,7 @@ fn connect(client: TcpStream, target: u16, shared: &Arc<Shared>) {
     };
     for stream in [&client, &server] {
         let _ = stream.set_nodelay(true);
-        let _ = stream.set_read_timeout(Some(LOOK));
+        let _ = stream.set_read_timeout(Some(POLL_INTERVAL));
     }
     let for_thread = Arc::clone(shared);
     thread::spawn(move || pump(client_too, server_too, &for_thread, false));
@@ -187,8 +187,8 @@ fn pump(mut from: TcpStream, to: TcpStream, shared: &Arc<Shared>, counted: bool)
     let arrival = thread::spawn(move || arrive(&arriving, far_end, &for_thread));
     let mut buffer = vec![0; BUFFER_BYTES];
     while !shared.ended() && shared.mode() != Mode::Closed {
-        if shared.mode() == Mode::Hole {
-            thread::sleep(LOOK);
+        if shared.mode() == Mode::Blackhole {
+            thread::sleep(POLL_INTERVAL);
             continue;
         }
         let read = match from.read(&mut buffer) {
@@ -200,8 +200,8 @@ fn pump(mut from: TcpStream, to: TcpStream, shared: &Arc<Shared>, counted: bool)
         if counted && !count(shared, read) {
             break;
         }
-        while shared.mode() == Mode::Hole && !shared.ended() {
-            thread::sleep(LOOK);
+        while shared.mode() == Mode::Blackhole && !shared.ended() {
+            thread::sleep(POLL_INTERVAL);
         }
         let delay = Duration::from_micros(shared.delay_us.load(Ordering::SeqCst));
         let piece = (Instant::now() + delay, buffer[..read].to_vec());
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_a_long_way_arrives_late_whole_and_in_order() {
+    fn delayed_data_arrives_intact_and_in_order() {
         let delay = Duration::from_millis(50);
         let target = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
         let proxy = Proxy::start(target.local_addr().expect("an address").port());

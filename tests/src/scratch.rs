@@ -18,8 +18,8 @@ impl Scratch {
     }
 
     /// Creates a temporary directory inside the given one.
-    pub fn below(folder: &Path, name: &str) -> Scratch {
-        let path = folder.join(format!("kingbus-{name}-{}", std::process::id()));
+    pub fn below(directory: &Path, name: &str) -> Scratch {
+        let path = directory.join(format!("kingbus-{name}-{}", std::process::id()));
         // A killed process with the same PID may have left it behind.
         let _ = fs::remove_dir_all(&path);
         fs::create_dir_all(&path).unwrap_or_else(|e| panic!("cannot make {}: {e}", path.display()));
@@ -31,7 +31,7 @@ impl Scratch {
     }
 
     /// Returns a subdirectory, creating it if it is missing.
-    pub fn folder(&self, name: &str) -> PathBuf {
+    pub fn directory(&self, name: &str) -> PathBuf {
         let path = self.path.join(name);
         fs::create_dir_all(&path).unwrap_or_else(|e| panic!("cannot make {}: {e}", path.display()));
         path
@@ -60,14 +60,14 @@ pub fn cache() -> PathBuf {
 }
 
 /// Copies a directory recursively, skipping sockets and other special files.
-pub fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
+pub fn copy_directory(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         let target = to.join(entry.file_name());
         if kind.is_dir() {
-            copy_folder(&entry.path(), &target)?;
+            copy_directory(&entry.path(), &target)?;
         } else if kind.is_file() {
             fs::copy(entry.path(), target)?;
         }

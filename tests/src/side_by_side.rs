@@ -2,9 +2,9 @@
 
 use std::process::{Command, Stdio};
 
+use crate::binaries;
 use crate::kingbus::Cluster;
 use crate::mysqld::{REPL, Server};
-use crate::programs;
 use crate::scratch::Scratch;
 use crate::wait::seconds;
 
@@ -80,7 +80,7 @@ impl SideBySide {
 
 /// Builds a command that runs a MySQL client tool against `port` as [`REPL`].
 pub fn command(port: u16, program: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new(programs::mysql_tool(program));
+    let mut command = Command::new(binaries::mysql_tool(program));
     command
         .args([
             "--no-defaults",

@@ -8,15 +8,15 @@ use mysql::prelude::Queryable;
 use crate::check::{assert_same_data, follow, wait_same_executed};
 use crate::load::{self, Load};
 use crate::mysqld::{REPL, SEMI_SYNC, Server};
-use crate::stage::Stage;
+use crate::topology::Topology;
 use crate::wait::{self, seconds};
 
 /// Pause between two inserts by one client.
 pub const PAUSE: Duration = Duration::from_millis(5);
 
 /// Starts the topology. The standby replicates from the nodes.
-pub fn stage(name: &str) -> (Stage, Server) {
-    let stage = Stage::new(name, 3, &[SEMI_SYNC]);
+pub fn stage(name: &str) -> (Topology, Server) {
+    let stage = Topology::new(name, 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     load::prepare(&stage.source);
     let grant = format!(
@@ -32,7 +32,7 @@ pub fn stage(name: &str) -> (Stage, Server) {
 }
 
 /// Runs `kingbus source` against a follower.
-pub fn source(stage: &Stage, arguments: &[&str]) -> String {
+pub fn source(stage: &Topology, arguments: &[&str]) -> String {
     let node = &stage.cluster.nodes[(stage.cluster.leader() + 1) % 3];
     let arguments = [&["source"], arguments].concat();
     let (text, done) = node.command(&arguments, Some(REPL));
@@ -41,7 +41,7 @@ pub fn source(stage: &Stage, arguments: &[&str]) -> String {
 }
 
 /// Adds a server as a failover candidate.
-pub fn add(stage: &Stage, server: &Server) {
+pub fn add(stage: &Topology, server: &Server) {
     let port = server.port().to_string();
     let add = [
         "add",
@@ -56,7 +56,7 @@ pub fn add(stage: &Stage, server: &Server) {
 }
 
 /// Waits until the output of `kingbus source candidates` contains `part`.
-pub fn candidates_say(stage: &Stage, part: &str) {
+pub fn wait_candidates_output(stage: &Topology, part: &str) {
     wait::until(&format!("the candidates say: {part}"), seconds(20), || {
         source(stage, &["candidates"]).contains(part).then_some(())
     });
@@ -77,9 +77,9 @@ pub fn wait_commit(server: &Server, number: u64, start: Instant) -> Duration {
 /// Kills the source under load, and checks that the standby, a failover candidate, takes over
 /// without data loss. Returns the time from the kill to the standby's first commit, including the
 /// two-second failover delay.
-pub fn fail_over(stage: &mut Stage, standby: &Server) -> Duration {
+pub fn fail_over(stage: &mut Topology, standby: &Server) -> Duration {
     source(stage, &["failover", "--after", "2s", "--promote"]);
-    candidates_say(stage, "it has everything and is read-only");
+    wait_candidates_output(stage, "it has everything and is read-only");
     // The leader must have observed that the cluster has caught up with the source.
     wait::until("the store is current", seconds(30), || {
         let status = stage.cluster.nodes[stage.cluster.leader()].status()?;

@@ -8,11 +8,11 @@ pub fn root() -> PathBuf {
 }
 
 /// Returns the path and contents of each file under `folder` whose name ends with `ending`.
-pub fn files(folder: &str, ending: &str) -> Vec<(PathBuf, String)> {
+pub fn files(directory: &str, ending: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
-    let mut folders = vec![root().join(folder)];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).expect("a folder of the tree") {
+    let mut directories = vec![root().join(directory)];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(&directory).expect("a folder of the tree") {
             let path = entry.expect("an entry").path();
             let name = path
                 .file_name()
@@ -21,7 +21,7 @@ pub fn files(folder: &str, ending: &str) -> Vec<(PathBuf, String)> {
                 .to_owned();
             if path.is_dir() {
                 if !name.starts_with('.') && name != "target" {
-                    folders.push(path);
+                    directories.push(path);
                 }
             } else if name.ends_with(ending) {
                 let text = std::fs::read_to_string(&path).expect("text");
@@ -29,7 +29,7 @@ pub fn files(folder: &str, ending: &str) -> Vec<(PathBuf, String)> {
             }
         }
     }
-    assert!(!found.is_empty(), "no {ending} in {folder}");
+    assert!(!found.is_empty(), "no {ending} in {directory}");
     found
 }
 

@@ -19,7 +19,7 @@ fn edit(node: &Node, from: &str, to: &str) {
 }
 
 /// Returns the `mysql` options for a client certificate and its key.
-fn shown(certificate: &Path, key: &Path) -> [String; 2] {
+fn certificate_options(certificate: &Path, key: &Path) -> [String; 2] {
     [
         format!("--ssl-cert={}", certificate.display()),
         format!("--ssl-key={}", key.display()),
@@ -44,7 +44,7 @@ fn clients_are_known_by_their_certificates() {
     let replica = Server::start(&scratch, "replica", &[]);
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     // MySQL generates these on its first start.
-    let file = |name| source.folder().join("data").join(name);
+    let file = |name| source.directory().join("data").join(name);
     let [ca, certificate, key] = ["ca.pem", "client-cert.pem", "client-key.pem"].map(file);
     let with = format!(
         "[replicas]\nssl_ca = \"{}\"\nrequire_x509 = true",
@@ -56,13 +56,13 @@ fn clients_are_known_by_their_certificates() {
     cluster.wait_serving();
     let node = &cluster.nodes[0];
 
-    let known = ask(node, &shown(&certificate, &key));
+    let known = ask(node, &certificate_options(&certificate, &key));
     assert!(known.contains("let in"), "{known}");
     let none = ask(node, &[]);
     assert!(none.contains("1045"), "{none}");
     let [other, its_key] = ["other.pem", "other.key"].map(|name| scratch.path().join(name));
     make_certificate(&other, &its_key, "v3_req");
-    let foreign = ask(node, &shown(&other, &its_key));
+    let foreign = ask(node, &certificate_options(&other, &its_key));
     assert!(!foreign.contains("let in"), "{foreign}");
     wait::until("the log says why", seconds(10), || {
         let log = node.log();
@@ -102,7 +102,7 @@ fn make_certificate(certificate: &Path, key: &Path, kind: &str) {
 }
 
 #[test]
-fn configuration_is_read_again_without_a_stop() {
+fn configuration_is_reloaded_without_a_restart() {
     let scratch = Scratch::new("read-again");
     let source = Server::start(&scratch, "source", &[]);
     let replica = Server::start(&scratch, "replica", &[]);

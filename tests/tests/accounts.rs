@@ -26,7 +26,7 @@ fn says(output: &Output) -> String {
 }
 
 #[test]
-fn account_made_at_one_node_counts_at_all() {
+fn account_created_on_one_node_works_on_all() {
     let scratch = Scratch::new("accounts");
     let mut cluster = Cluster::prepare(&scratch, 3, false);
     for node in &cluster.nodes {

@@ -6,7 +6,7 @@ use std::fs;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use kingbus_tests::{http, ports};
 use serde_json::{Value, json};
@@ -88,7 +88,7 @@ fn differences(all: &Value, schema: &Value, value: &Value, path: &str) -> Vec<St
 
 #[test]
 fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
-    let stage = Stage::new("api", 3, &[]);
+    let stage = Topology::new("api", 3, &[]);
     let source = &stage.source;
     source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (a INT PRIMARY KEY)"]);
     for row in 0..3 {
@@ -125,7 +125,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
     assert!(asked > 9, "{asked}");
 
     // Every transaction is at the same position as on the source.
-    let mut sought = 0;
+    let mut search_key = 0;
     for (file, ..) in source.rows::<(String, u64, String)>("SHOW BINARY LOGS") {
         type Event = (String, u64, String, u32, u64, String);
         let events = source.rows::<Event>(&format!("SHOW BINLOG EVENTS IN '{file}'"));
@@ -147,10 +147,10 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
                 ended_well && text.contains(&format!("{file}:{position}")),
                 "{text}"
             );
-            sought += 1;
+            search_key += 1;
         }
     }
-    assert!(sought >= 5, "{sought}");
+    assert!(search_key >= 5, "{search_key}");
     let (text, found) = follower.command(&["find", "2099-01-01"], None);
     assert!(!found && text.contains("then or later"), "{text}");
 
@@ -169,8 +169,8 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
 }
 
 #[test]
-fn source_is_tried_before_it_is_named() {
-    let stage = Stage::new("api-source", 3, &[]);
+fn source_is_tested_before_it_is_configured() {
+    let stage = Topology::new("api-source", 3, &[]);
     let port = stage.source.port().to_string();
     // A follower learns the state of the source only from the leader.
     let node = &stage.cluster.nodes[(stage.cluster.leader() + 1) % 3];
@@ -216,7 +216,7 @@ fn source_is_tried_before_it_is_named() {
 }
 
 #[test]
-fn scripts_of_kingbus_0_8_go_on() {
+fn kingbus_0_8_scripts_still_work() {
     let scratch = Scratch::new("api-08");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     let (port, config) = (ports::free(), cluster.nodes[0].config());

@@ -11,13 +11,13 @@ use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{http, programs};
+use kingbus_tests::{binaries, http};
 
 /// Runs statements on one `mysql` client connection, continuing after errors. Returns all output.
 fn sql(node: &Node, password: &str, statements: &str) -> String {
-    let mut child = Command::new(programs::mysql_tool("mysql"))
+    let mut child = Command::new(binaries::mysql_tool("mysql"))
         .args([
             "--no-defaults",
             "--host=127.0.0.1",
@@ -45,8 +45,8 @@ fn sql(node: &Node, password: &str, statements: &str) -> String {
 }
 
 #[test]
-fn a_replica_that_is_ahead_waits_and_is_named_and_other_clients_get_clear_answers() {
-    let stage = Stage::new("clients", 1, &[]);
+fn errant_gtids_are_reported_and_other_clients_get_clear_errors() {
+    let stage = Topology::new("clients", 1, &[]);
     let node = &stage.cluster.nodes[0];
     stage
         .source
@@ -115,8 +115,8 @@ fn a_replica_that_is_ahead_waits_and_is_named_and_other_clients_get_clear_answer
 
 /// A client that never logs in cannot hold a connection slot, however long it keeps sending.
 #[test]
-fn who_does_not_log_in_is_given_up() {
-    let stage = Stage::new("no-login", 1, &[]);
+fn unauthenticated_connection_times_out() {
+    let stage = Topology::new("no-login", 1, &[]);
     let mut stranger =
         TcpStream::connect(("127.0.0.1", stage.cluster.nodes[0].port())).expect("taken");
     let pause = Duration::from_millis(500);
@@ -134,7 +134,7 @@ fn who_does_not_log_in_is_given_up() {
 }
 
 #[test]
-fn one_client_too_many_is_told_so() {
+fn connection_over_the_limit_gets_an_error() {
     let scratch = Scratch::new("too-many");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     let config = cluster.nodes[0].config();

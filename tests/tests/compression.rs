@@ -91,7 +91,7 @@ fn mysqlbinlog_and_other_readers_get_the_same_compressed() {
     cluster.follow(source.port(), "earliest");
     cluster.wait_executed(&source.executed(), seconds(60));
     let port = cluster.nodes[0].port();
-    let [wanted, found] = ["wanted", "found"].map(|name| scratch.folder(name));
+    let [wanted, found] = ["wanted", "found"].map(|name| scratch.directory(name));
     binlog::fetch(source.port(), "binlog.000001", &wanted);
     for algorithm in ["zlib", "zstd"] {
         let option = format!("--compression-algorithms={algorithm}");
@@ -115,7 +115,7 @@ fn mysqlbinlog_and_other_readers_get_the_same_compressed() {
 }
 
 #[test]
-fn source_is_followed_by_each_algorithm() {
+fn source_connection_supports_each_algorithm() {
     let scratch = Scratch::new("compressed-source");
     let source = Server::start(&scratch, "source", &["--max-allowed-packet=64M", SEMI_SYNC]);
     let cluster = Cluster::start(&scratch, 1);
@@ -168,7 +168,7 @@ fn source_is_followed_by_each_algorithm() {
             "{algorithms}: {sent}"
         );
     }
-    let [wanted, found] = ["wanted", "found"].map(|name| scratch.folder(name));
+    let [wanted, found] = ["wanted", "found"].map(|name| scratch.directory(name));
     binlog::fetch(source.port(), "binlog.000001", &wanted);
     binlog::fetch(node.port(), "binlog.000001", &found);
     assert_eq!(binlog::assert_same(&wanted, &found), 9);

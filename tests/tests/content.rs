@@ -9,7 +9,7 @@ use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::process::Process;
 use kingbus_tests::proxy::Proxy;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 
 /// Maximum payload of one MySQL packet. An event is split if it exceeds this together with its
@@ -26,7 +26,7 @@ fn corpus(name: &str) -> PathBuf {
         .join(format!("{name}.sql"))
 }
 
-fn assert_arrived(stage: &Stage) -> u64 {
+fn assert_arrived(stage: &Topology) -> u64 {
     wait_same_executed(&stage.source, &stage.replica, seconds(120));
     stage
         .cluster
@@ -37,7 +37,7 @@ fn assert_arrived(stage: &Stage) -> u64 {
 
 #[test]
 fn every_kind_of_statement_arrives() {
-    let stage = Stage::new("content", 3, &[SEMI_SYNC]);
+    let stage = Topology::new("content", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     for name in [
         "row-types",
@@ -81,7 +81,7 @@ fn every_kind_of_statement_arrives() {
 
 #[test]
 fn a_source_without_checksums_is_served_as_it_is() {
-    let stage = Stage::new("nosum", 1, &["--binlog-checksum=NONE"]);
+    let stage = Topology::new("nosum", 1, &["--binlog-checksum=NONE"]);
     for name in ["row-types", "xa", "tagged-gtids", "transaction-payload"] {
         stage.source.run_file(&corpus(name));
     }
@@ -93,7 +93,7 @@ fn a_source_without_checksums_is_served_as_it_is() {
 
 #[test]
 fn events_around_and_far_above_the_packet_size_arrive_whole() {
-    let stage = Stage::new("packets", 3, &[SEMI_SYNC]);
+    let stage = Topology::new("packets", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     stage.source.run(&[
         "CREATE DATABASE big",
@@ -131,11 +131,11 @@ fn events_around_and_far_above_the_packet_size_arrive_whole() {
 
 /// Returns the on-disk size of the largest event in the source's newest binlog file.
 fn longest_event(source: &Server) -> usize {
-    let data = source.folder().join("data");
+    let data = source.directory().join("data");
     let alone = Scratch::new("longest");
     let name = source.newest_binlog();
     std::fs::copy(data.join(&name), alone.path().join(&name)).expect("a copy of a binlog file");
-    let lengths = binlog::Events::of_folder(alone.path()).map(|event| event.bytes.len());
+    let lengths = binlog::Events::of_directory(alone.path()).map(|event| event.bytes.len());
     lengths.max().expect("events")
 }
 
@@ -145,7 +145,7 @@ fn a_300_mb_transaction_survives_a_cut_in_its_middle_in_bounded_memory() {
     let cluster = Cluster::start(&scratch, 3);
     let source = Server::start(&scratch, "source", &[SEMI_SYNC]);
     let proxy = Proxy::start(source.port());
-    let mut stage = Stage::with(scratch, cluster, source, proxy.port());
+    let mut stage = Topology::with(scratch, cluster, source, proxy.port());
     stage.source.semi_sync_on();
     stage.source.run(&[
         "CREATE DATABASE huge",
@@ -177,7 +177,7 @@ fn a_300_mb_transaction_survives_a_cut_in_its_middle_in_bounded_memory() {
     assert_memory(&mut stage);
 }
 
-fn assert_memory(stage: &mut Stage) {
+fn assert_memory(stage: &mut Topology) {
     for node in &mut stage.cluster.nodes {
         let peak = Process::resident_bytes_peak(node.process());
         assert!(

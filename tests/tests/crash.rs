@@ -7,7 +7,7 @@ use kingbus_tests::check::{assert_same_data, assert_same_events, follow, wait_sa
 use kingbus_tests::failover::{kill_leader, median};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use mysql::prelude::Queryable;
 
@@ -26,7 +26,7 @@ fn wait_progress(load: &Load) {
 
 #[test]
 fn kills_of_leader_follower_and_all_ten_times_lose_and_repeat_nothing() {
-    let mut stage = Stage::new("kills", 3, &[SEMI_SYNC]);
+    let mut stage = Topology::new("kills", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     load::prepare(&stage.source);
     stage
@@ -96,7 +96,7 @@ fn kills_of_leader_follower_and_all_ten_times_lose_and_repeat_nothing() {
 
 #[test]
 fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
-    let mut stage = Stage::new("waits", 3, &[SEMI_SYNC]);
+    let mut stage = Topology::new("waits", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     load::prepare(&stage.source);
     let leader = stage.cluster.leader();
@@ -125,7 +125,7 @@ fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
 
 #[test]
 fn a_leader_killed_inside_a_large_transaction_leaves_no_trace_of_its_part() {
-    let mut stage = Stage::new("inside", 3, &[SEMI_SYNC]);
+    let mut stage = Topology::new("inside", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     stage.source.run(&[
         "CREATE DATABASE large",
@@ -135,7 +135,7 @@ fn a_leader_killed_inside_a_large_transaction_leaves_no_trace_of_its_part() {
     // A stalled replica must not increase the nodes' memory use either.
     stage.replica.process().freeze();
     let leader = stage.cluster.leader();
-    let last = |stage: &Stage| stage.cluster.nodes[leader].status()?["last"].as_u64();
+    let last = |stage: &Topology| stage.cluster.nodes[leader].status()?["last"].as_u64();
     let before = last(&stage).expect("a status");
     let mut writer = stage.source.connect();
     let writes = thread::spawn(move || {

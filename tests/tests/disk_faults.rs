@@ -9,14 +9,14 @@ use kingbus_tests::check::{
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::scratch::{Scratch, copy_folder};
-use kingbus_tests::stage::Stage;
+use kingbus_tests::scratch::{Scratch, copy_directory};
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{disk, told};
+use kingbus_tests::{alerts, disk};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 /// Asserts that every node has all transactions and serves them byte for byte.
-fn assert_whole(stage: &Stage) {
+fn assert_intact(stage: &Topology) {
     stage.cluster.wait_serving();
     stage
         .cluster
@@ -27,10 +27,10 @@ fn assert_whole(stage: &Stage) {
 }
 
 #[test]
-fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
-    let mut stage = Stage::new("disk", 3, &[]);
+fn a_torn_record_and_a_lost_index_are_repaired_and_a_flipped_bit_is_refused() {
+    let mut stage = Topology::new("disk", 3, &[]);
     load::prepare(&stage.source);
-    let write = |stage: &Stage, worker| {
+    let write = |stage: &Topology, worker| {
         let load = Load::start(&stage.source, worker, 2, Duration::ZERO);
         wait::until("some rows", seconds(30), || {
             (load.committed() > 2000).then_some(())
@@ -46,7 +46,7 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
     let data = stage.cluster.nodes[victim].data();
     disk::leave_torn_record(disk::segments(&data).last().expect("a segment"));
     stage.cluster.nodes[victim].start();
-    assert_whole(&stage);
+    assert_intact(&stage);
 
     // The index is lost.
     let load = write(&stage, 20);
@@ -54,7 +54,7 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
     std::fs::remove_dir_all(disk::index(&data)).expect("an index to remove");
     stage.cluster.nodes[victim].start();
     load.stop();
-    assert_whole(&stage);
+    assert_intact(&stage);
 
     // A bit flips, and there is no index to identify the affected entry.
     stage.cluster.nodes[victim].kill();
@@ -73,15 +73,15 @@ fn a_torn_record_and_a_lost_index_are_mended_and_a_flipped_bit_is_refused() {
     assert!(!running || node.text("/disk/state").as_deref() == Some("damaged"));
     let of_victim = Some(victim as u64 + 1);
     assert_eq!(
-        node.findings(),
+        node.alerts(),
         Some(vec![("disk-damaged".to_owned(), of_victim)])
     );
     wait::until("the others tell of it, too", seconds(10), || {
-        let found = stage.cluster.nodes[(victim + 1) % 3].findings()?;
+        let found = stage.cluster.nodes[(victim + 1) % 3].alerts()?;
         (found == [("disk-damaged".to_owned(), of_victim)]).then_some(())
     });
     let other = &stage.cluster.nodes[(victim + 1) % 3];
-    told::everywhere(&stage.scratch, other, "disk-damaged");
+    alerts::wait_raised(&stage.scratch, other, "disk-damaged");
     let node = &mut stage.cluster.nodes[victim];
     wait::throughout("a damaged node does not serve", seconds(3), || {
         !node.serves()
@@ -145,7 +145,7 @@ fn wait_disk(cluster: &Cluster, what: &str, is: impl Fn(&str) -> bool) {
 }
 
 #[test]
-fn a_full_disk_is_told_does_no_damage_and_goes_on_when_there_is_space() {
+fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
     let scratch = Scratch::new("full");
     let source = Server::start(&scratch, "source", &[]);
     let mut cluster = Cluster::prepare(&scratch, 1, false);
@@ -172,20 +172,20 @@ fn a_full_disk_is_told_does_no_damage_and_goes_on_when_there_is_space() {
         Some("full") => "disk-full",
         _ => "disk-nearly-full",
     };
-    let text = told::everywhere(&scratch, &cluster.nodes[0], name);
+    let text = alerts::wait_raised(&scratch, &cluster.nodes[0], name);
     assert!(cluster.nodes[0].is_running());
     assert_ne!(cluster.nodes[0].text("/executed"), Some(source.executed()));
 
     std::fs::remove_file(seen.join("ballast")).expect("the ballast to remove");
     cluster.wait_executed(&source.executed(), seconds(60));
     wait_disk(&cluster, "there is space again", |state| state == "ok");
-    told::nowhere(&scratch, &cluster.nodes[0], name, &text);
+    alerts::wait_cleared(&scratch, &cluster.nodes[0], name, &text);
 
     // The files are consistent if the node crashes now.
-    let copy = scratch.folder("copy");
-    copy_folder(&seen, &copy).expect("a copy of the node's files");
+    let copy = scratch.directory("copy");
+    copy_directory(&seen, &copy).expect("a copy of the node's files");
     cluster.nodes[0].kill();
-    copy_folder(&copy, &cluster.nodes[0].data()).expect("a copy of the node's files");
+    copy_directory(&copy, &cluster.nodes[0].data()).expect("a copy of the node's files");
     cluster.nodes[0].wrap(&[]);
     cluster.start_all();
     cluster.wait_serving();
@@ -249,7 +249,7 @@ fn one_full_node_of_three_frees_itself() {
 }
 
 #[test]
-fn a_disk_that_fills_is_mended_by_a_purge() {
+fn a_purge_frees_a_nearly_full_disk() {
     let scratch = Scratch::new("fills");
     let source = Server::start(&scratch, "source", &[]);
     let mut cluster = Cluster::prepare(&scratch, 1, false);
@@ -282,10 +282,10 @@ fn a_disk_that_fills_is_mended_by_a_purge() {
 }
 
 #[test]
-fn too_many_open_files_are_no_damage() {
-    let mut stage = Stage::new("no-files", 1, &[]);
+fn too_many_open_files_are_no_corruption() {
+    let mut stage = Topology::new("no-files", 1, &[]);
     load::prepare(&stage.source);
-    assert_whole(&stage);
+    assert_intact(&stage);
     let node = &mut stage.cluster.nodes[0];
     let pid = Pid::from_raw(node.process().id() as i32);
     let none = Rlimit {
@@ -303,5 +303,5 @@ fn too_many_open_files_are_no_damage() {
     stage
         .source
         .run(&["INSERT INTO load_.rows_ VALUES (99, 1, 'with files again')"]);
-    assert_whole(&stage);
+    assert_intact(&stage);
 }

@@ -1,7 +1,7 @@
 //! Tests TLS connections to real sources and from real clients.
 
 use kingbus_tests::check::{assert_same_data, replica_status, wait_same_executed};
-use kingbus_tests::eavesdrop::{holds, listen_in};
+use kingbus_tests::eavesdrop::{contains_text, record_traffic};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
@@ -10,14 +10,14 @@ use kingbus_tests::wait::{self, seconds};
 use serde_json::json;
 
 /// A marker that appears only in the binlog.
-const SAID: &str = "nobody else is to read this";
+const MARKER: &str = "nobody else is to read this";
 
 #[test]
-fn source_that_wants_encryption_is_followed_and_nothing_of_it_is_seen_on_the_way() {
+fn source_that_requires_tls_is_replicated_without_plaintext() {
     let scratch = Scratch::new("tls-source");
     let source = Server::start(&scratch, "source", &["--require-secure-transport=ON"]);
     let cluster = Cluster::start(&scratch, 1);
-    let (port, seen) = listen_in(source.port());
+    let (port, seen) = record_traffic(source.port());
     source.run(&[
         "SET sql_log_bin = 0",
         "CREATE USER tls@'%' IDENTIFIED BY 'a long password' REQUIRE SSL",
@@ -25,7 +25,7 @@ fn source_that_wants_encryption_is_followed_and_nothing_of_it_is_seen_on_the_way
         "SET sql_log_bin = 1",
         "CREATE DATABASE d",
         "CREATE TABLE d.t (v TEXT)",
-        &format!("INSERT INTO d.t VALUES ('{SAID}')"),
+        &format!("INSERT INTO d.t VALUES ('{MARKER}')"),
     ]);
     cluster.put_source(&json!({
         "host": "127.0.0.1", "port": port, "user": "tls", "password": "a long password"
@@ -33,10 +33,10 @@ fn source_that_wants_encryption_is_followed_and_nothing_of_it_is_seen_on_the_way
     cluster.wait_executed(&source.executed(), seconds(30));
     let status = cluster.nodes[0].status().expect("a status");
     assert_eq!(status["source"]["encrypted"], true, "{status}");
-    assert!(!holds(&seen, SAID) && !holds(&seen, "a long password"));
+    assert!(!contains_text(&seen, MARKER) && !contains_text(&seen, "a long password"));
 
     // Verification of the source's certificate.
-    let own = source.folder().join("data/ca.pem");
+    let own = source.directory().join("data/ca.pem");
     let foreign = cluster.nodes[0].data().join("ca.pem");
     for (ca, mode, error) in [
         (&own, "verify_ca", None),
@@ -60,7 +60,7 @@ fn source_that_wants_encryption_is_followed_and_nothing_of_it_is_seen_on_the_way
 }
 
 #[test]
-fn replicas_and_clients_know_a_node_by_the_authority_of_its_cluster() {
+fn replicas_and_clients_verify_a_node_with_the_cluster_ca() {
     let scratch = Scratch::new("tls-replica");
     let source = Server::start(&scratch, "source", &[]);
     let mut cluster = Cluster::start(&scratch, 3);
@@ -69,11 +69,11 @@ fn replicas_and_clients_know_a_node_by_the_authority_of_its_cluster() {
     source.run(&[
         "CREATE DATABASE d",
         "CREATE TABLE d.t (v LONGTEXT)",
-        &format!("INSERT INTO d.t VALUES ('{SAID}'), (REPEAT('x', 3000000))"),
+        &format!("INSERT INTO d.t VALUES ('{MARKER}'), (REPEAT('x', 3000000))"),
     ]);
 
     let ca = cluster.nodes[0].data().join("ca.pem");
-    let (port, seen) = listen_in(cluster.ports()[0]);
+    let (port, seen) = record_traffic(cluster.ports()[0]);
     let replica = Server::start(&scratch, "replica", &[]);
     let follow = |port: u16| {
         replica.run(&[
@@ -90,7 +90,7 @@ fn replicas_and_clients_know_a_node_by_the_authority_of_its_cluster() {
     };
     follow(port);
     wait_same_executed(&source, &replica, seconds(60));
-    assert!(!holds(&seen, SAID) && !holds(&seen, "xxxxxxxx"));
+    assert!(!contains_text(&seen, MARKER) && !contains_text(&seen, "xxxxxxxx"));
 
     // The same CA signs every node's certificate.
     cluster.nodes[0].kill();
@@ -112,7 +112,7 @@ fn replicas_and_clients_know_a_node_by_the_authority_of_its_cluster() {
     assert!(told.contains("TLS_"), "{told}");
 
     // Verification against another server's CA fails.
-    let other = source.folder().join("data/ca.pem");
+    let other = source.directory().join("data/ca.pem");
     let identity = [
         "--ssl-mode=VERIFY_CA",
         &format!("--ssl-ca={}", other.display()),

@@ -10,7 +10,7 @@ use kingbus_tests::wait::seconds;
 use kingbus_tests::{binlog, load, wait};
 
 #[test]
-fn replica_behind_a_proxy_stops_and_goes_on() {
+fn replica_behind_a_proxy_stops_and_resumes() {
     let scratch = Scratch::new("harness");
     let source = Server::start(&scratch, "source", &[]);
     let replica = Server::start(&scratch, "replica", &[]);
@@ -39,7 +39,7 @@ fn replica_behind_a_proxy_stops_and_goes_on() {
     rows.insert((9, 9));
     assert_eq!(load::rows(&replica), rows);
 
-    let (one, two) = (scratch.folder("one"), scratch.folder("two"));
+    let (one, two) = (scratch.directory("one"), scratch.directory("two"));
     binlog::fetch(source.port(), "binlog.000001", &one);
     binlog::fetch(second.port(), "binlog.000001", &two);
     assert_eq!(binlog::assert_same(&one, &two), rows.len() as u64 + 2);

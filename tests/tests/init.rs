@@ -14,7 +14,7 @@ use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{ports, programs};
+use kingbus_tests::{binaries, ports};
 
 /// Contains characters that need escaping in the configuration file or in SQL.
 const PASSWORD: &str = r#"a'b"c\ #é $(x)"#;
@@ -28,7 +28,7 @@ struct Ended {
 
 /// Runs `kingbus` with these arguments and with the source password in its environment.
 fn run(arguments: &[&str], password: &str) -> Ended {
-    let mut command = Command::new(programs::kingbus());
+    let mut command = Command::new(binaries::kingbus());
     command
         .args(arguments)
         .env("KINGBUS_SOURCE_PASSWORD", password);
@@ -42,17 +42,17 @@ fn run(arguments: &[&str], password: &str) -> Ended {
 }
 
 /// Paths and listen addresses of a new node.
-struct Place {
+struct NodeLayout {
     config: String,
     data: String,
     listen: String,
     admin: String,
 }
 
-impl Place {
-    fn new(scratch: &Scratch) -> Place {
+impl NodeLayout {
+    fn new(scratch: &Scratch) -> NodeLayout {
         let path = |name: &str| scratch.path().join(name).display().to_string();
-        Place {
+        NodeLayout {
             config: path("kingbus.toml"),
             data: path("data"),
             listen: format!("127.0.0.1:{}", three_ports()),
@@ -61,7 +61,7 @@ impl Place {
     }
 
     fn arguments(&self) -> Vec<&str> {
-        let Place {
+        let NodeLayout {
             config,
             data,
             listen,
@@ -87,7 +87,7 @@ fn three_ports() -> u16 {
 }
 
 fn serve(config: &str) -> Process {
-    let mut command = Command::new(programs::kingbus());
+    let mut command = Command::new(binaries::kingbus());
     command.args(["serve", "--config", config]);
     Process::start(
         "kingbus serve",
@@ -119,7 +119,7 @@ fn what_init_writes_runs_and_what_it_prints_connects_a_replica() {
         "CREATE TABLE d.t (id INT PRIMARY KEY)",
         "INSERT INTO d.t VALUES (1)",
     ]);
-    let place = Place::new(&scratch);
+    let place = NodeLayout::new(&scratch);
     let address = format!(" 127.0.0.1:{}\r", source.port());
     let arguments = [&["init", "--source", &address], &place.arguments()[..]].concat();
     let ended = run(&arguments, PASSWORD);
@@ -147,9 +147,9 @@ fn what_init_writes_runs_and_what_it_prints_connects_a_replica() {
 }
 
 #[test]
-fn what_is_wrong_with_a_source_is_said_and_nothing_is_written() {
+fn source_problems_are_reported_and_nothing_is_written() {
     let scratch = Scratch::new("init-wrong");
-    let place = Place::new(&scratch);
+    let place = NodeLayout::new(&scratch);
     let refused = |address: &str, user: &str, password: &str, parts: &[&str]| {
         let arguments = ["init", "--source", address, "--source-user", user];
         let ended = run(&[&arguments, &place.arguments()[..]].concat(), password);
@@ -219,7 +219,7 @@ fn three_configurations_are_one_cluster() {
     let scratch = Scratch::new("init-3");
     let source = Server::start(&scratch, "source", &[]);
     source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]);
-    let place = Place::new(&scratch);
+    let place = NodeLayout::new(&scratch);
     let first = three_ports();
     let nodes = [0, 1, 2].map(|more| format!("127.0.0.1:{}", first + more));
     let nodes = nodes.join(", ");
@@ -242,7 +242,7 @@ fn three_configurations_are_one_cluster() {
 }
 
 /// A command running on its own pseudo-terminal.
-struct Typing {
+struct Terminal {
     child: Child,
     keys: ChildStdin,
     reader: JoinHandle<()>,
@@ -251,8 +251,8 @@ struct Typing {
     before: usize,
 }
 
-impl Typing {
-    fn start(command: &str) -> Typing {
+impl Terminal {
+    fn start(command: &str) -> Terminal {
         let mut child = Command::new("script")
             .args(["--quiet", "--return", "--command", command, "/dev/null"])
             .stdin(Stdio::piped())
@@ -269,7 +269,7 @@ impl Typing {
                     .extend_from_slice(&bytes[..len]);
             }
         });
-        Typing {
+        Terminal {
             keys: child.stdin.take().expect("piped"),
             child,
             reader,
@@ -303,15 +303,15 @@ impl Typing {
 }
 
 #[test]
-fn a_person_is_asked_for_what_no_flag_says() {
+fn init_prompts_for_missing_flags() {
     let scratch = Scratch::new("init-tty");
     let source = Server::start(&scratch, "source", &[]);
-    let place = Place::new(&scratch);
-    let program = programs::kingbus();
+    let place = NodeLayout::new(&scratch);
+    let program = binaries::kingbus();
     let (program, ports) = (program.display(), place.arguments()[4..].join(" "));
     let command = format!("{program} init --config {} {ports}", place.config);
 
-    let mut typing = Typing::start(&command);
+    let mut typing = Terminal::start(&command);
     typing.answer("Nodes", "\r");
     typing.answer("Folder", &format!("{}\r", place.data));
     typing.answer("Account for replicas", "\r");
@@ -341,15 +341,15 @@ fn a_person_is_asked_for_what_no_flag_says() {
     assert!(written.contains("password = \"typed-hidden\""));
 
     fs::remove_file(&place.config).expect("there");
-    let mut typing = Typing::start(&format!("trap : INT; {command}; stty -a"));
+    let mut typing = Terminal::start(&format!("trap : INT; {command}; stty -a"));
     typing.answer("Nodes", "\r");
     typing.answer("Folder", "\r");
     typing.answer("Account for replicas", "\r");
     typing.answer("Its password", "half\x03");
     let (_, seen) = typing.end();
     assert!(seen.contains(" echo ") && !seen.contains("half"), "{seen}");
-    let files = |folder: &Path| -> Vec<PathBuf> {
-        let files = fs::read_dir(folder).expect("a folder").flatten();
+    let files = |directory: &Path| -> Vec<PathBuf> {
+        let files = fs::read_dir(directory).expect("a folder").flatten();
         files
             .map(|file| file.path())
             .filter(|path| path.is_file())
@@ -389,7 +389,7 @@ fn converted_configuration_starts_a_node() {
         "server.json",
         r#"{"message":"success","data":{"addr":"127.0.0.1:3390","user":"kb","password":"kb","slaves":[]}}"#,
     );
-    let place = Place::new(&scratch);
+    let place = NodeLayout::new(&scratch);
     let arguments = [
         "convert", &old, "--syncer", &syncer, "--server", &server, "--config",
     ];

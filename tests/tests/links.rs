@@ -46,7 +46,7 @@ fn anchors(text: &str) -> Vec<String> {
 }
 
 /// Returns the reason if a link on this page is broken.
-fn trouble(page: &Path, link: &str) -> Option<&'static str> {
+fn link_error(page: &Path, link: &str) -> Option<&'static str> {
     if link.contains("://") || link.starts_with("mailto:") {
         return None;
     }
@@ -68,7 +68,7 @@ fn links_lead_somewhere() {
     let mut dead = Vec::new();
     for (page, text) in files("", ".md") {
         for (line, link) in links(&text) {
-            if let Some(why) = trouble(&page, link) {
+            if let Some(why) = link_error(&page, link) {
                 dead.push(format!("{}:{line}: {link}: {why}", page.display()));
             }
         }

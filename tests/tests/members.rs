@@ -3,12 +3,12 @@
 use std::fs;
 use std::time::Duration;
 
+use kingbus_tests::alerts;
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
-use kingbus_tests::told;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
 
@@ -42,22 +42,22 @@ fn members_at<'a>(node: impl Fn() -> &'a Node, arguments: &[&str]) {
 }
 
 /// Waits until a node's status satisfies `is`.
-fn wait_says(cluster: &Cluster, at: usize, what: &str, is: impl Fn(&Value) -> bool) {
+fn wait_status(cluster: &Cluster, at: usize, what: &str, is: impl Fn(&Value) -> bool) {
     wait::until(&format!("node {} {what}", at + 1), seconds(30), || {
         cluster.nodes[at].status().filter(&is).map(|_| ())
     });
 }
 
 #[test]
-fn a_node_joins_and_takes_the_place_of_the_leader() {
-    let mut stage = Stage::new("members", 3, &[]);
+fn a_node_joins_and_replaces_the_leader() {
+    let mut stage = Topology::new("members", 3, &[]);
     load::prepare(&stage.source);
     let load = Load::start(&stage.source, 1, 2, PAUSE);
 
     let address = stage.cluster.join(&stage.scratch);
-    wait_says(&stage.cluster, 3, "is outside", |s| s["role"] == "outside");
+    wait_status(&stage.cluster, 3, "is outside", |s| s["role"] == "outside");
     members(&stage.cluster, &["add", "4", &address]);
-    wait_says(&stage.cluster, 3, "serves as a learner", |status| {
+    wait_status(&stage.cluster, 3, "serves as a learner", |status| {
         status["role"] == "learner" && status["serving"] == true
     });
 
@@ -73,7 +73,7 @@ fn a_node_joins_and_takes_the_place_of_the_leader() {
     });
     assert!(list.contains("4 voter"), "{list}");
     assert!(!list.contains(&format!("{old_id} voter")), "{list}");
-    wait_says(&stage.cluster, old, "is outside", |status| {
+    wait_status(&stage.cluster, old, "is outside", |status| {
         status["role"] == "outside" && status["serving"] == false
     });
     wait_progress(&load);
@@ -95,11 +95,11 @@ fn a_node_joins_and_takes_the_place_of_the_leader() {
 }
 
 #[test]
-fn two_clusters_stay_apart_and_a_node_joins_when_it_is_told_to() {
+fn two_clusters_stay_apart_and_a_node_joins_only_when_configured_to() {
     let scratch = Scratch::new("join");
     let mut cluster = Cluster::start(&scratch, 3);
     let address = cluster.join(&scratch);
-    wait_says(&cluster, 3, "is outside", |s| s["role"] == "outside");
+    wait_status(&cluster, 3, "is outside", |s| s["role"] == "outside");
     let begin_anew = |cluster: &mut Cluster, config: &str| {
         let node = &mut cluster.nodes[3];
         node.stop();
@@ -109,7 +109,7 @@ fn two_clusters_stay_apart_and_a_node_joins_when_it_is_told_to() {
     };
     let config = fs::read_to_string(cluster.nodes[3].config()).expect("a configuration file");
     begin_anew(&mut cluster, &config.replace("join = true\n", ""));
-    wait_says(&cluster, 3, "leads itself", |s| s["role"] == "leader");
+    wait_status(&cluster, 3, "leads itself", |s| s["role"] == "leader");
 
     // Each of the two clusters adds a node of the other.
     let leader = cluster.leader();
@@ -127,12 +127,12 @@ fn two_clusters_stay_apart_and_a_node_joins_when_it_is_told_to() {
         let text = status["stranger"].as_str().unwrap_or_default();
         text.starts_with(&format!("node {id} belongs to another cluster"))
     };
-    wait_says(&cluster, leader, "has met node 4", |s| met(s, "4"));
-    wait_says(&cluster, wrong, "has met node 4", |s| met(s, "4"));
-    wait_says(&cluster, 3, "has met the others", |s| {
+    wait_status(&cluster, leader, "has met node 4", |s| met(s, "4"));
+    wait_status(&cluster, wrong, "has met node 4", |s| met(s, "4"));
+    wait_status(&cluster, 3, "has met the others", |s| {
         s["stranger"].is_string()
     });
-    let stranger = told::everywhere(&scratch, &cluster.nodes[leader], "stranger");
+    let stranger = alerts::wait_raised(&scratch, &cluster.nodes[leader], "stranger");
     let (text, done) = cluster.nodes[leader].command(&["members", "promote", "4"], None);
     assert!(!done && text.contains("`join = true`"), "{text}");
     let after = cluster.nodes[leader].status().expect("it runs");
@@ -142,13 +142,13 @@ fn two_clusters_stay_apart_and_a_node_joins_when_it_is_told_to() {
     );
 
     begin_anew(&mut cluster, &config);
-    wait_says(&cluster, 3, "is a learner", |s| s["role"] == "learner");
-    told::nowhere(&scratch, &cluster.nodes[leader], "stranger", &stranger);
+    wait_status(&cluster, 3, "is a learner", |s| s["role"] == "learner");
+    alerts::wait_cleared(&scratch, &cluster.nodes[leader], "stranger", &stranger);
 }
 
 #[test]
-fn a_node_alone_grows_into_a_cluster_where_it_is() {
-    let mut stage = Stage::new("growth", 1, &[]);
+fn a_standalone_node_grows_into_a_cluster_in_place() {
+    let mut stage = Topology::new("growth", 1, &[]);
     load::prepare(&stage.source);
     let load = Load::start(&stage.source, 1, 2, PAUSE);
     wait_progress(&load);
@@ -156,7 +156,7 @@ fn a_node_alone_grows_into_a_cluster_where_it_is() {
     let add = ["members", "add", "2", "127.0.0.1:1"];
     let (text, done) = stage.cluster.nodes[0].command(&add, None);
     assert!(!done && text.contains("[cluster]"), "{text}");
-    stage.cluster.open_to_others();
+    stage.cluster.enable_clustering();
     for id in ["2", "3"] {
         let address = stage.cluster.join(&stage.scratch);
         let first = || &stage.cluster.nodes[0];
@@ -175,10 +175,10 @@ fn a_node_alone_grows_into_a_cluster_where_it_is() {
 }
 
 #[test]
-fn the_cluster_remembers_who_is_to_vote() {
+fn the_cluster_remembers_pending_promotions() {
     let scratch = Scratch::new("future-voter");
     let mut cluster = Cluster::start(&scratch, 3);
-    wait_says(&cluster, 0, "speaks version 2", |s| s["speaks"] == 2);
+    wait_status(&cluster, 0, "speaks version 2", |s| s["speaks"] == 2);
     let wait_listed = |cluster: &Cluster, line: &str| {
         wait::until(line, seconds(30), || {
             let (list, _) = cluster.nodes[0].command(&["members", "list"], None);
@@ -186,7 +186,7 @@ fn the_cluster_remembers_who_is_to_vote() {
         });
     };
     // The command waits, since the new node is down.
-    let output = scratch.folder("commands").join("add");
+    let output = scratch.directory("commands").join("add");
     let add_voter = |cluster: &mut Cluster, id: usize| {
         let address = cluster.join(&scratch);
         cluster.nodes[id - 1].stop();
@@ -218,12 +218,12 @@ fn the_cluster_remembers_who_is_to_vote() {
 fn no_change_locks_the_cluster_out() {
     let scratch = Scratch::new("lock-out");
     let mut cluster = Cluster::start(&scratch, 3);
-    wait_says(&cluster, 0, "speaks version 2", |s| s["speaks"] == 2);
+    wait_status(&cluster, 0, "speaks version 2", |s| s["speaks"] == 2);
     let leader = cluster.leader();
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.nodes[dead].kill();
     wait::until("the others miss it", seconds(30), || {
-        let found = cluster.nodes[leader].findings()?;
+        let found = cluster.nodes[leader].alerts()?;
         found
             .iter()
             .any(|(name, _)| name == "node-unreachable")

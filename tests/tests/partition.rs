@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use kingbus_tests::check::{assert_same_data, wait_row, wait_same_executed};
-use kingbus_tests::failover::place;
+use kingbus_tests::failover::attach_replica;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::proxy::Mode;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::seconds;
 
 /// Maximum time from the fault until a row committed after it reaches the replica.
@@ -21,14 +21,14 @@ enum Fault {
     Cut,
 }
 
-fn begin(stage: &mut Stage, at: usize, fault: Fault) {
+fn begin(stage: &mut Topology, at: usize, fault: Fault) {
     match fault {
         Fault::Frozen => stage.cluster.nodes[at].process().freeze(),
-        Fault::Cut => stage.cluster.set_links(at, Mode::Hole),
+        Fault::Cut => stage.cluster.set_links(at, Mode::Blackhole),
     }
 }
 
-fn end(stage: &mut Stage, at: usize, fault: Fault) {
+fn end(stage: &mut Topology, at: usize, fault: Fault) {
     match fault {
         Fault::Frozen => stage.cluster.nodes[at].process().thaw(),
         Fault::Cut => stage.cluster.set_links(at, Mode::Pass),
@@ -36,7 +36,7 @@ fn end(stage: &mut Stage, at: usize, fault: Fault) {
 }
 
 /// Returns the term of the other nodes, and the ID of the source's newest binlog dump thread.
-fn term_and_dump(stage: &Stage, at: usize) -> (Option<u64>, Option<u64>) {
+fn term_and_dump(stage: &Topology, at: usize) -> (Option<u64>, Option<u64>) {
     let status = stage.cluster.nodes[(at + 1) % 3].status();
     let dump = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist \
                 WHERE command LIKE 'Binlog Dump%'";
@@ -52,7 +52,7 @@ fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
     let cluster = Cluster::start_with_links(&scratch, 3);
     let source = Server::start(&scratch, "source", &[]);
     let port = source.port();
-    let mut stage = Stage::with(scratch, cluster, source, port);
+    let mut stage = Topology::with(scratch, cluster, source, port);
     load::prepare(&stage.source);
     stage
         .source
@@ -70,7 +70,7 @@ fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
     {
         let leader = stage.cluster.leader();
         let at = if leads { leader } else { (leader + 1) % 3 };
-        place(&stage.replica, stage.cluster.nodes[at].port());
+        attach_replica(&stage.replica, stage.cluster.nodes[at].port());
         let start = Instant::now();
         begin(&mut stage, at, fault);
         stage

@@ -9,9 +9,9 @@ use kingbus_tests::check::{follow, move_to, replica_status, wait_row, wait_same_
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{programs, told};
+use kingbus_tests::{alerts, binaries};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn insert(source: &Server, number: u32) {
@@ -23,8 +23,8 @@ fn count(number: u32) -> String {
 }
 
 #[test]
-fn a_replica_is_told_what_is_purged_and_a_node_that_missed_it_comes_back() {
-    let mut stage = Stage::new("purge", 3, &[]);
+fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
+    let mut stage = Topology::new("purge", 3, &[]);
     stage.source.run(&["CREATE DATABASE early_"]);
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
     let leader = stage.cluster.leader();
@@ -111,16 +111,16 @@ fn a_replica_is_told_what_is_purged_and_a_node_that_missed_it_comes_back() {
 
 /// A stalled reader pins the binlog that it has not received, for a grace period.
 #[test]
-fn operators_are_told_who_holds_old_binlog() {
-    let stage = Stage::new("held", 1, &[]);
+fn alert_names_the_reader_that_pins_old_binlog() {
+    let stage = Topology::new("held", 1, &[]);
     stage.source.run(&[
         "CREATE DATABASE held_",
         "CREATE TABLE held_.big (id INT PRIMARY KEY, v LONGBLOB)",
     ]);
     let first = stage.source.newest_binlog();
     let node = &stage.cluster.nodes[0];
-    let folder = stage.scratch.folder("reader");
-    let mut reader = Command::new(programs::mysql_tool("mysqlbinlog"))
+    let directory = stage.scratch.directory("reader");
+    let mut reader = Command::new(binaries::mysql_tool("mysqlbinlog"))
         .args([
             "--no-defaults",
             "--read-from-remote-server",
@@ -134,7 +134,7 @@ fn operators_are_told_who_holds_old_binlog() {
             "--get-server-public-key",
         ])
         .arg(format!("--port={}", node.port()))
-        .arg(format!("--result-file={}/", folder.display()))
+        .arg(format!("--result-file={}/", directory.display()))
         .arg(&first)
         .stderr(Stdio::null())
         .spawn()
@@ -153,7 +153,7 @@ fn operators_are_told_who_holds_old_binlog() {
     let set = ["retention", "set", "--age", "1s", "--held-age", "1h"];
     let (text, done) = node.command(&set, None);
     assert!(done, "{text}");
-    let text = told::everywhere(&stage.scratch, node, "purge-hindered");
+    let text = alerts::wait_raised(&stage.scratch, node, "purge-hindered");
     assert!(text.contains("still reads it"), "{text}");
     assert_eq!(node.text("/first_file").as_ref(), Some(&first));
 
@@ -162,13 +162,13 @@ fn operators_are_told_who_holds_old_binlog() {
     wait::until("old files are purged", seconds(30), || {
         (node.text("/first_file")? == newest).then_some(())
     });
-    told::nowhere(&stage.scratch, node, "purge-hindered", &text);
+    alerts::wait_cleared(&stage.scratch, node, "purge-hindered", &text);
     reader.kill().expect("it runs");
     reader.wait().expect("it ended");
 }
 
 #[test]
-fn old_binlog_goes_only_while_too_little_of_the_disk_is_free() {
+fn old_binlog_is_purged_only_while_free_space_is_low() {
     let scratch = Scratch::new("free");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     // Nothing is purged unless it frees at least one segment.

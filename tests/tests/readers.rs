@@ -20,7 +20,7 @@ const TRANSACTIONS: u64 = 150;
 const STALLED: u32 = 64;
 
 #[test]
-fn clients_that_take_nothing_keep_nobody_from_reading() {
+fn stalled_clients_do_not_block_other_readers() {
     let scratch = Scratch::new("readers");
     let source = Server::start(&scratch, "source", &[]);
     source.run(&[
@@ -51,7 +51,7 @@ fn clients_that_take_nothing_keep_nobody_from_reading() {
 
 /// Packets built for one reader must not be sent to another that already has some of their events.
 #[test]
-fn clients_that_read_near_each_other_are_sent_what_each_lacks() {
+fn nearby_readers_each_get_their_missing_transactions() {
     let scratch = Scratch::new("near");
     let source = Server::start(&scratch, "source", &[]);
     source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (v VARCHAR(500))"]);
@@ -94,7 +94,7 @@ fn mysqlbinlog_gets_the_files_from_the_one_that_it_names() {
     cluster.wait_executed(&source.executed(), seconds(60));
     let port = cluster.nodes[0].port();
 
-    let (wanted, found) = (scratch.folder("wanted"), scratch.folder("found"));
+    let (wanted, found) = (scratch.directory("wanted"), scratch.directory("found"));
     binlog::fetch(source.port(), "binlog.000002", &wanted);
     binlog::fetch(port, "binlog.000002", &found);
     assert!(!found.join("binlog.000001").exists());

@@ -3,16 +3,16 @@
 use std::path::Path;
 use std::process::Command;
 
+use kingbus_tests::binaries;
 use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
-use kingbus_tests::programs;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 
 /// Runs `kingbus-sim replay --recorded`, and returns its output and exit code.
 fn replay(file: &Path) -> (String, Option<i32>) {
-    let output = Command::new(programs::simulator())
+    let output = Command::new(binaries::simulator())
         .args(["replay", "--recorded"])
         .arg(file)
         .output()
@@ -24,9 +24,9 @@ fn replay(file: &Path) -> (String, Option<i32>) {
 
 #[test]
 fn recorded_nodes_come_to_the_same_state_again() {
-    let folder = Scratch::new("recorded");
-    let source = Server::start(&folder, "source", &[]);
-    let mut cluster = Cluster::prepare(&folder, 3, false);
+    let directory = Scratch::new("recorded");
+    let source = Server::start(&directory, "source", &[]);
+    let mut cluster = Cluster::prepare(&directory, 3, false);
     let files: Vec<_> = cluster.nodes.iter_mut().map(|node| node.record()).collect();
     cluster.start_all();
     cluster.follow(source.port(), "earliest");
@@ -42,7 +42,7 @@ fn recorded_nodes_come_to_the_same_state_again() {
     }
     // A transaction that is split into parts.
     source.run(&["INSERT INTO d.t VALUES (100, REPEAT('x', 3000000))"]);
-    let replica = Server::start(&folder, "replica", &[]);
+    let replica = Server::start(&directory, "replica", &[]);
     cluster.wait_serving();
     follow(&replica, &cluster.ports());
     wait_same_executed(&source, &replica, seconds(30));

@@ -8,17 +8,17 @@ use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::process::Process;
-use kingbus_tests::scratch::{Scratch, copy_folder};
-use kingbus_tests::stage::Stage;
+use kingbus_tests::scratch::{Scratch, copy_directory};
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{ports, told};
+use kingbus_tests::{alerts, ports};
 
-fn data(stage: &Stage, at: usize) -> String {
+fn data(stage: &Topology, at: usize) -> String {
     stage.cluster.nodes[at].data().display().to_string()
 }
 
 /// Runs `kingbus recover` for a node.
-fn recover(stage: &Stage, at: usize, more: &[&str]) -> (String, bool) {
+fn recover(stage: &Topology, at: usize, more: &[&str]) -> (String, bool) {
     let node = &stage.cluster.nodes[at];
     let config = node.config().display().to_string();
     node.command(&[&["recover", "--config", &config], more].concat(), None)
@@ -62,8 +62,8 @@ fn copy_of_a_node_beside_the_original_is_noticed() {
         });
     }
     cluster.nodes[2].stop();
-    let copy = scratch.folder("copy");
-    copy_folder(&cluster.nodes[2].data(), &copy.join("data")).expect("a copy");
+    let copy = scratch.directory("copy");
+    copy_directory(&cluster.nodes[2].data(), &copy.join("data")).expect("a copy");
     cluster.nodes[2].start();
     let config = fs::read_to_string(cluster.nodes[2].config()).expect("a configuration");
     let own = cluster.nodes[2].data().display().to_string();
@@ -78,22 +78,22 @@ fn copy_of_a_node_beside_the_original_is_noticed() {
     command.arg("serve").arg("--config").arg(&file);
     let mut process = Process::start("the copy", command, &copy.join("log"));
     wait::until("the others tell of it", seconds(40), || {
-        let found = cluster.nodes[0].findings()?;
+        let found = cluster.nodes[0].alerts()?;
         found
             .contains(&("node-doubled".to_owned(), Some(3)))
             .then_some(())
     });
-    told::everywhere(&scratch, &cluster.nodes[1], "node-doubled");
+    alerts::wait_raised(&scratch, &cluster.nodes[1], "node-doubled");
     process.kill();
     wait::until("it is over", seconds(40), || {
-        let found = cluster.nodes[0].findings()?;
+        let found = cluster.nodes[0].alerts()?;
         (!found.iter().any(|(name, _)| name == "node-doubled")).then_some(())
     });
 }
 
 #[test]
-fn one_node_of_three_goes_on_alone_and_gets_company() {
-    let mut stage = Stage::new("recover", 3, &[]);
+fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
+    let mut stage = Topology::new("recover", 3, &[]);
     load::prepare(&stage.source);
     let load = Load::start(&stage.source, 1, 2, seconds(0));
     wait::until("commits", seconds(30), || {

@@ -9,7 +9,7 @@ use kingbus_tests::load;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::proxy::{Mode, Proxy};
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::json;
 
@@ -39,12 +39,12 @@ fn wait_error(cluster: &Cluster, word: &str) -> String {
 }
 
 #[test]
-fn a_source_that_restarts_or_is_away_for_a_minute_is_followed_again() {
+fn replication_resumes_after_a_source_restart_or_outage() {
     let scratch = Scratch::new("away");
     let cluster = Cluster::start(&scratch, 3);
     let source = Server::start(&scratch, "source", &[]);
     let proxy = Proxy::start(source.port());
-    let mut stage = Stage::with(scratch, cluster, source, proxy.port());
+    let mut stage = Topology::with(scratch, cluster, source, proxy.port());
     load::prepare(&stage.source);
 
     for number in 0..2 {
@@ -83,7 +83,7 @@ fn a_source_that_restarts_or_is_away_for_a_minute_is_followed_again() {
 }
 
 #[test]
-fn a_wrong_password_and_gtid_mode_off_are_named_and_end_by_themselves_when_mended() {
+fn a_wrong_password_and_gtid_mode_off_are_reported_and_clear_when_fixed() {
     let scratch = Scratch::new("refused");
     let flags = ["--gtid-mode=OFF", "--enforce-gtid-consistency=ON"];
     let source = Server::start(&scratch, "source", &flags);
@@ -121,7 +121,7 @@ fn a_source_that_purged_what_is_needed_is_refused_and_nothing_is_skipped() {
     let cluster = Cluster::start(&scratch, 1);
     let source = Server::start(&scratch, "source", &[]);
     let proxy = Proxy::start(source.port());
-    let stage = Stage::with(scratch, cluster, source, proxy.port());
+    let stage = Topology::with(scratch, cluster, source, proxy.port());
     stage.source.run(&["CREATE DATABASE before_the_gap"]);
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
     let before = stage.source.executed();

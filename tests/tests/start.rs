@@ -31,13 +31,13 @@ fn source_with_a_past(scratch: &Scratch) -> Server {
 
 /// Starts a single node that replicates from the source, beginning at `start`.
 fn node_from(name: &str, source: &Server, start: &str) -> (Scratch, Cluster) {
-    let folder = Scratch::new(name);
-    let cluster = Cluster::start(&folder, 1);
+    let directory = Scratch::new(name);
+    let cluster = Cluster::start(&directory, 1);
     cluster.follow(source.port(), start);
     cluster.wait_source("streaming", seconds(30));
     cluster.wait_executed(&source.executed(), seconds(20));
     cluster.wait_serving();
-    (folder, cluster)
+    (directory, cluster)
 }
 
 /// Starts a replica as if restored from a backup with the GTID set `purged`. `statements` create
@@ -61,13 +61,13 @@ fn assert_followed(source: &Server, replica: &Server, cluster: &Cluster) {
 }
 
 #[test]
-fn a_store_starts_from_earliest_from_a_set_and_from_now() {
+fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
     let scratch = Scratch::new("start");
     let source = source_with_a_past(&scratch);
     let own = source.uuid();
     let tables = ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"];
 
-    let (_folder, earliest) = node_from("start-e", &source, "earliest");
+    let (_directory, earliest) = node_from("start-e", &source, "earliest");
     let purged = earliest.nodes[0].text("/purged").expect("a purged set");
     assert_eq!(
         purged,
@@ -78,7 +78,7 @@ fn a_store_starts_from_earliest_from_a_set_and_from_now() {
     drop(replica);
 
     let given = format!("{PURGED},{own}:1-2");
-    let (_folder, from_set) = node_from("start-s", &source, &given);
+    let (_directory, from_set) = node_from("start-s", &source, &given);
     let given = source.row::<String>(&canonical(&given)).expect("a set");
     assert_eq!(from_set.nodes[0].text("/purged"), Some(given.clone()));
     let replica = replica_with(&scratch, "replica-s", &given, &tables);
@@ -86,7 +86,7 @@ fn a_store_starts_from_earliest_from_a_set_and_from_now() {
     drop(replica);
 
     let before = source.executed();
-    let (_folder, now) = node_from("start-n", &source, "now");
+    let (_directory, now) = node_from("start-n", &source, "now");
     source.run(&["INSERT INTO d.t VALUES (3)"]);
     now.wait_executed(&source.executed(), seconds(20));
     assert_eq!(now.nodes[0].text("/purged"), Some(before.clone()));
@@ -112,13 +112,13 @@ fn a_store_starts_from_earliest_from_a_set_and_from_now() {
 
 /// As in docs/cluster.md, all nodes have the same file except for their node IDs.
 #[test]
-fn the_source_of_the_configuration_is_followed_unless_the_store_has_one() {
+fn the_source_in_the_file_is_used_unless_the_cluster_has_one() {
     let scratch = Scratch::new("own-source");
     let source = Server::start(&scratch, "source", &[]);
     source.run(&["CREATE DATABASE d"]);
     let mut cluster = Cluster::prepare(&scratch, 3, false);
     for node in &cluster.nodes {
-        name_source(node, source.port());
+        configure_source(node, source.port());
     }
     cluster.start_all();
     cluster.wait_source("streaming", seconds(30));
@@ -129,7 +129,7 @@ fn the_source_of_the_configuration_is_followed_unless_the_store_has_one() {
     }
 
     cluster.nodes[0].stop();
-    name_source(&cluster.nodes[0], 1);
+    configure_source(&cluster.nodes[0], 1);
     cluster.nodes[0].start();
     wait::until("its new source is refused", seconds(20), || {
         cluster.nodes[0].log().contains(unused).then_some(())
@@ -139,7 +139,7 @@ fn the_source_of_the_configuration_is_followed_unless_the_store_has_one() {
 }
 
 /// Appends a source at this port to a node's configuration, replacing any existing one.
-fn name_source(node: &Node, port: u16) {
+fn configure_source(node: &Node, port: u16) {
     let text = fs::read_to_string(node.config()).expect("a configuration");
     let others = text.split("[source]").next().expect("a beginning");
     let source = format!(
@@ -155,7 +155,7 @@ fn canonical(set: &str) -> String {
 }
 
 #[test]
-fn the_programs_own_commands_set_show_and_stop_a_source_without_telling_the_password() {
+fn cli_sets_shows_and_stops_a_source_without_leaking_the_password() {
     let scratch = Scratch::new("commands");
     let source = Server::start(&scratch, "source", &[]);
     let password = "not to be seen anywhere 8ab31";
@@ -197,20 +197,20 @@ fn the_programs_own_commands_set_show_and_stop_a_source_without_telling_the_pass
     let data = cluster.nodes[0].data();
     cluster.nodes[0].stop();
     assert!(
-        !holds(&data, password.as_bytes()),
+        !any_file_contains(&data, password.as_bytes()),
         "the password lies in clear in the data folder"
     );
 }
 
 /// Whether any file under `folder` contains these bytes.
-fn holds(folder: &std::path::Path, needle: &[u8]) -> bool {
-    std::fs::read_dir(folder)
+fn any_file_contains(directory: &std::path::Path, needle: &[u8]) -> bool {
+    std::fs::read_dir(directory)
         .expect("a folder")
         .flatten()
         .any(|entry| {
             let path = entry.path();
             if path.is_dir() {
-                return holds(&path, needle);
+                return any_file_contains(&path, needle);
             }
             let bytes = std::fs::read(&path).unwrap_or_default();
             bytes.windows(needle.len()).any(|window| window == needle)

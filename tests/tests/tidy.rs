@@ -70,8 +70,8 @@ fn core_is_pure() {
 
 #[test]
 fn every_module_is_part_of_its_crate() {
-    for crate_folder in ["core/src", "shell-tokio/src", "shell-sim/src", "ring3/src"] {
-        let sources = files(crate_folder, ".rs");
+    for crate_directory in ["core/src", "shell-tokio/src", "shell-sim/src", "ring3/src"] {
+        let sources = files(crate_directory, ".rs");
         let all: String = sources.iter().map(|(_, text)| text.as_str()).collect();
         // Each file in `bin` is a separate binary.
         let modules = sources.iter();

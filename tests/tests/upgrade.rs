@@ -11,22 +11,23 @@ use kingbus_tests::kingbus::{Cluster, Node, SERVER_UUID};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{binlog, programs};
+use kingbus_tests::{binaries, binlog};
 
 /// Prefix of the released nodes' `server_uuid`, whose last three digits are their `server_id`.
 const RELEASED_UUID: &str = "6b1f1d0e-0000-4000-8000-000000000";
 
 /// Returns the directories in `corpus/released`, each named after the commit whose binary wrote it.
 fn releases() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../corpus/released");
-    let entries = fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../corpus/released");
+    let entries =
+        fs::read_dir(&directory).unwrap_or_else(|e| panic!("{}: {e}", directory.display()));
     let mut all: Vec<_> = entries
         .map(|entry| entry.expect("an entry").path())
         .collect();
     all.sort();
-    assert!(!all.is_empty(), "{} is empty", folder.display());
+    assert!(!all.is_empty(), "{} is empty", directory.display());
     all
 }
 
@@ -38,10 +39,10 @@ fn commit(release: &Path) -> &str {
 }
 
 /// Runs a system command that must succeed.
-fn run(program: &str, arguments: &[&str], folder: &Path) {
+fn run(program: &str, arguments: &[&str], directory: &Path) {
     let output = Command::new(program)
         .args(arguments)
-        .current_dir(folder)
+        .current_dir(directory)
         .output()
         .unwrap_or_else(|e| panic!("cannot run {program}: {e}"));
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -59,14 +60,14 @@ fn take_over(node: &Node, data: &Path, server_id: u32) {
 }
 
 /// Returns the cluster version that this node reports.
-fn speaks(node: &Node) -> Option<u64> {
+fn cluster_version(node: &Node) -> Option<u64> {
     node.status()?["speaks"].as_u64()
 }
 
-fn wait_speaks(node: &Node, version: u64) {
+fn wait_cluster_version(node: &Node, version: u64) {
     let what = format!("node {} speaks version {version}", node.id);
     wait::until(&what, seconds(20), || {
-        (speaks(node)? == version).then_some(())
+        (cluster_version(node)? == version).then_some(())
     });
 }
 
@@ -81,12 +82,12 @@ fn what_a_released_version_stored_opens_whole_and_is_served_unchanged() {
         let executed = fs::read_to_string(release.join("executed")).expect("a set");
         let sums = release.join("binlogs.sha256");
         let of_cluster = ["n1", "n2", "n3"];
-        for (folders, server_id) in [(&["alone"][..], 900), (&of_cluster[..], 901)] {
-            let scratch = Scratch::new(&format!("released{}", folders.len()));
+        for (directories, server_id) in [(&["alone"][..], 900), (&of_cluster[..], 901)] {
+            let scratch = Scratch::new(&format!("released{}", directories.len()));
             run("tar", &["-xzf", text(&archive)], scratch.path());
-            let mut cluster = Cluster::prepare(&scratch, folders.len(), false);
-            for (node, folder) in cluster.nodes.iter().zip(folders) {
-                take_over(node, &scratch.path().join(folder), server_id);
+            let mut cluster = Cluster::prepare(&scratch, directories.len(), false);
+            for (node, directory) in cluster.nodes.iter().zip(directories) {
+                take_over(node, &scratch.path().join(directory), server_id);
             }
             // The second start reads the data as converted by the first.
             for start in ["first", "second"] {
@@ -94,10 +95,10 @@ fn what_a_released_version_stored_opens_whole_and_is_served_unchanged() {
                 cluster.wait_serving();
                 cluster.wait_executed(executed.trim(), seconds(30));
                 for node in &cluster.nodes {
-                    let folder = scratch.folder(&format!("{start}-{}", node.id));
-                    binlog::fetch(node.port(), "binlog.000002", &folder);
-                    run("sha256sum", &["-c", text(&sums)], &folder);
-                    wait_speaks(node, 2);
+                    let directory = scratch.directory(&format!("{start}-{}", node.id));
+                    binlog::fetch(node.port(), "binlog.000002", &directory);
+                    run("sha256sum", &["-c", text(&sums)], &directory);
+                    wait_cluster_version(node, 2);
                 }
                 cluster.nodes.iter_mut().for_each(Node::stop);
             }
@@ -106,9 +107,9 @@ fn what_a_released_version_stored_opens_whole_and_is_served_unchanged() {
 }
 
 #[test]
-fn a_cluster_is_upgraded_node_by_node_while_it_works() {
+fn rolling_upgrade_under_load() {
     for release in releases() {
-        let old = programs::released(commit(&release));
+        let old = binaries::released(commit(&release));
         let scratch = Scratch::new("upgrade");
         let mut cluster = Cluster::prepare(&scratch, 3, false);
         for node in &mut cluster.nodes {
@@ -117,14 +118,14 @@ fn a_cluster_is_upgraded_node_by_node_while_it_works() {
         cluster.start_all();
         let source = Server::start(&scratch, "source", &[]);
         let port = source.port();
-        let mut stage = Stage::with(scratch, cluster, source, port);
+        let mut stage = Topology::with(scratch, cluster, source, port);
         load::prepare(&stage.source);
         let load = Load::start(&stage.source, 1, 2, Duration::from_millis(2));
 
         // The leader is upgraded last, and the second node is rolled back once.
         let leader = stage.cluster.leader();
         let others: Vec<usize> = (0..3).filter(|&at| at != leader).collect();
-        let new = programs::kingbus();
+        let new = binaries::kingbus();
         let steps = [
             (others[0], &new),
             (others[1], &new),
@@ -150,14 +151,14 @@ fn a_cluster_is_upgraded_node_by_node_while_it_works() {
             });
             if number < 4 {
                 let upgraded = &stage.cluster.nodes[others[0]];
-                assert_eq!(speaks(upgraded), Some(1), "after step {number}");
+                assert_eq!(cluster_version(upgraded), Some(1), "after step {number}");
             }
         }
         stage
             .cluster
             .nodes
             .iter()
-            .for_each(|node| wait_speaks(node, 2));
+            .for_each(|node| wait_cluster_version(node, 2));
         let rows = load.stop();
         wait_same_executed(&stage.source, &stage.replica, seconds(60));
         assert_eq!(load::rows(&stage.replica), rows);

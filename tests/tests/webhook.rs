@@ -7,8 +7,8 @@ use std::{fs, thread};
 
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::ports;
-use kingbus_tests::stage::Stage;
-use kingbus_tests::standby::{add, candidates_say, stage, wait_commit};
+use kingbus_tests::standby::{add, stage, wait_candidates_output, wait_commit};
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::{Deserializer, Value};
 
@@ -24,7 +24,7 @@ fn answer(stream: &TcpStream, hook: &impl Fn(&Value) -> u16) {
 }
 
 /// Runs `kingbus source switch` while `hook` answers the webhook requests.
-fn switch(stage: &Stage, web: &TcpListener, hook: impl Fn(&Value) -> u16) -> (String, bool) {
+fn switch(stage: &Topology, web: &TcpListener, hook: impl Fn(&Value) -> u16) -> (String, bool) {
     let node = &stage.cluster.nodes[0];
     thread::scope(|scope| {
         let command = scope.spawn(|| {
@@ -59,7 +59,7 @@ fn webhook_forbids_a_switch_or_promotes() {
             node.log().contains("was read again").then_some(())
         });
     }
-    candidates_say(&stage, "it has everything and is read-only");
+    wait_candidates_output(&stage, "it has everything and is read-only");
 
     let (text, done) = switch(&stage, &web, |_| 409);
     assert!(!done && text.contains("409"), "{text}");

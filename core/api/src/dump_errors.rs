@@ -9,7 +9,7 @@ pub const FATAL_ERROR_READING_BINLOG: u16 = 1236;
 
 /// The requested file does not exist.
 pub const NO_SUCH_FILE: &str = "Could not find first log file name in binary log index file";
-pub const BEYOND_THE_FILE: &str =
+pub const POSITION_PAST_END: &str =
     "Client requested source to start replication from position > file size";
 
 /// Formats the error for a position inside an event. The next event starts at `begins`.

@@ -3,11 +3,11 @@
 
 #![forbid(unsafe_code)]
 
+pub mod alert;
 pub mod dump;
 pub mod dump_errors;
 pub mod facts;
-pub mod finding;
-pub mod limits;
 pub mod report;
+pub mod retention;
 pub mod search;
 pub mod status;

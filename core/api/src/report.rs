@@ -4,7 +4,7 @@ use kingbus_base::types::{Coordinate, NodeId};
 use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 
-use super::finding::{Finding, Kind};
+use super::alert::{Alert, Kind};
 use crate::status::SourceStatus;
 
 /// A node's health report.
@@ -44,12 +44,13 @@ pub struct Report {
     /// Clients that are reading binlog from the node.
     pub replicas: Vec<ReplicaReport>,
     /// The node's alerts.
-    pub findings: Vec<Finding>,
+    #[serde(rename = "findings")]
+    pub alerts: Vec<Alert>,
 }
 
 impl Report {
     /// Builds the report of a node that cannot open its log. `text` is the reason.
-    pub fn of_damaged(node: NodeId, text: &str) -> Report {
+    pub fn for_corrupt_node(node: NodeId, text: &str) -> Report {
         Report {
             role: "damaged".to_owned(),
             serving: false,
@@ -67,8 +68,8 @@ impl Report {
             unix_s: None,
             source: None,
             replicas: Vec::new(),
-            findings: vec![Finding {
-                kind: Kind::DiskDamaged,
+            alerts: vec![Alert {
+                kind: Kind::DiskCorrupt,
                 node: node.0,
                 for_ms: 0,
                 text: format!("node {node}: {text}"),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The key of a transaction search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Sought {
+pub enum SearchKey {
     /// The transaction with this GTID.
     Gtid(Gtid),
     /// The first transaction committed at or after this time, in Unix microseconds.
@@ -16,7 +16,7 @@ pub enum Sought {
     Scn(Scn),
 }
 
-impl Sought {
+impl SearchKey {
     /// The error for a search by time that reaches the end of the log.
     pub const NOTHING_SINCE: &str = "nothing that was committed then or later is in the store";
 }

@@ -5,9 +5,9 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
-use super::finding::FindingStatus;
-use super::limits::Limits;
+use super::alert::AlertStatus;
 use super::report::NodeReport;
+use super::retention::Limits;
 
 /// The response of `GET /status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,17 +80,17 @@ pub struct Status {
     #[serde(default)]
     pub retention_agreed: bool,
     /// Active alerts in the cluster, most severe first.
-    #[serde(default)]
-    pub findings: Vec<FindingStatus>,
+    #[serde(default, rename = "findings")]
+    pub alerts: Vec<AlertStatus>,
     /// The latest health report of each member.
     #[serde(default)]
     pub nodes: Vec<NodeReport>,
     /// The cluster version.
-    #[serde(default)]
-    pub speaks: u8,
+    #[serde(default, rename = "speaks")]
+    pub cluster_version: u8,
     /// The highest cluster version that this node's binary supports.
-    #[serde(default)]
-    pub knows: u8,
+    #[serde(default, rename = "knows")]
+    pub supported_version: u8,
 }
 
 /// Status of the source, as seen by this node.
@@ -127,13 +127,13 @@ pub struct SourceStatus {
     #[serde(default)]
     pub behind_ms: Option<u64>,
     /// Failover status. Present only on the leader.
-    #[serde(default)]
-    pub succession: Option<SuccessionStatus>,
+    #[serde(default, rename = "succession")]
+    pub failover_state: Option<FailoverStatus>,
 }
 
 /// Status of failover and of the candidates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SuccessionStatus {
+pub struct FailoverStatus {
     /// Milliseconds that the source must be unavailable before automatic failover. Null if
     /// automatic failover is disabled.
     pub after_ms: Option<u64>,
@@ -192,8 +192,8 @@ pub struct MemberStatus {
     /// Lag in log entries. Present only on the leader.
     pub lacks: Option<u64>,
     /// The highest cluster version that its binary supports, once it has been seen.
-    #[serde(default)]
-    pub knows: Option<u8>,
+    #[serde(default, rename = "knows")]
+    pub supported_version: Option<u8>,
 }
 
 /// A client that is reading binlog.
@@ -241,14 +241,14 @@ pub struct DiskStatus {
     /// The segment being written.
     pub segment: u64,
     /// Corrupt ranges of the log. The node still votes and serves the rest.
-    #[serde(default)]
-    pub damage: Vec<DamageStatus>,
+    #[serde(default, rename = "damage")]
+    pub corruption: Vec<CorruptionStatus>,
     /// Number of repairs since the node started.
     #[serde(default)]
     pub repaired: u64,
     /// The most recently repaired range.
     #[serde(default)]
-    pub last_repaired: Option<DamageStatus>,
+    pub last_repaired: Option<CorruptionStatus>,
     /// Progress of the scrub, which checks for corruption.
     #[serde(default)]
     pub scrub: ScrubStatus,
@@ -256,7 +256,7 @@ pub struct DiskStatus {
 
 /// A corrupt range of a node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DamageStatus {
+pub struct CorruptionStatus {
     /// The segment of the first corrupt record.
     pub segment: u64,
     /// Offset of that record.
@@ -273,7 +273,7 @@ pub struct DamageStatus {
     pub lost: bool,
 }
 
-impl std::fmt::Display for DamageStatus {
+impl std::fmt::Display for CorruptionStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,

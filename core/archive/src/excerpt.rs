@@ -17,7 +17,7 @@ pub enum Bound {
 }
 
 impl Bound {
-    fn is_behind(&self, file: Option<u64>, transaction: &Transaction) -> bool {
+    fn is_after(&self, file: Option<u64>, transaction: &Transaction) -> bool {
         match self {
             Bound::Gtids(gtids) => gtids.contains(&transaction.gtid),
             Bound::Place(place) => {
@@ -78,7 +78,7 @@ impl Excerpt {
                 self.is_wanted = !self
                     .after
                     .as_ref()
-                    .is_some_and(|after| after.is_behind(self.file, new));
+                    .is_some_and(|after| after.is_after(self.file, new));
                 self.is_over |= match &mut self.left {
                     Some(left) if left.is_empty() => true,
                     Some(left) => {
@@ -88,7 +88,7 @@ impl Excerpt {
                     None => self
                         .until
                         .as_ref()
-                        .is_some_and(|until| !until.is_behind(self.file, new)),
+                        .is_some_and(|until| !until.is_after(self.file, new)),
                 };
             }
             if piece.position == MAGIC.len() as u64 {

@@ -97,7 +97,7 @@ impl Import {
                 self.assembler
                     .event(&[&head.encode(), &piece.bytes[HEADER_LEN..]].concat())
             }
-            _ if piece.offset > 0 => self.assembler.go_on(piece.bytes),
+            _ if piece.offset > 0 => self.assembler.feed_more(piece.bytes),
             _ if piece.bytes.len() < piece.head.len as usize => {
                 self.assembler.begin_long(piece.bytes)
             }

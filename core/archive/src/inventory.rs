@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use kingbus_api::search::Sought;
+use kingbus_api::search::SearchKey;
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
@@ -17,7 +17,7 @@ pub struct Inventory(Vec<Arc<Manifest>>);
 
 /// The start of the binlog that the nodes still have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Oldest {
+pub struct RetainedStart {
     /// The transactions before it.
     pub purged: GtidSet,
     /// The SCN of its first transaction.
@@ -26,9 +26,9 @@ pub struct Oldest {
     pub file: Option<String>,
 }
 
-impl From<&Status> for Oldest {
-    fn from(status: &Status) -> Oldest {
-        Oldest {
+impl From<&Status> for RetainedStart {
+    fn from(status: &Status) -> RetainedStart {
+        RetainedStart {
             purged: status.purged.clone(),
             scn: status.first_scn,
             file: status.first_file.clone(),
@@ -36,13 +36,13 @@ impl From<&Status> for Oldest {
     }
 }
 
-impl Oldest {
+impl RetainedStart {
     /// Whether a file of this name is older. Stored file names always increase.
-    pub fn is_behind(&self, name: &str) -> bool {
+    pub fn starts_after(&self, name: &str) -> bool {
         number(name) < self.file.as_deref().and_then(number)
     }
 
-    pub(super) fn missing_behind(&self, file: &Manifest) -> GtidSet {
+    pub(super) fn missing_after(&self, file: &Manifest) -> GtidSet {
         file.missing_until(&self.purged, self.scn.number().saturating_sub(1))
     }
 }
@@ -98,8 +98,10 @@ impl Inventory {
 
     /// Returns the files that the nodes have purged; none if the archive belongs to a different
     /// history.
-    pub fn before(&self, oldest: &Oldest) -> &[Arc<Manifest>] {
-        let files = &self.0[..self.0.partition_point(|file| oldest.is_behind(&file.name))];
+    pub fn before(&self, oldest: &RetainedStart) -> &[Arc<Manifest>] {
+        let files = &self.0[..self
+            .0
+            .partition_point(|file| oldest.starts_after(&file.name))];
         let last = files.iter().rfind(|file| !file.gtids.is_empty());
         match last.is_none_or(|last| oldest.purged.contains_set(&last.gtids)) {
             true => files,
@@ -108,11 +110,11 @@ impl Inventory {
     }
 
     /// Returns the suffix of the purged files that reaches the nodes' binlog without a gap.
-    pub fn unbroken(&self, oldest: &Oldest) -> &[Arc<Manifest>] {
+    pub fn contiguous_tail(&self, oldest: &RetainedStart) -> &[Arc<Manifest>] {
         let files = self.before(oldest);
         if files
             .last()
-            .is_none_or(|last| !oldest.missing_behind(last).is_empty())
+            .is_none_or(|last| !oldest.missing_after(last).is_empty())
         {
             return &[];
         }
@@ -123,8 +125,8 @@ impl Inventory {
     }
 
     /// Returns the start of the binlog that the archive and the nodes have together.
-    pub fn widen(&self, oldest: &Oldest) -> Oldest {
-        let (files, mut wide) = (self.unbroken(oldest), oldest.clone());
+    pub fn extend_start(&self, oldest: &RetainedStart) -> RetainedStart {
+        let (files, mut wide) = (self.contiguous_tail(oldest), oldest.clone());
         files
             .iter()
             .for_each(|file| wide.purged.subtract(&file.gtids));
@@ -135,7 +137,7 @@ impl Inventory {
     }
 
     /// Returns the gaps between files, and between the last file and the nodes' binlog.
-    pub fn gaps(&self, oldest: Option<&Oldest>) -> Vec<Gap> {
+    pub fn gaps(&self, oldest: Option<&RetainedStart>) -> Vec<Gap> {
         let between = self
             .0
             .windows(2)
@@ -144,8 +146,8 @@ impl Inventory {
             .0
             .last()
             .zip(oldest)
-            .filter(|(last, oldest)| oldest.is_behind(&last.name));
-        let all = between.chain(last.map(|(last, oldest)| (last, oldest.missing_behind(last))));
+            .filter(|(last, oldest)| oldest.starts_after(&last.name));
+        let all = between.chain(last.map(|(last, oldest)| (last, oldest.missing_after(last))));
         let gaps = all.filter(|(_, missing)| !missing.is_empty());
         gaps.map(|(file, missing)| Gap {
             behind: file.name.clone(),
@@ -156,12 +158,16 @@ impl Inventory {
 
     /// Returns the file that contains a transaction, and whether the transaction before that file
     /// is also archived.
-    pub fn locate(&self, sought: Sought, oldest: &Oldest) -> Option<(&Arc<Manifest>, bool)> {
+    pub fn locate(
+        &self,
+        search_key: SearchKey,
+        oldest: &RetainedStart,
+    ) -> Option<(&Arc<Manifest>, bool)> {
         let files = self.before(oldest);
-        let at = files.iter().position(|file| match sought {
-            Sought::Gtid(gtid) => file.gtids.contains(&gtid),
-            Sought::Time(us) => file.last_commit_us >= Some(us),
-            Sought::Scn(scn) => {
+        let at = files.iter().position(|file| match search_key {
+            SearchKey::Gtid(gtid) => file.gtids.contains(&gtid),
+            SearchKey::Time(us) => file.last_commit_us >= Some(us),
+            SearchKey::Scn(scn) => {
                 (file.scn_of(1).number()..=file.scn.number()).contains(&scn.number())
             }
         })?;
@@ -175,7 +181,7 @@ impl Inventory {
     /// Returns the oldest files that were archived more than `keep_s` ago by two clocks: this
     /// node's, and the storage's as of the last upload. Files that the nodes still have are kept,
     /// since they would be archived again.
-    pub fn expired(&self, oldest: &Oldest, now_s: u64, keep_s: u64) -> &[Arc<Manifest>] {
+    pub fn expired(&self, oldest: &RetainedStart, now_s: u64, keep_s: u64) -> &[Arc<Manifest>] {
         let now_s = self.0.last().map_or(0, |last| last.archived_s.min(now_s));
         let files = self.before(oldest);
         let old = files

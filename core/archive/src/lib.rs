@@ -15,21 +15,21 @@
 #![forbid(unsafe_code)]
 
 mod excerpt;
+mod file_scanner;
 mod import;
 mod inventory;
 mod manifest;
-mod recut;
+mod rebuild_chunks;
 mod replay;
 mod search;
 mod splitter;
-mod survey;
 
 pub use self::excerpt::{Bound, Excerpt};
+pub use self::file_scanner::FileScanner;
 pub use self::import::Import;
-pub use self::inventory::{Gap, Inventory, Oldest};
+pub use self::inventory::{Gap, Inventory, RetainedStart};
 pub use self::manifest::{FORMAT, Manifest};
-pub use self::recut::Recut;
+pub use self::rebuild_chunks::ChunkRebuilder;
 pub use self::replay::{Next, Replay};
 pub use self::search::{Lookup, Match, TextSearch};
 pub use self::splitter::{Piece, Splitter, Transaction};
-pub use self::survey::Survey;

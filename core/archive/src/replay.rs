@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use kingbus_api::dump::DumpRequest;
 use kingbus_api::dump_errors::{
-    BEYOND_THE_FILE, NO_SUCH_FILE, hole_text, inside_of_event_text, purged_text,
+    NO_SUCH_FILE, POSITION_PAST_END, hole_text, inside_of_event_text, purged_text,
 };
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::{
-    Checksum, MAGIC, in_the_middle, kind, make_clock, make_heartbeat, make_heartbeat_v2,
-    make_rotate, without_created,
+    Checksum, MAGIC, for_mid_file_start, kind, make_heartbeat, make_heartbeat_v2, make_rotate,
+    make_scn_event, without_created,
 };
 use kingbus_source::number;
 
-use super::{Gap, Inventory, Manifest, Oldest, Piece, Splitter};
+use super::{Gap, Inventory, Manifest, Piece, RetainedStart, Splitter};
 
 const FIRST_POSITION: u64 = MAGIC.len() as u64;
 
@@ -67,9 +67,9 @@ struct File {
 
 impl Replay {
     /// Returns None if the client needs nothing older than the nodes' binlog.
-    pub fn new(request: DumpRequest, server_id: u32, oldest: &Oldest) -> Option<Replay> {
+    pub fn new(request: DumpRequest, server_id: u32, oldest: &RetainedStart) -> Option<Replay> {
         let is_older = match &request.place {
-            Some(place) => !place.file.is_empty() && oldest.is_behind(&place.file),
+            Some(place) => !place.file.is_empty() && oldest.starts_after(&place.file),
             None => !request.executed.contains_set(&oldest.purged),
         };
         is_older.then(|| Replay {
@@ -81,7 +81,7 @@ impl Replay {
     }
 
     /// Chooses the first step, or the step after the file that just ended.
-    pub fn choose(&mut self, inventory: &Inventory, oldest: &Oldest) -> Next {
+    pub fn choose(&mut self, inventory: &Inventory, oldest: &RetainedStart) -> Next {
         let files = inventory.before(oldest);
         let last = self.file.as_ref().map(|file| &*file.manifest);
         let done = |file: &Arc<Manifest>| {
@@ -113,7 +113,7 @@ impl Replay {
         next
     }
 
-    fn by_gtids(&self, ahead: &[Arc<Manifest>], oldest: &Oldest) -> Next {
+    fn by_gtids(&self, ahead: &[Arc<Manifest>], oldest: &RetainedStart) -> Next {
         let has = &self.request.executed;
         let is_wanted = |file: &&Arc<Manifest>| {
             !has.contains_set(&file.gtids) || file.gtids.is_empty() && self.file.is_some()
@@ -129,9 +129,14 @@ impl Replay {
         }
     }
 
-    fn behind(&self, last: &Manifest, next: Option<&Arc<Manifest>>, oldest: &Oldest) -> Next {
+    fn behind(
+        &self,
+        last: &Manifest,
+        next: Option<&Arc<Manifest>>,
+        oldest: &RetainedStart,
+    ) -> Next {
         let missing = next.map_or_else(
-            || oldest.missing_behind(last),
+            || oldest.missing_after(last),
             |next| last.missing_before(next),
         );
         match next {
@@ -170,7 +175,7 @@ impl Replay {
             return Err(file.is_other());
         }
         if file.named > Some(self.splitter.position()) {
-            return Err(BEYOND_THE_FILE.to_owned());
+            return Err(POSITION_PAST_END.to_owned());
         }
         file.announce(&self.request, self.server_id, out);
         if self.request.place.is_none() {
@@ -226,7 +231,9 @@ impl File {
             self.heartbeat(request, server_id, out);
         }
         if request.clock && begins.is_some() && !std::mem::replace(&mut self.knows_clock, true) {
-            out.extend(make_clock(self.manifest.scn_of(self.transactions - 1).0));
+            out.extend(make_scn_event(
+                self.manifest.scn_of(self.transactions - 1).0,
+            ));
         }
         out.extend_from_slice(piece.bytes);
         self.resting = piece.commits.then(|| piece.end());
@@ -262,7 +269,7 @@ impl File {
         ));
         match self.named {
             Some(_) if from > FIRST_POSITION && !request.by_gtid => {
-                out.extend(in_the_middle(&self.format))
+                out.extend(for_mid_file_start(&self.format))
             }
             // The client has already seen this source restart, and would drop its temporary tables
             // again.

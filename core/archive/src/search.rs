@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kingbus_api::search::{FoundTransaction, Sought};
+use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_base::types::Index;
 use kingbus_binlog::event::listing::Listing;
 use kingbus_binlog::event::{Query, kind};
@@ -13,7 +13,7 @@ use super::{Manifest, Piece, Splitter, Transaction};
 /// Scans an archived file for a transaction, with the same result as a search of the node's log.
 #[derive(Debug)]
 pub struct Lookup {
-    sought: Sought,
+    search_key: SearchKey,
     file: Arc<Manifest>,
     splitter: Splitter,
     before: GtidSet,
@@ -21,9 +21,9 @@ pub struct Lookup {
 }
 
 impl Lookup {
-    pub fn new(sought: Sought, file: Arc<Manifest>) -> Lookup {
+    pub fn new(search_key: SearchKey, file: Arc<Manifest>) -> Lookup {
         Lookup {
-            sought,
+            search_key,
             before: file.before.clone(),
             file,
             splitter: Splitter::default(),
@@ -44,10 +44,10 @@ impl Lookup {
             };
             self.transactions += 1;
             let scn = self.file.scn_of(self.transactions);
-            let is_it = match self.sought {
-                Sought::Gtid(gtid) => done.gtid == gtid,
-                Sought::Time(us) => done.committed_us >= us,
-                Sought::Scn(sought) => sought.number() == scn.number(),
+            let is_it = match self.search_key {
+                SearchKey::Gtid(gtid) => done.gtid == gtid,
+                SearchKey::Time(us) => done.committed_us >= us,
+                SearchKey::Scn(search_key) => search_key.number() == scn.number(),
             };
             found = is_it.then(|| FoundTransaction {
                 scn,
@@ -58,7 +58,7 @@ impl Lookup {
                 position: done.position,
                 bytes: piece.end() - done.position,
                 committed_us: done.committed_us,
-                is_first: matches!(self.sought, Sought::Time(_)) && self.transactions == 1,
+                is_first: matches!(self.search_key, SearchKey::Time(_)) && self.transactions == 1,
             });
             self.before.add(done.gtid);
             Ok(())

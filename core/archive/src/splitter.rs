@@ -106,7 +106,7 @@ impl Splitter {
     ) -> Result<(), String> {
         while !bytes.is_empty() {
             let taken = if let Some(long) = self.long.take() {
-                self.go_on(long, bytes, &mut each)?
+                self.feed_more(long, bytes, &mut each)?
             } else if self.begun.is_empty() && bytes.len() >= self.needed(bytes) {
                 self.begin(bytes, &mut each)?
             } else {
@@ -169,7 +169,7 @@ impl Splitter {
         let checksum = self.checksum(&head, bytes).map_err(|what| wrong(&what))?;
         let verifies = self.verifies && checksum == Checksum::Crc32;
         if verifies && is_whole && !checksum_ok(bytes) {
-            return Err(damaged(counted));
+            return Err(corrupt(counted));
         }
         // The header has the end position, modulo 2^32.
         let hole = head
@@ -212,7 +212,7 @@ impl Splitter {
         self.give(head, (0, bytes), hole > 0, commits && is_whole, each)
     }
 
-    fn go_on(
+    fn feed_more(
         &mut self,
         mut long: Long,
         bytes: &[u8],
@@ -227,7 +227,7 @@ impl Splitter {
         if !is_last {
             self.long = Some(long);
         } else if long.crc.is_some_and(|crc| !crc.finish()) {
-            return Err(damaged(self.position - u64::from(head.len)));
+            return Err(corrupt(self.position - u64::from(head.len)));
         }
         self.give(head, (offset, bytes), false, commits, each)
     }
@@ -286,7 +286,7 @@ fn check_magic(bytes: &[u8]) -> Result<(), String> {
     }
 }
 
-fn damaged(position: u64) -> String {
+fn corrupt(position: u64) -> String {
     format!("at position {position}: the event does not match its checksum")
 }
 

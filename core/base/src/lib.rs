@@ -6,7 +6,7 @@
 pub mod buffers;
 pub mod checksum;
 pub mod fingerprint;
-pub mod planted;
+pub mod injected;
 pub mod reader;
 pub mod sealed;
 pub mod types;

@@ -59,9 +59,13 @@ pub enum Unreadable {
 
 impl Unreadable {
     /// Builds the error for data of an unsupported newer version.
-    pub fn later(what: &str, is: impl fmt::Display, knows: impl fmt::Display) -> Unreadable {
+    pub fn later(
+        what: &str,
+        is: impl fmt::Display,
+        supported_version: impl fmt::Display,
+    ) -> Unreadable {
         Unreadable::Later(format!(
-            "{what} of version {is}, and this program knows versions up to {knows}"
+            "{what} of version {is}, and this program knows versions up to {supported_version}"
         ))
     }
 

@@ -56,8 +56,8 @@ pub(crate) fn config(id: u64, nodes: u64) -> Config {
         checkpoint_bytes: 16 << 20,
         recent_rows_max: 4096,
         limits: Default::default(),
-        conduct: Default::default(),
-        knows: kingbus_core::base::version::Version::LAST,
+        options: Default::default(),
+        supported_version: kingbus_core::base::version::Version::LAST,
     }
 }
 
@@ -163,7 +163,7 @@ impl Cluster {
                 | Effect::Admin(_)
                 | Effect::Serving(_)
                 | Effect::Members(_)
-                | Effect::Speaks(_)
+                | Effect::ClusterVersion(_)
                 | Effect::Accounts(_) => {}
                 other => panic!("not expected: {other:?}"),
             }

@@ -14,15 +14,15 @@ const ENTRIES: u64 = 16;
 pub(crate) fn cases() {
     let body = Bytes::from(vec![7; 600]);
     let append = message(MessageType::MsgAppend, entries(ENTRIES, &body));
-    let frame = to_and_fro("16 entries of 600 bytes", &append);
+    let frame = round_trip("16 entries of 600 bytes", &append);
     assert!(frame.len() > 9_600);
-    to_and_fro(
+    round_trip(
         "an acknowledgement",
         &message(MessageType::MsgAppendResponse, Vec::new()),
     );
 }
 
-fn to_and_fro(what: &str, envelope: &Envelope) -> Bytes {
+fn round_trip(what: &str, envelope: &Envelope) -> Bytes {
     let mut copies = vec![envelope.clone(); TIMES as usize];
     let mut frames = Vec::with_capacity(copies.len());
     count(&format!("peer: {what} framed"), TIMES, || {
@@ -91,9 +91,9 @@ fn message(msg_type: MessageType, entries: Vec<Entry>) -> Envelope {
         gone: false,
         nearly_full: false,
         disk: Some(DiskId::of_random(1)),
-        disk_known: Some(DiskId::of_random(2)),
+        receiver_disk: Some(DiskId::of_random(2)),
         founder: Some(DiskId::of_random(1)),
-        knows: kingbus_core::base::version::Version::LAST,
+        supported_version: kingbus_core::base::version::Version::LAST,
         message,
     }
 }

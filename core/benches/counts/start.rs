@@ -201,7 +201,7 @@ impl Model {
                 refusal: None,
                 paused: false,
                 limits: None,
-                succession: Default::default(),
+                failover_state: Default::default(),
                 consumers: Default::default(),
                 accounts: Default::default(),
             },

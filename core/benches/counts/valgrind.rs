@@ -15,10 +15,11 @@ pub(crate) struct Count {
 /// Runs all cases.
 pub(crate) fn counts() -> Result<Vec<Count>, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let folder = program.with_extension("callgrind");
+    let directory = program.with_extension("callgrind");
     // Remove stale output, which would be mistaken for this run's.
-    let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    let _ = std::fs::remove_dir_all(&directory);
+    std::fs::create_dir_all(&directory)
+        .map_err(|error| format!("{}: {error}", directory.display()))?;
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--collect-atstart=no"])
         .args([
@@ -27,7 +28,7 @@ pub(crate) fn counts() -> Result<Vec<Count>, String> {
         ])
         .arg(format!(
             "--callgrind-out-file={}",
-            folder.join("out").display()
+            directory.join("out").display()
         ))
         .arg(&program)
         .arg(CASES)
@@ -40,7 +41,7 @@ pub(crate) fn counts() -> Result<Vec<Count>, String> {
     let lines = String::from_utf8_lossy(&output.stdout);
     let lines = lines.lines().enumerate();
     lines
-        .map(|(at, line)| of_case(line, &folder.join(format!("out.{}", at + 1))))
+        .map(|(at, line)| of_case(line, &directory.join(format!("out.{}", at + 1))))
         .collect()
 }
 

@@ -9,14 +9,14 @@
 //! Everything between two entries is a gap, including overwritten entries. A gap is attributed to
 //! the entry after it.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, SegmentId, Span};
 use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 
-use super::chore::{Place, Settled, Store, batch, record_end, record_start};
-use super::pages::Pages;
+use super::job::{LogPosition, StableLog, Store, batch, record_end, record_start};
 use super::record::{Kind, SEGMENT_HEADER_LEN, header_crc};
+use super::record_reader::RecordReader;
 use super::scan::{UNCHAINED, wrong_header};
 use crate::state::index::{BinlogFile, Row};
 
@@ -30,7 +30,7 @@ pub struct Checked {
     /// Bytes of their bodies.
     pub bytes: u64,
     /// The corrupt ranges, ascending.
-    pub flaws: Vec<Flaw>,
+    pub flaws: Vec<CorruptRange>,
     /// The entries whose bodies need a repair copy.
     pub lacking: Vec<Row>,
     /// Their binlog file.
@@ -39,13 +39,13 @@ pub struct Checked {
 
 /// Corruption in consecutive entries, or in the gaps before them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Flaw {
+pub struct CorruptRange {
     /// The first entry.
     pub first: Index,
     /// The last entry.
     pub last: Index,
     /// The position of the first bad record.
-    pub place: Place,
+    pub place: LogPosition,
     /// A description of its corruption.
     pub what: String,
     /// The segment of the last bad record.
@@ -56,7 +56,7 @@ pub struct Flaw {
     pub gtids: GtidSet,
 }
 
-impl Flaw {
+impl CorruptRange {
     /// Whether a body is within the unreadable range.
     pub fn covers(&self, span: Span) -> bool {
         self.bodies
@@ -65,7 +65,7 @@ impl Flaw {
 }
 
 /// The unit that is checked and rewritten as a whole.
-pub(super) enum Stretch {
+pub(super) enum CheckUnit {
     Entry(Row),
     Gap(Gap),
 }
@@ -73,7 +73,7 @@ pub(super) enum Stretch {
 /// The records before an entry, within one segment.
 pub(super) struct Gap {
     pub(super) before: Index,
-    pub(super) from: Place,
+    pub(super) from: LogPosition,
     /// None: up to the seal.
     pub(super) to: Option<u64>,
 }
@@ -82,14 +82,14 @@ pub(super) struct Gap {
 pub(super) struct Walk {
     /// The entry before them.
     pub(super) before: Option<Row>,
-    pub(super) stretches: Vec<Stretch>,
+    pub(super) stretches: Vec<CheckUnit>,
     last: Index,
 }
 
 impl Walk {
     /// Fails if the index cannot be read.
     pub(super) fn new(
-        log: &Settled,
+        log: &StableLog,
         store: &mut dyn Store,
         first: Index,
         last: Index,
@@ -113,7 +113,7 @@ impl Walk {
         for row in rows {
             walk.add_gaps(store, row.index, at, record_start(row.span));
             at = record_end(row.span);
-            walk.stretches.push(Stretch::Entry(row));
+            walk.stretches.push(CheckUnit::Entry(row));
         }
         if log.applied < next && next <= last {
             walk.add_gaps(store, next, at, log.end);
@@ -122,8 +122,17 @@ impl Walk {
         Ok(walk)
     }
 
-    fn add_gaps(&mut self, store: &mut dyn Store, before: Index, mut from: Place, to: Place) {
-        let mut add = |from, to| self.stretches.push(Stretch::Gap(Gap { before, from, to }));
+    fn add_gaps(
+        &mut self,
+        store: &mut dyn Store,
+        before: Index,
+        mut from: LogPosition,
+        to: LogPosition,
+    ) {
+        let mut add = |from, to| {
+            self.stretches
+                .push(CheckUnit::Gap(Gap { before, from, to }))
+        };
         if from.0 < to.0 && from.1 > 0 {
             add(from, None);
             from = (SegmentId(from.0.0 + 1), 0);
@@ -146,8 +155,8 @@ impl Gap {
     /// checksum of the gap's last header, or the offset and description of a bad record.
     pub(super) fn check(
         &self,
-        log: &Settled,
-        pages: &mut Pages<'_>,
+        log: &StableLog,
+        pages: &mut RecordReader<'_>,
         mut previous: Option<u32>,
     ) -> Result<Option<u32>, (u64, String)> {
         let (segment, mut offset) = self.from;
@@ -195,7 +204,7 @@ impl Gap {
 /// Reads and verifies entries, the gaps before them, and their index data. Fails if the index
 /// cannot be read.
 pub(super) fn check(
-    log: &Settled,
+    log: &StableLog,
     store: &mut dyn Store,
     first: Index,
     last: Index,
@@ -221,16 +230,16 @@ pub(super) fn check(
         lacking: Vec::new(),
         file,
     };
-    let mut pages = Pages::new(store);
+    let mut pages = RecordReader::new(store);
     let mut previous = before.and_then(|row| Some(pages.header_of(&row).ok()?.crc()));
     for stretch in stretches {
         previous = match stretch {
-            Stretch::Entry(row) => checked.entry(&mut pages, row, previous),
-            Stretch::Gap(_) if planted(Bug::GapsNotChecked) => None,
-            Stretch::Gap(gap) => {
+            CheckUnit::Entry(row) => checked.entry(&mut pages, row, previous),
+            CheckUnit::Gap(_) if injected(Bug::GapsNotChecked) => None,
+            CheckUnit::Gap(gap) => {
                 gap.check(log, &mut pages, previous)
                     .unwrap_or_else(|(offset, what)| {
-                        checked.flaw(gap.before, (gap.from.0, offset), what);
+                        checked.corrupt_range(gap.before, (gap.from.0, offset), what);
                         None
                     })
             }
@@ -241,23 +250,29 @@ pub(super) fn check(
 
 impl Checked {
     /// Returns the checksum of the entry's header, if the entry can be read.
-    fn entry(&mut self, pages: &mut Pages<'_>, row: Row, previous: Option<u32>) -> Option<u32> {
+    fn entry(
+        &mut self,
+        pages: &mut RecordReader<'_>,
+        row: Row,
+        previous: Option<u32>,
+    ) -> Option<u32> {
         let (span, place) = (row.span, record_start(row.span));
         self.bytes += u64::from(span.len);
         match pages.entry(&row) {
             Ok((header, _)) => {
                 if previous.is_some_and(|crc| crc != header.previous) {
-                    self.flaw(row.index, place, UNCHAINED.to_owned());
+                    self.corrupt_range(row.index, place, UNCHAINED.to_owned());
                 }
                 Some(header.crc())
             }
             Err(what) => {
-                let flaw = self.flaw(row.index, place, what);
+                let corrupt_range = self.corrupt_range(row.index, place, what);
                 if let Some(chunk) = row.chunk() {
-                    flaw.gtids.union(&chunk.gtids);
+                    corrupt_range.gtids.union(&chunk.gtids);
                 }
                 if span.len > 0 {
-                    flaw.bodies = Some((flaw.bodies.map_or(span, |(first, _)| first), span));
+                    corrupt_range.bodies =
+                        Some((corrupt_range.bodies.map_or(span, |(first, _)| first), span));
                     self.lacking.push(row);
                 }
                 None
@@ -266,14 +281,19 @@ impl Checked {
     }
 
     /// Extends the last corrupt range, or starts a new one.
-    fn flaw(&mut self, entry: Index, place: Place, what: String) -> &mut Flaw {
+    fn corrupt_range(
+        &mut self,
+        entry: Index,
+        place: LogPosition,
+        what: String,
+    ) -> &mut CorruptRange {
         let (first, last, reaches) = (entry, entry, place.0);
         if self
             .flaws
             .last()
-            .is_none_or(|flaw| flaw.last.next() < entry)
+            .is_none_or(|corrupt_range| corrupt_range.last.next() < entry)
         {
-            self.flaws.push(Flaw {
+            self.flaws.push(CorruptRange {
                 first,
                 last,
                 place,
@@ -283,8 +303,8 @@ impl Checked {
                 gtids: GtidSet::new(),
             });
         }
-        let flaw = self.flaws.last_mut().expect("there is one");
-        (flaw.last, flaw.reaches) = (last, reaches);
-        flaw
+        let corrupt_range = self.flaws.last_mut().expect("there is one");
+        (corrupt_range.last, corrupt_range.reaches) = (last, reaches);
+        corrupt_range
     }
 }

@@ -123,7 +123,7 @@ impl ChunkBuilder {
 
     /// Moves the contents into this empty buffer, so that a chunk that will be full is not
     /// reallocated as it grows.
-    pub fn go_on_in(&mut self, mut buffer: Buffer) {
+    pub fn continue_in(&mut self, mut buffer: Buffer) {
         buffer.memory().extend_from_slice(&self.body);
         self.body = buffer;
     }

@@ -5,7 +5,7 @@ use kingbus_base::types::{Index, SegmentId, Span};
 use kingbus_binlog::gtid::GtidSet;
 use serde::Serialize;
 
-use super::{Chore, Settled};
+use super::{Job, StableLog};
 use crate::state::index::IndexOp;
 
 /// An effect on the disk.
@@ -71,5 +71,5 @@ pub enum DiskEffect {
     /// Reply with the body of this record.
     ReadBody { token: u64, span: Span },
     /// Run this job once the index has all earlier writes, and reply with `Done`.
-    Chore(Box<(Chore, Settled)>),
+    Job(Box<(Job, StableLog)>),
 }

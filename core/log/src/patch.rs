@@ -8,16 +8,16 @@
 use bytes::Bytes;
 use kingbus_base::buffers::BLOCK_BYTES;
 use kingbus_base::checksum::crc32c;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Term};
 use raft_proto::eraftpb::EntryType;
 
-use super::check::{Checked, Gap, Stretch, Walk, check};
-use super::chore::{Place, Settled, Spare, Store, record_end, record_start};
-use super::pages::Pages;
+use super::check::{CheckUnit, Checked, Gap, Walk, check};
+use super::job::{LogPosition, RepairCopy, StableLog, Store, record_end, record_start};
 use super::record::{
     Kind, PATCHED, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader, header_crc,
 };
+use super::record_reader::RecordReader;
 use crate::state::index::{Content, Row};
 
 /// The longest body of padding.
@@ -26,14 +26,14 @@ static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 /// Contiguous bytes. They are written together, because a disk remaps a bad block only when all of
 /// it is written.
 struct Write {
-    at: Place,
-    end: Place,
+    at: LogPosition,
+    end: LogPosition,
     parts: Vec<Bytes>,
 }
 
 struct Patch<'a> {
-    log: &'a Settled,
-    pages: Pages<'a>,
+    log: &'a StableLog,
+    pages: RecordReader<'a>,
     /// The checksum of the header before the next entry or gap, if known.
     previous: Option<u32>,
     writes: Vec<Write>,
@@ -42,13 +42,13 @@ struct Patch<'a> {
 /// Repairs these entries as far as possible, and returns the remaining corruption. Fails if the
 /// index cannot be read.
 pub(super) fn patch(
-    log: &Settled,
+    log: &StableLog,
     store: &mut dyn Store,
     (first, last): (Index, Index),
-    spares: &[Spare],
+    repair_copies: &[RepairCopy],
 ) -> Result<Checked, String> {
     let walk = Walk::new(log, store, first, last)?;
-    let mut pages = Pages::new(store);
+    let mut pages = RecordReader::new(store);
     let previous = walk
         .before
         .and_then(|row| Some(pages.header_of(&row).ok()?.crc()));
@@ -60,18 +60,18 @@ pub(super) fn patch(
     };
     for stretch in &walk.stretches {
         match stretch {
-            Stretch::Entry(row) if row.span.segment < log.open => patch.entry(row, spares),
-            Stretch::Gap(gap) if gap.from.0 < log.open => patch.gap(gap),
-            Stretch::Entry(_) | Stretch::Gap(_) => break,
+            CheckUnit::Entry(row) if row.span.segment < log.open => patch.entry(row, repair_copies),
+            CheckUnit::Gap(gap) if gap.from.0 < log.open => patch.gap(gap),
+            CheckUnit::Entry(_) | CheckUnit::Gap(_) => break,
         }
     }
     let Patch { writes, .. } = patch;
     let written = writes
         .into_iter()
-        .try_for_each(|write| write.to(store, !spares.is_empty()));
+        .try_for_each(|write| write.to(store, !repair_copies.is_empty()));
     let mut checked = check(log, store, first, last)?;
-    if let (Err(error), Some(flaw)) = (written, checked.flaws.first_mut()) {
-        flaw.what = format!("{}, and it cannot be written: {error}", flaw.what);
+    if let (Err(error), Some(corrupt_range)) = (written, checked.flaws.first_mut()) {
+        corrupt_range.what = format!("{}, and it cannot be written: {error}", corrupt_range.what);
     }
     Ok(checked)
 }
@@ -90,7 +90,7 @@ impl Write {
 }
 
 impl Patch<'_> {
-    fn entry(&mut self, row: &Row, spares: &[Spare]) {
+    fn entry(&mut self, row: &Row, repair_copies: &[RepairCopy]) {
         let old = self.pages.header_of(row).ok();
         let own = old.and_then(|old| self.pages.body(&old).ok());
         let previous = std::mem::replace(&mut self.previous, old.map(|old| old.crc()));
@@ -98,11 +98,11 @@ impl Patch<'_> {
         if chained.is_some() && own.is_some() {
             return;
         }
-        let Some(body) = own.or_else(|| proved(row, old, spares)) else {
+        let Some(body) = own.or_else(|| proved(row, old, repair_copies)) else {
             return;
         };
         let entry_type = match row.content {
-            Content::Members if !planted(Bug::PatchForgetsType) => EntryType::EntryConfChangeV2,
+            Content::Members if !injected(Bug::PatchForgetsType) => EntryType::EntryConfChangeV2,
             Content::Members | Content::Empty | Content::Command | Content::Chunk(_) => {
                 EntryType::EntryNormal
             }
@@ -125,7 +125,7 @@ impl Patch<'_> {
         }
         let ((segment, mut offset), commit) = (gap.from, Index(gap.before.0 - 1));
         if offset == 0 {
-            let Settled { cluster, disk, .. } = *self.log;
+            let StableLog { cluster, disk, .. } = *self.log;
             let head = SegmentHeader {
                 cluster,
                 segment,
@@ -166,9 +166,9 @@ impl Patch<'_> {
 
     /// Adjusts the header to have the checksum that the next record refers to. If that record is
     /// corrupt too, it is chained to this one later.
-    fn leading_to(&mut self, header: RecordHeader, next: Place) -> RecordHeader {
+    fn leading_to(&mut self, header: RecordHeader, next: LogPosition) -> RecordHeader {
         match self.pages.header(next) {
-            Ok(next) if !planted(Bug::PatchBreaksChain) => header.with_crc(next.previous),
+            Ok(next) if !injected(Bug::PatchBreaksChain) => header.with_crc(next.previous),
             Ok(_) | Err(_) => header,
         }
     }
@@ -182,7 +182,7 @@ impl Patch<'_> {
         );
     }
 
-    fn add(&mut self, at: Place, parts: impl IntoIterator<Item = Bytes>) {
+    fn add(&mut self, at: LogPosition, parts: impl IntoIterator<Item = Bytes>) {
         if self.writes.last().is_none_or(|last| last.end != at) {
             self.writes.push(Write {
                 at,
@@ -200,19 +200,22 @@ impl Patch<'_> {
 
 /// Returns the entry's body from a repair copy that matches what is left of the entry: its row and,
 /// if readable, its header.
-fn proved(row: &Row, old: Option<RecordHeader>, spares: &[Spare]) -> Option<Bytes> {
+fn proved(row: &Row, old: Option<RecordHeader>, repair_copies: &[RepairCopy]) -> Option<Bytes> {
     if row.span.len == 0 {
         return Some(Bytes::new());
     }
-    let is_right = |spare: &&Spare| {
-        spare.fits(row)
-            && old.is_none_or(|old| old.body_crc == spare.crc)
-            && crc32c(&spare.body) == spare.crc
+    let is_right = |repair_copy: &&RepairCopy| {
+        repair_copy.fits(row)
+            && old.is_none_or(|old| old.body_crc == repair_copy.crc)
+            && crc32c(&repair_copy.body) == repair_copy.crc
     };
-    spares.iter().find(is_right).map(|spare| spare.body.clone())
+    repair_copies
+        .iter()
+        .find(is_right)
+        .map(|repair_copy| repair_copy.body.clone())
 }
 
-impl Spare {
+impl RepairCopy {
     /// Whether the copy has this entry's index, term and length.
     pub fn fits(&self, row: &Row) -> bool {
         (self.index, self.term, self.body.len()) == (row.index, row.term, row.span.len as usize)
@@ -220,7 +223,7 @@ impl Spare {
 }
 
 fn padding(
-    (segment, offset): Place,
+    (segment, offset): LogPosition,
     commit: Index,
     previous: Option<u32>,
     body: &[u8],

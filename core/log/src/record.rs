@@ -37,7 +37,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kingbus_base::checksum::crc32c;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::reader::Reader;
 use kingbus_base::types::{DiskId, Index, SegmentId, Term};
 use kingbus_base::version::Unreadable;
@@ -60,7 +60,7 @@ const SEGMENT_VERSION: u32 = 2;
 /// The oldest supported version, which had no padding.
 const SEGMENT_VERSION_MIN: u32 = 1;
 
-/// [`Kind::Beginning`].
+/// [`Kind::LogStart`].
 const KIND_OF_ANY_LENGTH: u8 = 3;
 
 /// The entry type that marks padding or a seal written by a repair over other records.
@@ -76,8 +76,8 @@ pub enum Kind {
     Entry,
     /// Term (in `term`) and vote (in `index`); no body.
     HardState,
-    /// The start of the log; the body is a [`Beginning`](super::Beginning).
-    Beginning,
+    /// The start of the log; the body is a [`LogStart`](super::LogStart).
+    LogStart,
     /// The end of a segment; no body.
     Seal,
     /// Filler up to a block boundary; the body is zeros.
@@ -119,7 +119,7 @@ impl RecordHeader {
         out.put_u8(match self.kind {
             Kind::Entry => 1,
             Kind::HardState => 2,
-            Kind::Beginning => 3,
+            Kind::LogStart => 3,
             Kind::Seal => 4,
             Kind::Padding => 5,
         });
@@ -147,7 +147,7 @@ impl RecordHeader {
         let kind = match reader.u8()? {
             1 => Kind::Entry,
             2 => Kind::HardState,
-            3 => Kind::Beginning,
+            3 => Kind::LogStart,
             4 => Kind::Seal,
             5 => Kind::Padding,
             _ => return None,
@@ -169,8 +169,8 @@ impl RecordHeader {
             offset: u64::from(reader.u32()?) * ALIGNMENT,
         };
         let crc_right =
-            header_crc(bytes) == crc32c::crc32c(&bytes[..60]) || planted(Bug::HeaderCrcIgnored);
-        let len_possible = kind == Kind::Beginning || len as usize <= BODY_BYTES_MAX;
+            header_crc(bytes) == crc32c::crc32c(&bytes[..60]) || injected(Bug::HeaderCrcIgnored);
+        let len_possible = kind == Kind::LogStart || len as usize <= BODY_BYTES_MAX;
         (crc_right && len_possible).then_some(header)
     }
 
@@ -199,7 +199,7 @@ impl RecordHeader {
     /// Whether `body` matches the header's length and checksum.
     pub fn body_is(&self, body: &[u8]) -> bool {
         body.len() == self.len as usize
-            && (crc32c(body) == self.body_crc || planted(Bug::BodyCrcIgnored))
+            && (crc32c(body) == self.body_crc || injected(Bug::BodyCrcIgnored))
     }
 }
 

@@ -3,23 +3,23 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, SegmentId, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
 use kingbus_binlog::gtid::Uuid;
 use raft_proto::eraftpb::{Entry, EntryType};
 use serde::{Deserialize, Serialize};
 
-use super::beginning::Beginning;
 use super::bookmark;
-use super::chore::record_start;
+use super::job::record_start;
+use super::log_start::LogStart;
 use super::record::{
     Kind, PATCHED, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader,
 };
-use super::scan::{Damage, Read, Tail, scan};
+use super::scan::{Corruption, Read, Tail, scan};
 use super::writer::{End, HardState};
 use crate::state::applied::Applied;
-use crate::state::count::{Place, count};
+use crate::state::apply::{CheckpointContext, count};
 use crate::state::index::{Checkpoint, IndexOp, Row};
 use crate::state::meta::{Change, Meta};
 
@@ -36,7 +36,7 @@ pub struct Recovery {
     /// checkpoint.
     resumes: u64,
     /// Corruption before that entry, which was skipped.
-    passed: Option<Damage>,
+    passed: Option<Corruption>,
     makes_index: bool,
     fold: Fold,
     discard: Vec<SegmentId>,
@@ -57,7 +57,7 @@ struct Fold {
     /// Bytes of log between two checkpoints of the index.
     checkpoint_bytes: u64,
     /// The highest supported version.
-    knows: Version,
+    supported_version: Version,
 }
 
 /// The state that a node starts with.
@@ -98,9 +98,9 @@ impl Recovery {
     pub fn new(
         cluster: Uuid,
         checkpoint_bytes: u64,
-        beginning: Option<Beginning>,
+        beginning: Option<LogStart>,
         checkpoint: Option<Checkpoint>,
-        knows: Version,
+        supported_version: Version,
     ) -> Recovery {
         let mut state = Recovered::default();
         let (first, base) = beginning.map_or((SegmentId(0), None), |b| (b.first, b.base));
@@ -134,7 +134,7 @@ impl Recovery {
                 has_vote: false,
                 has_beginning: false,
                 checkpoint_bytes,
-                knows,
+                supported_version,
             },
             discard: Vec::new(),
         }
@@ -187,7 +187,7 @@ impl Recovery {
         last: bool,
         read: &mut Read<'_>,
         index: &mut dyn FnMut(Vec<IndexOp>),
-    ) -> Result<(), Damage> {
+    ) -> Result<(), Corruption> {
         let mut walk = |fold: &mut Fold, from| {
             scan(
                 self.cluster,
@@ -200,10 +200,12 @@ impl Recovery {
         let (tail, has_head) = match walk(&mut self.fold, 0) {
             // The checkpoint covers the entries. `finish` checks that later records supply the hard
             // state and the log start.
-            Err(damage) if !damage.later && id == self.from && damage.offset < self.resumes => {
-                let has_head = damage.offset > 0;
-                self.passed = Some(damage);
-                self.fold.has_vote = planted(Bug::DamagedVotePassed);
+            Err(corruption)
+                if !corruption.later && id == self.from && corruption.offset < self.resumes =>
+            {
+                let has_head = corruption.offset > 0;
+                self.passed = Some(corruption);
+                self.fold.has_vote = injected(Bug::CorruptVotePassed);
                 (walk(&mut self.fold, self.resumes)?, has_head)
             }
             tail => (tail?, true),
@@ -213,7 +215,7 @@ impl Recovery {
             let header = read(offset, SEGMENT_HEADER_LEN as usize);
             let header = header.map_err(Unreadable::from);
             let header = header.and_then(|bytes| SegmentHeader::parse(&bytes));
-            let header = header.map_err(|what| Damage {
+            let header = header.map_err(|what| Corruption {
                 segment,
                 offset,
                 what: what.to_string(),
@@ -234,7 +236,7 @@ impl Recovery {
             }
             Tail::Open(offset, _) => {
                 let what = "the segment ends without a seal".to_owned();
-                return Err(Damage {
+                return Err(Corruption {
                     segment: id,
                     offset,
                     what,
@@ -247,7 +249,7 @@ impl Recovery {
                     segment: id,
                     offset,
                     len,
-                    sealed: !planted(Bug::WrittenBehindSeal),
+                    sealed: !injected(Bug::WrittenBehindSeal),
                 };
             }
         }
@@ -274,21 +276,22 @@ impl Recovery {
 
     /// Returns the recovered state. `last_row` is the last row of the index. Entries are durable
     /// before they are applied, so a log that ends earlier has lost its tail.
-    pub fn finish(mut self, last_row: Option<&Row>) -> Result<Recovered, Damage> {
+    pub fn finish(mut self, last_row: Option<&Row>) -> Result<Recovered, Corruption> {
         let last = self.last();
-        if let Some(damage) = self.passed {
+        if let Some(corruption) = self.passed {
             if !self.fold.has_vote || !self.fold.has_beginning {
-                return Err(damage);
+                return Err(corruption);
             }
-            self.fold.state.passed = Some((damage.segment, damage.offset));
+            self.fold.state.passed = Some((corruption.segment, corruption.offset));
         }
         let state = &self.fold.state;
         // A checkpoint includes its entry even if the record is gone.
         let end = (state.end.segment, state.end.offset);
-        let is_gone = |row: &&Row| record_start(row.span) >= end && !planted(Bug::LostEndUnnoticed);
+        let is_gone =
+            |row: &&Row| record_start(row.span) >= end && !injected(Bug::LostEndUnnoticed);
         if let Some(row) = last_row.filter(|row| row.index > last || is_gone(row)) {
             let what = format!("the index has entry {}, the log ends before it", row.index);
-            return Err(Damage {
+            return Err(Corruption {
                 segment: row.span.segment,
                 offset: row.span.offset,
                 what,
@@ -340,26 +343,32 @@ impl Fold {
                         term: header.term.0,
                         vote: header.index.0,
                     };
-                    if planted(Bug::VoteForgottenAtStart) {
+                    if injected(Bug::VoteForgottenAtStart) {
                         state.hard.vote = 0;
                     }
                 }
             }
-            Kind::Beginning => {
-                Beginning::decode(&body, self.knows)?;
+            Kind::LogStart => {
+                LogStart::decode(&body, self.supported_version)?;
                 self.has_beginning = true;
             }
             Kind::Entry => {
                 if self.follows(header) {
-                    entry(&mut self.state, header, offset, body, self.knows)?;
+                    entry(
+                        &mut self.state,
+                        header,
+                        offset,
+                        body,
+                        self.supported_version,
+                    )?;
                 }
             }
             Kind::Seal | Kind::Padding => {
                 self.attached &=
-                    header.entry_type != PATCHED || planted(Bug::ReplacedEntriesMissed);
+                    header.entry_type != PATCHED || injected(Bug::ReplacedEntriesMissed);
             }
         }
-        let commit = match planted(Bug::UncommittedAppliedAtStart) {
+        let commit = match injected(Bug::UncommittedAppliedAtStart) {
             true => Index(u64::MAX),
             false => header.commit,
         };
@@ -385,12 +394,12 @@ impl Fold {
                 .metas
                 .pop_front()
                 .expect("commit is at most the last index");
-            let place = Place {
+            let place = CheckpointContext {
                 terms: &state.terms,
                 checkpoint_bytes: self.checkpoint_bytes,
             };
             let ops = count(&mut state.applied, &mut meta, place);
-            if !planted(Bug::IndexNotRefilled) {
+            if !injected(Bug::IndexNotRefilled) {
                 index(ops);
             }
         }
@@ -402,7 +411,7 @@ fn entry(
     header: &RecordHeader,
     offset: u64,
     body: Bytes,
-    knows: Version,
+    supported_version: Version,
 ) -> Result<(), Unreadable> {
     let first = state.applied.index.next();
     let after_last = Index(first.0 + state.metas.len() as u64);
@@ -411,7 +420,7 @@ fn entry(
     }
     // A later record with the same index replaces that entry and all after it, even if the
     // checkpoint already covers the record's entry.
-    if !planted(Bug::ReplacedEntriesKept) {
+    if !injected(Bug::ReplacedEntriesKept) {
         state
             .metas
             .truncate(header.index.0.saturating_sub(first.0) as usize);
@@ -450,8 +459,8 @@ fn entry(
         ..Entry::default()
     };
     (entry.index, entry.term) = (header.index.0, header.term.0);
-    let meta = Meta::of(&entry, span, knows)?;
-    if let (Change::Members(entry), true) = (&meta.change, planted(Bug::MembersTakenWhenRead)) {
+    let meta = Meta::of(&entry, span, supported_version)?;
+    if let (Change::Members(entry), true) = (&meta.change, injected(Bug::MembersTakenWhenRead)) {
         state.applied.members = entry.members.clone();
     }
     state.metas.push_back(meta);

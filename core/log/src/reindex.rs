@@ -3,13 +3,13 @@
 
 use std::cell::RefCell;
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, SegmentId};
 use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
-use super::beginning::beginning;
-use super::chore::{CHORE_ROWS_MAX, Done, Place, Settled, Store};
+use super::job::{Done, JOB_ROWS_MAX, LogPosition, StableLog, Store};
+use super::log_start::find_log_start;
 use super::recovery::Recovery;
 use crate::state::base::Base;
 use crate::state::index::IndexOp;
@@ -29,10 +29,10 @@ pub struct Reindexed {
 
 /// Runs the next step. Fails if the new index fails too.
 pub(super) fn reindex(
-    log: &Settled,
+    log: &StableLog,
     store: &mut dyn Store,
     before: Option<Reindexed>,
-    durable: Place,
+    durable: LogPosition,
     checkpoint_bytes: u64,
 ) -> Result<Done, String> {
     if before.is_none() {
@@ -40,13 +40,13 @@ pub(super) fn reindex(
     }
     let (mut ids, checkpoint) = (store.segments()?, store.checkpoint(Index(u64::MAX))?);
     // The segment that records the last purge may come after unapplied entries.
-    let durable = if planted(Bug::NewIndexMissesPurge) {
+    let durable = if injected(Bug::NewIndexMissesPurge) {
         log.end
     } else {
         durable
     };
     ids.retain(|id| (*id, 0) < durable);
-    let begins = beginning(log.cluster, &ids, &mut |id, offset, len| {
+    let begins = find_log_start(log.cluster, &ids, &mut |id, offset, len| {
         store.read((id, offset), len)
     });
     ids.retain(|id| (*id, 0) < log.end);
@@ -85,19 +85,20 @@ pub(super) fn reindex(
     let (mut ops, mut taken) = (Vec::new(), Ok(()));
     let mut put = |more| {
         ops.extend(more);
-        if ops.len() >= CHORE_ROWS_MAX {
+        if ops.len() >= JOB_ROWS_MAX {
             let ops = std::mem::take(&mut ops);
             taken = taken.clone().and_then(|()| store.borrow_mut().put(ops));
         }
     };
     for &id in ids.iter().filter(|id| (from..=to).contains(id)) {
         let mut read = |offset, len| read(id, offset, len);
-        if let Err(damage) = recovery.segment(id, 0, id == log.end.0, &mut read, &mut put) {
-            return Ok(Done::Stuck(id, damage.to_string()));
+        if let Err(corruption) = recovery.segment(id, 0, id == log.end.0, &mut read, &mut put) {
+            return Ok(Done::Stuck(id, corruption.to_string()));
         }
         // A lost write looks like a torn tail. An entry that it overwrote must not be treated as
         // applied.
-        if id == log.end.0 && !recovery.reaches(log.end) && !planted(Bug::NewIndexMissesLostWrite) {
+        if id == log.end.0 && !recovery.reaches(log.end) && !injected(Bug::NewIndexMissesLostWrite)
+        {
             let what = format!("segment {id} ends before offset {}", log.end.1);
             return Ok(Done::Stuck(id, what));
         }
@@ -106,7 +107,7 @@ pub(super) fn reindex(
         }
     }
     let is_last = to >= log.end.0;
-    if is_last && !planted(Bug::NewIndexEndsEarly) && !recovery.commit(log.applied, &mut put) {
+    if is_last && !injected(Bug::NewIndexEndsEarly) && !recovery.commit(log.applied, &mut put) {
         return Ok(Done::Stuck(
             log.end.0,
             format!("the segments end before entry {}", log.applied),
@@ -115,7 +116,7 @@ pub(super) fn reindex(
     // The index missed any purge or snapshot that the node reported during the rebuild.
     ops.extend(
         first
-            .filter(|_| is_last && !planted(Bug::NewIndexKeepsPurged))
+            .filter(|_| is_last && !injected(Bug::NewIndexKeepsPurged))
             .map(IndexOp::Forget),
     );
     let store = store.into_inner();

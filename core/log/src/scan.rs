@@ -1,7 +1,7 @@
 //! Scans the records of one segment, and distinguishes a torn tail from corruption.
 
 use bytes::Bytes;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::SegmentId;
 use kingbus_base::version::Unreadable;
 use kingbus_binlog::gtid::Uuid;
@@ -18,7 +18,7 @@ const WINDOW_BYTES: usize = 4 << 20;
 static EMPTY: [u8; 4096] = [0; 4096];
 
 /// How far the injected bug searches for a record after a bad one.
-const CLAIM_BYTES_PLANTED: usize = 1024;
+const CLAIM_BYTES_INJECTED: usize = 1024;
 
 /// The error for a record that breaks the checksum chain.
 pub(super) const UNCHAINED: &str = "a record that does not follow the one before it";
@@ -28,7 +28,7 @@ pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, String> + 'a;
 
 /// Stored bytes that have changed since they became durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     pub segment: SegmentId,
     pub offset: u64,
     /// What was found there.
@@ -38,7 +38,7 @@ pub struct Damage {
     pub later: bool,
 }
 
-impl std::fmt::Display for Damage {
+impl std::fmt::Display for Corruption {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let is = match self.later {
             true => "cannot be read",
@@ -84,7 +84,7 @@ impl Window<'_, '_> {
                 self.ahead = 0;
                 (self.read)(offset, len)
             });
-            self.bytes = match planted(Bug::ReadErrorCutAsTail) {
+            self.bytes = match injected(Bug::ReadErrorCutAsTail) {
                 true => read.unwrap_or_default(),
                 false => read?,
             };
@@ -104,8 +104,8 @@ pub fn scan(
     last: bool,
     read: &mut Read<'_>,
     each: &mut dyn FnMut(&RecordHeader, u64, Bytes) -> Result<(), Unreadable>,
-) -> Result<Tail, Damage> {
-    let damage = |offset, what: Unreadable| Damage {
+) -> Result<Tail, Corruption> {
+    let corruption = |offset, what: Unreadable| Corruption {
         segment,
         offset,
         what: what.to_string(),
@@ -120,12 +120,12 @@ pub fn scan(
     let mut previous = if offset == 0 {
         let head = window
             .get(0, SEGMENT_HEADER_LEN as usize)
-            .map_err(|e| damage(0, e.into()))?;
+            .map_err(|e| corruption(0, e.into()))?;
         if let Some(what) = wrong_header(&head, cluster, segment) {
             return if last && !what.is_later() && !claimed_durable(&mut window, segment, 0)? {
                 Ok(Tail::Nothing)
             } else {
-                Err(damage(0, what))
+                Err(corruption(0, what))
             };
         }
         offset = SEGMENT_HEADER_LEN;
@@ -133,15 +133,16 @@ pub fn scan(
     } else {
         let head = window
             .get(offset, RECORD_HEADER_LEN as usize)
-            .map_err(|e| damage(offset, e.into()))?;
+            .map_err(|e| corruption(offset, e.into()))?;
         RecordHeader::parse(&head).map_or(0, |header| header.previous)
     };
     loop {
         let record = record_at(&mut window, segment, offset, previous);
-        match record.map_err(|e| damage(offset, e.into()))? {
+        match record.map_err(|e| corruption(offset, e.into()))? {
             Ok((header, crc, body)) => {
                 previous = crc;
-                each(&header, offset + RECORD_HEADER_LEN, body).map_err(|e| damage(offset, e))?;
+                each(&header, offset + RECORD_HEADER_LEN, body)
+                    .map_err(|e| corruption(offset, e))?;
                 offset += header.record_len();
                 if header.kind == Kind::Seal {
                     return Ok(Tail::Sealed(offset));
@@ -152,7 +153,7 @@ pub fn scan(
             {
                 return Ok(Tail::Open(offset, previous));
             }
-            Err(what) => return Err(damage(offset, what)),
+            Err(what) => return Err(corruption(offset, what)),
         }
     }
 }
@@ -190,7 +191,7 @@ fn record_at(
     if header.segment != segment || header.offset != offset {
         return Ok(Err("a record of another place".into()));
     }
-    if header.previous != previous && !planted(Bug::ChainIgnored) {
+    if header.previous != previous && !injected(Bug::ChainIgnored) {
         return Ok(Err(UNCHAINED.into()));
     }
     let body = window.get(offset + RECORD_HEADER_LEN, header.len as usize)?;
@@ -206,17 +207,17 @@ fn claimed_durable(
     window: &mut Window<'_, '_>,
     segment: SegmentId,
     offset: u64,
-) -> Result<bool, Damage> {
-    if planted(Bug::DamageCutAsTail) {
+) -> Result<bool, Corruption> {
+    if injected(Bug::CorruptionCutAsTail) {
         return Ok(false);
     }
     let mut at = offset.next_multiple_of(ALIGNMENT);
-    let len = match planted(Bug::ClaimSoughtNearby) {
-        true => CLAIM_BYTES_PLANTED,
+    let len = match injected(Bug::ClaimSoughtNearby) {
+        true => CLAIM_BYTES_INJECTED,
         false => WINDOW_BYTES,
     };
     loop {
-        let block = window.get(at, len).map_err(|what| Damage {
+        let block = window.get(at, len).map_err(|what| Corruption {
             segment,
             offset: at,
             what,

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use kingbus_base::buffers::BLOCK_BYTES;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, SegmentId, Span, Term};
 use kingbus_binlog::gtid::Uuid;
 use raft_proto::eraftpb::Entry;
 use serde::{Deserialize, Serialize};
 
 use super::DiskEffect;
-use super::beginning::Beginning;
+use super::log_start::LogStart;
 use super::record::{
     ALIGNMENT, Kind, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader,
     header_crc, record_len,
@@ -222,7 +222,7 @@ impl Writer {
         self.begins = base.as_ref().map_or(Index(1), Base::first);
         self.sealed = false;
         (self.end, self.durable) = (0, 0);
-        let bytes = Beginning { first, base }.encode();
+        let bytes = LogStart { first, base }.encode();
         let crc = crc32c::crc32c(&bytes);
         let needed = SEGMENT_HEADER_LEN + record_len(bytes.len()) + entries_len + 3 * record_len(0);
         self.capacity = self.layout.segment_bytes.max(needed);
@@ -251,7 +251,7 @@ impl Writer {
         );
         self.record(
             &mut batch,
-            Kind::Beginning,
+            Kind::LogStart,
             0,
             (hard.term, 0, commit.0),
             Body { bytes, crc },
@@ -337,7 +337,7 @@ impl Writer {
         (term, index, commit): (u64, u64, u64),
         Body { bytes: body, crc }: Body,
     ) {
-        let durable = match planted(Bug::DurableClaimedEarly) {
+        let durable = match injected(Bug::DurableClaimedEarly) {
             true => self.end + batch.len,
             false => self.durable,
         };

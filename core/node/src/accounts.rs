@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
 use kingbus_protocol::accounts::AccountChange;
@@ -13,7 +13,7 @@ use super::port::{AdminEffect, Effect};
 
 impl Node {
     pub(super) fn change_account(&mut self, token: u64, change: AccountChange) {
-        if self.applied.speaks < Version::SECOND {
+        if self.applied.cluster_version < Version::SECOND {
             let text = "a node of the cluster runs an older version, which knows only the accounts of its \
                         configuration: upgrade it first";
             return self.refuse_request(token, text);
@@ -45,7 +45,7 @@ impl Node {
         let all = &self.applied.catalog.accounts.all;
         if !Arc::ptr_eq(all, &self.accounts_told) {
             let is_news = *all != self.accounts_told
-                && (self.accounts_told.is_empty() || !planted(Bug::AccountsToldOnce));
+                && (self.accounts_told.is_empty() || !injected(Bug::AccountsToldOnce));
             self.accounts_told = all.clone();
             if is_news {
                 self.out.push_back(Effect::Accounts(all.clone()));

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_api::limits::Limits;
+use kingbus_api::retention::Limits;
 use kingbus_api::status::{ConsumerStatus, DiskStatus, MemberStatus, SourceStatus, Status};
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, TICK_MS, Tick};
 use kingbus_base::version::Version;
 use kingbus_log::members::Role;
@@ -17,7 +17,7 @@ use super::Node;
 use super::config::{REQUEST_MS_MAX, REQUESTS_MAX, SEGMENTS_FREE_MIN, STEADY_MS};
 use super::ingest::State;
 use super::port::{AdminEffect, AdminInput, Effect};
-use super::words::ForLeader;
+use super::words::LeaderRequest;
 
 /// The role of a node that has not joined a cluster yet, or has been removed from it.
 pub(super) const OUTSIDE: &str = "outside";
@@ -49,61 +49,66 @@ impl Node {
             AdminInput::Follow { token, follow } => self.follow_asked(token, follow),
             AdminInput::ChangeAccount { token, change } => self.change_account(token, change),
             AdminInput::Files { token, from } => self.list_files(token, from),
-            AdminInput::Find { token, sought } => self.find(token, sought),
+            AdminInput::Find { token, search_key } => self.find(token, search_key),
             AdminInput::ChangeMembers { token, changes } => {
-                self.for_leader(token, ForLeader::ChangeMembers(changes));
+                self.for_leader(token, LeaderRequest::ChangeMembers(changes));
             }
-            AdminInput::Purge { token, to } => self.for_leader(token, ForLeader::Purge(to)),
-            AdminInput::HandOver { token } => self.for_leader(token, ForLeader::HandOver),
+            AdminInput::Purge { token, to } => self.for_leader(token, LeaderRequest::Purge(to)),
+            AdminInput::TransferLeadership { token } => {
+                self.for_leader(token, LeaderRequest::TransferLeadership)
+            }
             AdminInput::StepDown { token } => {
                 // Recovery at the next start tolerates corruption that precedes a checkpoint and a
                 // hard state.
                 self.checkpoint_now();
                 self.note_commit_when_idle();
-                self.hand_over_asked(token);
+                self.transfer_leadership_asked(token);
             }
-            AdminInput::Spares { first, spares } => self.spares_came(None, first, spares),
+            AdminInput::RepairCopies {
+                first,
+                repair_copies,
+            } => self.repair_copies_came(None, first, repair_copies),
             AdminInput::Rejoin { token } => self.rejoin_asked(token),
-            AdminInput::Configured { limits, conduct } => {
-                (self.config.limits, self.config.conduct) = (limits, conduct);
+            AdminInput::Configured { limits, options } => {
+                (self.config.limits, self.config.options) = (limits, options);
             }
-            AdminInput::Archive { trouble } => self.archive_trouble = trouble,
+            AdminInput::Archive { trouble } => self.archive_error = trouble,
             AdminInput::PurgeBefore { token, unix_s } => {
-                self.for_leader(token, ForLeader::PurgeBefore(unix_s));
+                self.for_leader(token, LeaderRequest::PurgeBefore(unix_s));
             }
             AdminInput::SetLimits { token, limits } => self.set_limits(token, limits),
             AdminInput::Consume { token, change } => self.consume(token, change),
             AdminInput::Schemas { token } => self.tell_schemas(token),
             AdminInput::SetSchemas { token, new } => self.set_schemas(token, new),
-            AdminInput::ChangeSuccession { token, change } => {
-                self.change_succession(token, change);
+            AdminInput::ChangeFailover { token, change } => {
+                self.change_failover(token, change);
             }
             AdminInput::SwitchSource { token, to } => {
-                self.for_leader(token, ForLeader::SwitchSource(to));
+                self.for_leader(token, LeaderRequest::SwitchSource(to));
             }
         }
     }
 
     /// Executes a leader-only request, or refuses it with a reason.
-    pub(super) fn lead_request(&mut self, token: u64, request: ForLeader) {
+    pub(super) fn lead_request(&mut self, token: u64, request: LeaderRequest) {
         match request {
-            ForLeader::ChangeMembers(changes) => self.change_members(token, &changes),
-            ForLeader::Purge(to) => self.purge_asked(token, to),
-            ForLeader::PurgeBefore(unix_s) => self.purge_before_asked(token, unix_s),
-            ForLeader::SwitchSource(to) => self.switch_asked(token, to),
-            ForLeader::HandOver => self.hand_over_asked(token),
+            LeaderRequest::ChangeMembers(changes) => self.change_members(token, &changes),
+            LeaderRequest::Purge(to) => self.purge_asked(token, to),
+            LeaderRequest::PurgeBefore(unix_s) => self.purge_before_asked(token, unix_s),
+            LeaderRequest::SwitchSource(to) => self.switch_asked(token, to),
+            LeaderRequest::TransferLeadership => self.transfer_leadership_asked(token),
         }
     }
 
     fn set_source(&mut self, token: u64, mut definition: Option<SourceDefinition>) {
         if let Some(definition) = &mut definition
-            && self.applied.speaks == Version::FIRST
+            && self.applied.cluster_version == Version::FIRST
             && definition.encryption == Encryption::default()
         {
             // The first cluster version cannot store any other setting.
-            definition.encryption = Encryption::of_first();
+            definition.encryption = Encryption::v1_default();
         }
-        if definition.as_ref().map(SourceDefinition::version) > Some(self.applied.speaks) {
+        if definition.as_ref().map(SourceDefinition::version) > Some(self.applied.cluster_version) {
             let text = "a compressed connection to the source needs that all members run this version of \
                         kingbus: upgrade those that `kingbus status` names, or try again in a moment";
             return self.refuse_request(token, text);
@@ -118,7 +123,7 @@ impl Node {
     }
 
     fn follow_asked(&mut self, token: u64, follow: bool) {
-        if self.applied.speaks < Version::SECOND {
+        if self.applied.cluster_version < Version::SECOND {
             let text =
                 "a node of the cluster runs an older version, which cannot pause: upgrade it first";
             return self.refuse_request(token, text);
@@ -132,23 +137,23 @@ impl Node {
     }
 
     fn set_limits(&mut self, token: u64, limits: Option<Limits>) {
-        if self.applied.speaks < Version::SECOND {
+        if self.applied.cluster_version < Version::SECOND {
             let text = "a node of the cluster runs an older version, which keeps binlog as its own \
                         configuration says: upgrade it first";
             return self.refuse_request(token, text);
         }
         let (by, number) = (self.config.id.0, self.next_request());
-        let command = Command::Keep { by, number, limits };
+        let command = Command::SetRetention { by, number, limits };
         self.request_command(token, number, &command);
     }
 
     fn consume(&mut self, token: u64, change: ConsumerChange) {
         let consumers = &self.applied.catalog.consumers;
         let text = match &change {
-            _ if self.applied.speaks < Version::SECOND => {
+            _ if self.applied.cluster_version < Version::SECOND => {
                 "a node of the cluster runs an older version, which knows no consumers: upgrade it first"
             }
-            ConsumerChange::Is(one) if !consumers.has_place_for(&one.name) => {
+            ConsumerChange::Is(one) if !consumers.has_capacity_for(&one.name) => {
                 "there are 256 consumers, and no more can be: remove those that are gone"
             }
             ConsumerChange::Remove(name) if consumers.get(name).is_none() => {
@@ -172,7 +177,7 @@ impl Node {
             behind: last.saturating_sub(consumer.scn.number()),
             silent_s: self
                 .own_unix_s()
-                .map(|now| now.saturating_sub(consumer.said_s)),
+                .map(|now| now.saturating_sub(consumer.reported_unix_s)),
         });
         status.collect()
     }
@@ -232,7 +237,7 @@ impl Node {
     pub(super) fn expire_requests(&mut self) {
         let now = self.now;
         let late = self.requests.waiting.extract_if(.., |_, (_, deadline)| {
-            *deadline < now && !planted(Bug::RequestKept)
+            *deadline < now && !injected(Bug::RequestKept)
         });
         let late: Vec<u64> = late.map(|(_, (token, _))| token).collect();
         for token in late {
@@ -246,7 +251,7 @@ impl Node {
     pub(super) fn role(&self) -> &'static str {
         match self.raft.raft.state {
             // A corrupt node neither votes nor leads, whatever its Raft role was.
-            _ if self.disk.damaged.is_some() => "damaged",
+            _ if self.disk.corrupt.is_some() => "damaged",
             _ if self.reconfiguring.gone => OUTSIDE,
             raft::StateRole::Leader => "leader",
             raft::StateRole::Follower => match self.members().get(self.config.id) {
@@ -263,13 +268,13 @@ impl Node {
         Status {
             node: self.config.id.0,
             role: self.role().to_owned(),
-            leader: Some(raft.leader_id).filter(|id| *id != 0 && self.disk.damaged.is_none()),
+            leader: Some(raft.leader_id).filter(|id| *id != 0 && self.disk.corrupt.is_none()),
             term: raft.term,
             commit: raft.raft_log.committed,
             applied: self.applied.index.0,
             last: raft.raft_log.last_index(),
-            serving: self.currency.serves(),
-            not_serving_because: self.currency.refusal().map(str::to_owned),
+            serving: self.freshness.serves(),
+            not_serving_because: self.freshness.refusal().map(str::to_owned),
             executed: self.applied.executed.clone(),
             purged: self.applied.purged.clone(),
             scn: self.applied.scn(),
@@ -302,15 +307,15 @@ impl Node {
             disk: self.disk_status(),
             retention: self.limits(),
             retention_agreed: self.applied.catalog.limits.is_some(),
-            findings: self.findings(),
+            alerts: self.alerts(),
             nodes: self.node_reports(),
-            speaks: self.applied.speaks.0,
-            knows: self.config.knows.0,
+            cluster_version: self.applied.cluster_version.0,
+            supported_version: self.config.supported_version.0,
         }
     }
 
     fn member_status(&self) -> Vec<MemberStatus> {
-        let leads = self.is_leader() && self.disk.damaged.is_none();
+        let leads = self.is_leader() && self.disk.corrupt.is_none();
         let last = self.log().last().0;
         let lacks = |id: u64| {
             let progress = self.raft.raft.prs().get(id).filter(|_| leads)?;
@@ -325,7 +330,9 @@ impl Node {
                 outgoing: member.outgoing,
                 becomes_voter: member.becomes_voter,
                 lacks: lacks(member.id.0),
-                knows: self.version_known_by(member.id).map(|knows| knows.0),
+                supported_version: self
+                    .version_known_by(member.id)
+                    .map(|supported_version| supported_version.0),
             })
             .collect()
     }
@@ -333,14 +340,14 @@ impl Node {
     pub(super) fn source_status(&self) -> SourceStatus {
         let catalog = &self.applied.catalog;
         let source = catalog.source.as_ref();
-        let leads = self.is_leader() && self.disk.damaged.is_none();
+        let leads = self.is_leader() && self.disk.corrupt.is_none();
         let state = match (&self.ingest.state, source) {
             (_, None) => "none",
             (_, Some(_)) if catalog.paused => "paused",
             (_, Some(_)) if !leads => "followed by the leader",
             (State::None | State::Confirming(_) | State::Confirmed(_), Some(_))
-            | (State::Connecting | State::Settling(_), Some(_))
-            | (State::Agreeing { .. }, Some(_)) => "connecting",
+            | (State::Connecting | State::AwaitingApply(_), Some(_))
+            | (State::UpdatingCatalog { .. }, Some(_)) => "connecting",
             (State::Waiting(_) | State::Refused, Some(_)) => "failed",
             (State::Streaming(_), Some(_)) if !self.ingest.begun => "connecting",
             (State::Streaming(_), Some(_)) => "streaming",
@@ -360,7 +367,7 @@ impl Node {
             encrypted: self.ingest.encrypted,
             waits: self.ingest.waits,
             behind_ms: self.behind_source(),
-            succession: leads.then(|| self.succession_status()),
+            failover_state: leads.then(|| self.failover_status()),
         }
     }
 
@@ -385,7 +392,7 @@ impl Node {
     }
 
     pub(super) fn disk_status(&self) -> DiskStatus {
-        let (state, error) = match (&self.disk.damaged, self.disk.full) {
+        let (state, error) = match (&self.disk.corrupt, self.disk.full) {
             (Some(text), _) => ("damaged", Some(text.clone())),
             (None, true) => (
                 "full",
@@ -398,9 +405,9 @@ impl Node {
             state: state.to_owned(),
             error,
             segment: self.writer.segment().0,
-            damage: self.upkeep.flaws.status(),
-            repaired: self.upkeep.flaws.repaired,
-            last_repaired: self.upkeep.flaws.last_repaired.clone(),
+            corruption: self.maintenance.flaws.status(),
+            repaired: self.maintenance.flaws.repaired,
+            last_repaired: self.maintenance.flaws.last_repaired.clone(),
             scrub: self.scrub_status(),
         }
     }

@@ -6,7 +6,7 @@
 //! state machine must accept its chunk. The latter is checked on a copy of the state that runs
 //! ahead of the applied state.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, SegmentId, Span};
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::index::Content;
@@ -22,13 +22,13 @@ impl Node {
     pub(super) fn acknowledge_ahead(&mut self) {
         let applied = self.applied.index;
         self.ingest.ahead.take_if(|ahead| ahead.index <= applied);
-        let commit = match planted(Bug::UncommittedAcknowledgedAhead) {
+        let commit = match injected(Bug::UncommittedAcknowledgedAhead) {
             true => Index(u64::MAX),
             false => self.commit(),
         };
         // The steps of a source switch wait until everything is applied, so acknowledgements must
         // wait too.
-        if self.applied.catalog.succession.switch.is_some() || planted(Bug::OwnDiskAwaited) {
+        if self.applied.catalog.failover_state.switch.is_some() || injected(Bug::OwnDiskAwaited) {
             return;
         }
         while let Some(&(index, _, seq)) = self.ingest.proposed.front() {
@@ -69,7 +69,9 @@ impl Node {
             match (&meta.row.content, &meta.change) {
                 (Content::Chunk(chunk), _) if !ahead.accepts(chunk) => return false,
                 (_, Change::Members(_)) => return false,
-                (_, Change::Command(command)) if concerns_the_source(command) => return false,
+                (_, Change::Command(command)) if affects_source_connection(command) => {
+                    return false;
+                }
                 (_, Change::Command(_)) => meta.change = Change::None,
                 (_, Change::None | Change::File { .. }) => {}
             }
@@ -91,25 +93,26 @@ impl Node {
             offset: 0,
             len: entry.data.len() as u32,
         };
-        Meta::of(entry, span, self.config.knows).expect("an entry is checked before Raft sees it")
+        Meta::of(entry, span, self.config.supported_version)
+            .expect("an entry is checked before Raft sees it")
     }
 }
 
 /// Whether a command can close the source connection or change which chunks are accepted.
-fn concerns_the_source(command: &Command) -> bool {
+fn affects_source_connection(command: &Command) -> bool {
     match command {
         Command::SetSource { .. }
         | Command::Begin { .. }
         | Command::Follow { .. }
-        | Command::Succeed { .. }
+        | Command::ChangeFailover { .. }
         | Command::Refuse(_)
         | Command::Skip(_) => true,
         Command::Identify(_)
         | Command::Purge { .. }
-        | Command::Speak(_)
+        | Command::SetClusterVersion(_)
         | Command::Account { .. }
         | Command::Consume { .. }
         | Command::Schemas { .. }
-        | Command::Keep { .. } => false,
+        | Command::SetRetention { .. } => false,
     }
 }

@@ -5,7 +5,7 @@
 use kingbus_binlog::event::HEADER_LEN;
 use kingbus_log::chunk::{BODY_BYTES_MAX, HEAD_LEN};
 use kingbus_log::members::MEMBERS_MAX;
-use kingbus_log::state::succession::CANDIDATES_MAX;
+use kingbus_log::state::failover_state::CANDIDATES_MAX;
 use kingbus_source::UNCOMMITTED_BYTES_MAX;
 use raft::eraftpb::{Message, MessageType};
 
@@ -15,10 +15,10 @@ use super::config::{
     PENDING_MAX, PURGE_READS_MAX, REPLICA_CREDIT_BYTES, REQUESTS_MAX, TERMS_MAX,
     UNAPPLIED_ENTRIES_MAX, UNINDEXED_BYTES_MAX,
 };
-use super::failover::ORDERS_MAX;
+use super::failover::ACTIONS_MAX;
+use super::maintenance::{CORRUPT_RANGES_MAX, SUSPECTS_MAX};
 use super::raft::peer::MESSAGE_ENTRIES_MAX;
 use super::raft::raft_log::{FETCH_ROWS_MAX, MESSAGE_BYTES_MAX};
-use super::upkeep::{FLAWS_MAX, SUSPECTS_MAX};
 
 /// Maximum bytes a source session can have in flight. It stops reading once it exceeds its limit,
 /// at which point one chunk may be partly filled and a single event may add another.
@@ -37,7 +37,7 @@ pub struct Bound {
 
 impl Bound {
     /// Whether the limit is exceeded.
-    pub fn is_passed(&self) -> bool {
+    pub fn is_exceeded(&self) -> bool {
         self.used > self.limit
     }
 }
@@ -111,13 +111,13 @@ impl Node {
                 AHEAD_BYTES_MAX as usize + BODY_BYTES_MAX,
             ),
             ("requests", self.requests.waiting(), REQUESTS_MAX),
-            ("requests of others", self.errands.waiting(), REQUESTS_MAX),
+            ("requests of others", self.forwarded.waiting(), REQUESTS_MAX),
             ("lists of files", self.listings.count(), REQUESTS_MAX),
             ("searches", self.searches.count(), REQUESTS_MAX),
             ("reports of members", self.reports_heard(), MEMBERS_MAX),
             (
                 "members whose distance is known",
-                self.health.pulses.known(),
+                self.health.timings.known(),
                 MEMBERS_MAX,
             ),
             (
@@ -128,23 +128,23 @@ impl Node {
             (
                 "candidates and what they were told",
                 self.failover.known(),
-                (CANDIDATES_MAX + 1) * (1 + ORDERS_MAX),
+                (CANDIDATES_MAX + 1) * (1 + ACTIONS_MAX),
             ),
             // Entries that are already in the log are still applied after the limit is reached.
             (
                 "bytes that wait for the index",
-                self.upkeep.unindexed,
+                self.maintenance.unindexed,
                 2 * UNINDEXED_BYTES_MAX,
             ),
             (
                 "places to be checked",
-                self.upkeep.suspects.len(),
+                self.maintenance.suspects.len(),
                 SUSPECTS_MAX,
             ),
-            ("flaws", self.upkeep.flaws.count(), FLAWS_MAX),
+            ("flaws", self.maintenance.flaws.count(), CORRUPT_RANGES_MAX),
             (
                 "members that lack entries",
-                self.upkeep.wants.len(),
+                self.maintenance.wants.len(),
                 MEMBERS_MAX,
             ),
             ("dumps", dumps, DUMPS_MAX),
@@ -180,7 +180,7 @@ impl Node {
 
     /// Whether the log rejects new entries until the index has caught up.
     pub(super) fn waits_for_index(&self) -> bool {
-        self.upkeep.unindexed >= UNINDEXED_BYTES_MAX
+        self.maintenance.unindexed >= UNINDEXED_BYTES_MAX
     }
 
     /// Whether a message from another node must be dropped.

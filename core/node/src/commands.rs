@@ -48,15 +48,15 @@ impl Node {
                 self.account_changed(*by, *number, change);
             }
             Command::Schemas { by, number, .. }
-            | Command::Keep { by, number, .. }
+            | Command::SetRetention { by, number, .. }
             | Command::Consume { by, number, .. } => {
                 self.request_done(*by, *number);
             }
-            Command::Succeed { by, number, .. } => {
+            Command::ChangeFailover { by, number, .. } => {
                 self.request_done(*by, *number);
                 self.ingest.retry_ms = RETRY_MS_MIN;
             }
-            Command::Speak(_) => self.version_raised(),
+            Command::SetClusterVersion(_) => self.version_raised(),
             Command::Begin { .. } | Command::Identify(_) | Command::Skip(_) => {}
         }
     }

@@ -1,6 +1,6 @@
 //! Defines a node's configuration, timeouts and limits.
 
-use kingbus_api::limits::Limits;
+use kingbus_api::retention::Limits;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
@@ -41,9 +41,9 @@ pub struct Config {
     /// Retention limits for automatic purging, used unless cluster-wide limits are set.
     pub limits: Limits,
     /// Operator-configured options of this node.
-    pub conduct: Conduct,
+    pub options: NodeOptions,
     /// The highest supported version. This is the binary's latest version, except in upgrade tests.
-    pub knows: Version,
+    pub supported_version: Version,
 }
 
 impl Config {
@@ -59,7 +59,7 @@ impl Config {
 
 /// Per-node options that operators can configure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Conduct {
+pub struct NodeOptions {
     /// Whether the node keeps serving the binlog it has to replicas while no leader is known.
     pub serves_alone: bool,
     /// Total rate limit, in bytes per second, for learners that are far behind.
@@ -74,9 +74,9 @@ pub struct Conduct {
     pub rejoin_step: u64,
 }
 
-impl Default for Conduct {
-    fn default() -> Conduct {
-        Conduct {
+impl Default for NodeOptions {
+    fn default() -> NodeOptions {
+        NodeOptions {
             serves_alone: false,
             learner_bytes_s: LEARNER_BYTES_S_DEFAULT,
             requires_archive: false,
@@ -158,7 +158,7 @@ pub const RETRY_MS_MIN: u64 = 100;
 pub const RETRY_MS_MAX: u64 = 500;
 /// Maximum delay if connections keep failing inside the same transaction. Each attempt fetches its
 /// parts again, and they stay in the log.
-pub const RETRY_INSIDE_MS_MAX: u64 = 600_000;
+pub const RETRY_MID_TRANSACTION_MS_MAX: u64 = 600_000;
 /// Initial delay after the source rejects the credentials. The source may delay its responses by
 /// one more second for each failed login.
 pub const RETRY_REFUSED_MS_MIN: u64 = 5_000;
@@ -166,29 +166,29 @@ pub const RETRY_REFUSED_MS_MIN: u64 = 5_000;
 pub const RETRY_REFUSED_MS_MAX: u64 = 300_000;
 /// Delay after another replica with our server UUID displaced our connection. Our next attempt
 /// displaces that replica in turn.
-pub const RETRY_DOUBLED_MS: u64 = 300_000;
+pub const RETRY_DUPLICATE_UUID_MS: u64 = 300_000;
 /// A source is considered healthy once it has streamed for this long and is not inside a
 /// transaction.
 pub const STEADY_MS: u64 = 1_000;
 
 /// Interval at which the source's state is queried while it streams.
-pub const LOOK_MS: u64 = 5_000;
+pub const PROBE_INTERVAL_MS: u64 = 5_000;
 /// GTIDs that the source has purged are investigated if they are still missing from the cluster
 /// after this long.
-pub const LOOK_DOUBT_MS: u64 = 1_000;
+pub const PURGED_GTIDS_GRACE_MS: u64 = 1_000;
 
 /// Timeout for an admin request.
 pub const REQUEST_MS_MAX: u64 = 10_000;
 
 /// Timeout for a requested leadership transfer.
-pub const HAND_OVER_MS_MAX: u64 = 2_000;
+pub const LEADER_TRANSFER_MS_MAX: u64 = 2_000;
 
 /// A learner that lags by more entries than this is not promoted to voter.
-pub const PROMOTED_BEHIND_MAX: u64 = 1_000;
+pub const PROMOTION_LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// A learner is also not promoted if it lags by more bytes than the segment size divided by this
 /// value.
-pub const PROMOTED_BEHIND_SEGMENT_PARTS: u64 = 4;
+pub const PROMOTION_LAG_SEGMENT_DIVISOR: u64 = 4;
 
 /// Maximum number of pending admin requests.
 pub const REQUESTS_MAX: usize = 64;
@@ -207,13 +207,13 @@ pub const CURSOR_ROWS_MAX: usize = 256;
 
 /// Number of rows a cursor skips one by one, without sending anything, before it searches for a
 /// position to jump to. With full chunks, this is the distance between two checkpoints.
-pub const CURSOR_PASSED_ROWS_MAX: usize = 64;
+pub const CURSOR_SKIPPED_ROWS_MAX: usize = 64;
 
 /// How long to wait before telling a client that the position it requested does not exist. The
 /// client may have read further on another node or on the source.
-pub const PLACE_AWAITED_MS: u64 = 5_000;
+pub const POSITION_WAIT_MS: u64 = 5_000;
 /// Interval at which the position is looked up again during that wait.
-pub const PLACE_RETRY_MS: u64 = 200;
+pub const POSITION_RETRY_MS: u64 = 200;
 
 /// Maximum number of concurrent binlog dumps. The shell's limit is lower.
 pub const DUMPS_MAX: usize = 16_384;
@@ -247,4 +247,4 @@ pub const EFFECTS_MAX: usize = 1 << 17;
 pub const TERMS_MAX: usize = 1 << 20;
 
 /// An idle log gets the commit index written to it after this long.
-pub const COMMIT_NOTE_TICKS: u64 = 20;
+pub const COMMIT_WRITE_TICKS: u64 = 20;

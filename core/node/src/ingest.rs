@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kingbus_api::facts::{SourceFacts, SourceVariables};
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Epoch, Index, TICK_MS, Term, Tick};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
@@ -20,8 +20,8 @@ use serde::Serialize;
 use super::Node;
 use super::commands::proposal;
 use super::config::{
-    CONFIRM_MS, LOOK_MS, RETRY_DOUBLED_MS, RETRY_INSIDE_MS_MAX, RETRY_MS_MAX, RETRY_MS_MIN,
-    RETRY_REFUSED_MS_MAX, RETRY_REFUSED_MS_MIN, STEADY_MS,
+    CONFIRM_MS, PROBE_INTERVAL_MS, RETRY_DUPLICATE_UUID_MS, RETRY_MID_TRANSACTION_MS_MAX,
+    RETRY_MS_MAX, RETRY_MS_MIN, RETRY_REFUSED_MS_MAX, RETRY_REFUSED_MS_MIN, STEADY_MS,
 };
 use super::port::{Effect, SourceEffect, SourceInput, StoredFile};
 use super::reach::PROBE;
@@ -69,7 +69,7 @@ pub(super) struct Ingest {
     pub(super) current: Option<Tick>,
     /// Since when the source has not been waiting for acknowledgements although the cluster is
     /// caught up.
-    pub(super) unawaited: Option<Tick>,
+    pub(super) not_waiting_since: Option<Tick>,
     /// Whether the connection is encrypted.
     pub(super) encrypted: bool,
     /// The source's commit timestamp of the latest transaction, in Unix microseconds, and when it
@@ -79,7 +79,7 @@ pub(super) struct Ingest {
     pub(super) begun: bool,
     /// The source could not resend the cluster's last transaction, so the next dump does not
     /// request it.
-    pub(super) last_is_gone: bool,
+    pub(super) last_is_unavailable: bool,
     /// Since when connection attempts have been failing.
     pub(super) away: Option<Tick>,
     /// Whether the source was read-only when last queried.
@@ -110,9 +110,9 @@ pub(super) enum State {
     Connecting,
     /// Logged in, and waiting until the entries from earlier connections are applied. They may come
     /// from another source that has more transactions, and would otherwise be requested again.
-    Settling(Box<SourceFacts>),
+    AwaitingApply(Box<SourceFacts>),
     /// The catalog is being updated to match the source's facts.
-    Agreeing {
+    UpdatingCatalog {
         /// The identity that the catalog must contain before the dump starts.
         identity: Identity,
     },
@@ -136,14 +136,14 @@ impl Node {
     pub(super) fn source_input(&mut self, input: SourceInput) {
         match input {
             SourceInput::Established { epoch, facts } if self.is_current(epoch) => {
-                self.ingest.state = State::Settling(Box::new(facts));
+                self.ingest.state = State::AwaitingApply(Box::new(facts));
             }
-            SourceInput::Looked { epoch, facts } if self.is_current(epoch) => {
+            SourceInput::Probed { epoch, facts } if self.is_current(epoch) => {
                 let asked = self.ingest.looked;
                 self.source_answered_in((self.now.0 - asked.0) * TICK_MS);
                 self.looked(&facts);
             }
-            SourceInput::Looked { epoch: PROBE, .. } => self.probe_answered(),
+            SourceInput::Probed { epoch: PROBE, .. } => self.probe_answered(),
             SourceInput::Begun { epoch } if self.is_current(epoch) => self.ingest.begun = true,
             SourceInput::Waits { epoch, waits } if self.is_current(epoch) => {
                 self.ingest.waits = Some(waits);
@@ -155,9 +155,9 @@ impl Node {
             SourceInput::Failed { epoch, failure } if self.is_current(epoch) => {
                 self.source_failed(failure);
             }
-            SourceInput::Obeyed { number, result } => self.obeyed(number, result),
+            SourceInput::Executed { number, result } => self.action_finished(number, result),
             SourceInput::Established { .. }
-            | SourceInput::Looked { .. }
+            | SourceInput::Probed { .. }
             | SourceInput::Begun { .. }
             | SourceInput::Waits { .. }
             | SourceInput::Chunk { .. }
@@ -173,12 +173,12 @@ impl Node {
             | State::Confirming(_)
             | State::Confirmed(_) => false,
             State::Connecting
-            | State::Settling(_)
-            | State::Agreeing { .. }
+            | State::AwaitingApply(_)
+            | State::UpdatingCatalog { .. }
             | State::Streaming(_) => true,
         };
         connected
-            && (epoch == self.ingest.epoch || epoch != PROBE && planted(Bug::OldConnectionHeard))
+            && (epoch == self.ingest.epoch || epoch != PROBE && injected(Bug::OldConnectionHeard))
     }
 
     fn is_streaming(&self, epoch: Epoch) -> bool {
@@ -188,10 +188,10 @@ impl Node {
     /// Connects or disconnects according to this node's role, and proposes the chunks received.
     pub(super) fn follow_source(&mut self) {
         let wanted = self.leads_with_all_applied()
-            && self.disk.damaged.is_none()
+            && self.disk.corrupt.is_none()
             && self.applied.catalog.source.is_some()
             && !self.applied.catalog.paused
-            && !self.applied.catalog.succession.is_left();
+            && !self.applied.catalog.failover_state.is_detached();
         match &self.ingest.state {
             State::None if !wanted => return self.source_reached(),
             _ if !wanted => {
@@ -205,13 +205,13 @@ impl Node {
             State::Confirming(since) if since.after_ms(CONFIRM_MS) <= self.now => {
                 self.confirm_lead();
             }
-            State::Settling(facts) => {
-                if self.settled() || planted(Bug::SourceJudgedEarly) {
+            State::AwaitingApply(facts) => {
+                if self.settled() || injected(Bug::SourceJudgedEarly) {
                     let facts = (**facts).clone();
                     self.established(facts);
                 }
             }
-            State::Agreeing { identity } => {
+            State::UpdatingCatalog { identity } => {
                 let agreed = self.applied.catalog.identity.as_ref() == Some(identity);
                 if agreed && self.applied.catalog.begun && self.settled() {
                     self.dump();
@@ -238,7 +238,7 @@ impl Node {
     /// that it is the leader, and would displace the new leader's connection, so a quorum must
     /// confirm leadership first.
     fn confirm_lead(&mut self) {
-        if planted(Bug::LeadNotConfirmed) {
+        if injected(Bug::LeadNotConfirmed) {
             return self.connect();
         }
         self.ingest.state = State::Confirming(self.now);
@@ -262,7 +262,7 @@ impl Node {
             self.ingest.state,
             State::Confirming(_) | State::Confirmed(_)
         );
-        if has_asked && !planted(Bug::OldConfirmationCounts) {
+        if has_asked && !injected(Bug::OldConfirmationCounts) {
             // No request was sent at that tick, so no response matches until the request is
             // repeated.
             self.ingest.state = State::Confirming(self.now.after_ms(1));
@@ -272,8 +272,8 @@ impl Node {
     /// Whether every entry ever proposed has been applied or discarded.
     pub(super) fn settled(&self) -> bool {
         self.applied.index.0 == self.raft.raft.raft_log.last_index()
-            || planted(Bug::RepeatedGtidCounted)
-            || planted(Bug::RefusedEpochForgotten)
+            || injected(Bug::RepeatedGtidCounted)
+            || injected(Bug::RefusedEpochForgotten)
     }
 
     fn connect(&mut self) {
@@ -307,14 +307,14 @@ impl Node {
         self.ingest.queue.clear();
         self.ingest.proposed.clear();
         self.ingest.ahead = None;
-        self.ingest.semi_sync &= planted(Bug::SemiSyncStays);
+        self.ingest.semi_sync &= injected(Bug::SemiSyncStays);
         self.ingest.waits = None;
         if self.behind_source().is_some() {
             self.ingest.was_current = Some(self.ingest.current.is_some());
         }
         self.ingest.behind = None;
         self.ingest.current = None;
-        self.ingest.unawaited = None;
+        self.ingest.not_waiting_since = None;
         self.ingest.encrypted = false;
         self.ingest.source_has = None;
         self.ingest.purged = None;
@@ -339,21 +339,21 @@ impl Node {
         self.ingest.error = Some(failure.text);
         let brought = matches!(self.ingest.state, State::Streaming(_));
         let longest = match self.applied.open {
-            Some(_) if brought => RETRY_INSIDE_MS_MAX,
+            Some(_) if brought => RETRY_MID_TRANSACTION_MS_MAX,
             Some(_) | None => RETRY_MS_MAX,
         };
         let (shortest, longest) = match failure.retry {
             Retry::Soon => (RETRY_MS_MIN, longest),
             Retry::Seldom => (RETRY_REFUSED_MS_MIN, RETRY_REFUSED_MS_MAX),
-            Retry::Late => (RETRY_DOUBLED_MS, RETRY_DOUBLED_MS),
+            Retry::Late => (RETRY_DUPLICATE_UUID_MS, RETRY_DUPLICATE_UUID_MS),
         };
         // Clamp the delay: the source may come back at any time, however long the backoff inside a
         // transaction had become.
         let pause = self.ingest.retry_ms.clamp(shortest, longest);
         self.ingest.retry_ms = (pause * 2).min(longest);
         self.let_go(State::Waiting(self.now.after_ms(pause)));
-        if let Some(finding) = failure.finding {
-            self.found_out(finding);
+        if let Some(alert) = failure.alert {
+            self.found_out(alert);
         }
     }
 
@@ -365,7 +365,7 @@ impl Node {
             let text = self.with_place(&failure.text);
             return self.source_failed(Failure { text, ..failure });
         }
-        let begin = self.beginning(&facts);
+        let begin = self.initial_purged(&facts);
         let given_up = self.given_up(&facts);
         self.ingest.source_purged = facts.purged;
         self.ingest.semi_sync = facts.semi_sync;
@@ -375,7 +375,7 @@ impl Node {
             version: facts.version,
             binlog_checksum: facts.binlog_checksum,
             server_uuid: facts.server_uuid,
-            variables: match self.applied.speaks {
+            variables: match self.applied.cluster_version {
                 Version::FIRST => SourceVariables::default(),
                 _ => facts.variables,
             },
@@ -397,11 +397,11 @@ impl Node {
                 return self.source_failed(text.into());
             }
         }
-        self.ingest.state = State::Agreeing { identity };
+        self.ingest.state = State::UpdatingCatalog { identity };
     }
 
     fn dump(&mut self) {
-        let last_is_gone = std::mem::take(&mut self.ingest.last_is_gone);
+        let last_is_unavailable = std::mem::take(&mut self.ingest.last_is_unavailable);
         let applied = &self.applied;
         let identity = applied.catalog.identity.as_ref().expect("agreed on");
         let stored = applied.file.as_ref().map(|file| {
@@ -409,8 +409,9 @@ impl Node {
             let of_source = applied.file_source == Some(identity.server_uuid);
             let last = applied.last.filter(|last| {
                 let is_own = last.gtid.tsid.uuid == identity.server_uuid;
-                let is_there = !self.ingest.source_purged.contains(&last.gtid) && !last_is_gone;
-                of_source && is_own && is_there && !planted(Bug::LastNotCompared)
+                let is_there =
+                    !self.ingest.source_purged.contains(&last.gtid) && !last_is_unavailable;
+                of_source && is_own && is_there && !injected(Bug::LastNotCompared)
             });
             StoredFile {
                 name: file.name.clone(),
@@ -423,10 +424,10 @@ impl Node {
             }
         });
         let mut executed = applied.executed.clone();
-        if let (Some(open), true) = (&applied.open, planted(Bug::OpenCountedInDump)) {
+        if let (Some(open), true) = (&applied.open, injected(Bug::OpenCountedInDump)) {
             executed.union(&open.gtids);
         }
-        if planted(Bug::DumpWithoutPurged) {
+        if injected(Bug::DumpWithoutPurged) {
             executed.subtract(&applied.purged);
         }
         let purged = std::mem::take(&mut self.ingest.source_purged);
@@ -451,15 +452,15 @@ impl Node {
     /// Periodically queries the source's state.
     fn look(&mut self) {
         let is_first = self.ingest.looked == Tick(0);
-        let due = is_first || self.ingest.looked.after_ms(LOOK_MS) <= self.now;
-        if !due || self.applied.speaks < Version::SECOND {
+        let due = is_first || self.ingest.looked.after_ms(PROBE_INTERVAL_MS) <= self.now;
+        if !due || self.applied.cluster_version < Version::SECOND {
             return;
         }
         self.ingest.looked = self.now;
         self.ingest.had = self.applied.executed.clone();
         if let Some(definition) = self.applied.catalog.source.clone() {
             let epoch = self.ingest.epoch;
-            let look = SourceEffect::Look { epoch, definition };
+            let look = SourceEffect::Probe { epoch, definition };
             self.out.push_back(Effect::Source(look));
         }
     }
@@ -485,7 +486,7 @@ impl Node {
             self.ingest.queue.pop_front();
             let term = Term(self.term());
             self.ingest.proposed.push_back((index, term, seq));
-            if planted(Bug::AcknowledgedWhenProposed) {
+            if injected(Bug::AcknowledgedWhenProposed) {
                 let epoch = self.ingest.epoch;
                 self.out
                     .push_back(Effect::Source(SourceEffect::Committed { epoch, seq }));

@@ -6,16 +6,16 @@
 //! refused on every node until an operator configures a source again.
 
 use kingbus_api::facts::SourceFacts;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::{Command, Identity, Refusal, Start};
 use kingbus_log::state::meta::Change;
-use kingbus_source::{Failure, Finding, lost_text, purged_text};
+use kingbus_source::{Failure, HistoryMismatch, lost_text, purged_text};
 
 use super::Node;
-use super::config::LOOK_DOUBT_MS;
+use super::config::PURGED_GTIDS_GRACE_MS;
 use super::ingest::State;
 
 impl Node {
@@ -27,14 +27,16 @@ impl Node {
     /// Returns the GTIDs that precede the start of the stored binlog, if they still have to be
     /// recorded. As long as nothing is stored, the starting point can move, because the source
     /// purges or is replaced.
-    pub(super) fn beginning(&self, facts: &SourceFacts) -> Option<GtidSet> {
+    pub(super) fn initial_purged(&self, facts: &SourceFacts) -> Option<GtidSet> {
         let Applied { executed, file, .. } = &self.applied;
         if file.is_some() {
             return None;
         }
         let purged = match self.source_start() {
             Start::Earliest => facts.purged.clone(),
-            Start::Now if self.applied.catalog.begun && goes_on(executed, facts).is_ok() => {
+            Start::Now
+                if self.applied.catalog.begun && check_can_resume(executed, facts).is_ok() =>
+            {
                 return None;
             }
             Start::Now => facts.executed.clone(),
@@ -49,7 +51,8 @@ impl Node {
     pub(super) fn given_up(&self, facts: &SourceFacts) -> GtidSet {
         match self.source_start() {
             Start::After(set)
-                if self.applied.file.is_some() && self.applied.speaks >= Version::SECOND =>
+                if self.applied.file.is_some()
+                    && self.applied.cluster_version >= Version::SECOND =>
             {
                 let lacking = facts.purged.minus(&self.applied.executed);
                 lacking.minus(&lacking.minus(&set))
@@ -63,11 +66,11 @@ impl Node {
     /// whether they were.
     pub(super) fn judge(&self, facts: &SourceFacts) -> Result<(), Failure> {
         match (self.source_start(), &self.applied.file) {
-            (_, Some(_)) if self.applied.speaks >= Version::SECOND => {
-                lacks_nothing(&self.applied.executed, facts)
+            (_, Some(_)) if self.applied.cluster_version >= Version::SECOND => {
+                check_has_all(&self.applied.executed, facts)
             }
-            (_, Some(_)) => goes_on(&self.applied.executed, facts),
-            (Start::After(set), None) => goes_on(&set, facts),
+            (_, Some(_)) => check_can_resume(&self.applied.executed, facts),
+            (Start::After(set), None) => check_can_resume(&set, facts),
             (Start::Earliest | Start::Now, None) => Ok(()),
         }
     }
@@ -124,7 +127,7 @@ impl Node {
         let Some((since, gtids)) = &self.ingest.purged else {
             return false;
         };
-        if since.after_ms(LOOK_DOUBT_MS) > self.now {
+        if since.after_ms(PURGED_GTIDS_GRACE_MS) > self.now {
             return false;
         }
         let mut states = self.ingest.ahead.iter().chain([&self.applied]);
@@ -134,18 +137,18 @@ impl Node {
     }
 
     /// Acts on a problem that a source connection detected.
-    pub(super) fn found_out(&mut self, finding: Finding) {
-        match finding {
-            Finding::Lost(_) if planted(Bug::RefusalForgotten) => {}
-            Finding::Lost(lost) => {
+    pub(super) fn found_out(&mut self, alert: HistoryMismatch) {
+        match alert {
+            HistoryMismatch::Lost(_) if injected(Bug::RefusalForgotten) => {}
+            HistoryMismatch::Lost(lost) => {
                 let source = self.ingest.server_uuid.unwrap_or_default();
                 self.ingest.refusal = Some(Refusal { source, lost });
                 self.let_go(State::Refused);
             }
-            Finding::LastIsGone => self.ingest.last_is_gone = true,
-            Finding::NeverSent(gtids) => {
+            HistoryMismatch::LastIsGone => self.ingest.last_is_unavailable = true,
+            HistoryMismatch::NeverSent(gtids) => {
                 let command = Command::Skip(gtids);
-                if self.applied.speaks >= Version::SECOND && command.fits() {
+                if self.applied.cluster_version >= Version::SECOND && command.fits() {
                     // If the proposal is dropped, the next connection detects the same GTIDs.
                     self.propose_command(&command);
                 }
@@ -179,7 +182,7 @@ impl Node {
             return;
         };
         // Earlier admin commands must be applied first.
-        if self.applied.speaks < Version::SECOND || !self.settled() {
+        if self.applied.cluster_version < Version::SECOND || !self.settled() {
             return;
         }
         let mut command = Command::Refuse(refusal.clone());
@@ -193,27 +196,27 @@ impl Node {
 
 /// Checks that a cluster with the GTIDs `have` can resume from the source and needs nothing that
 /// the source has purged.
-fn goes_on(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
+fn check_can_resume(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
     let missing = facts.purged.minus(have);
-    if !missing.is_empty() && !planted(Bug::PurgedSourceAccepted) {
+    if !missing.is_empty() && !injected(Bug::PurgedSourceAccepted) {
         return Err(purged_text(&missing).into());
     }
-    lacks_nothing(have, facts)
+    check_has_all(have, facts)
 }
 
 /// Checks that the source has all GTIDs in `have`.
-fn lacks_nothing(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
+fn check_has_all(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
     let mut errant = have.minus(&facts.executed);
-    if !planted(Bug::OwnedIgnored) {
+    if !injected(Bug::OwnedIgnored) {
         errant.subtract(&facts.owned);
     }
-    if errant.is_empty() || planted(Bug::LackingSourceAccepted) {
+    if errant.is_empty() || injected(Bug::LackingSourceAccepted) {
         return Ok(());
     }
     let lost = errant.of_uuid(facts.server_uuid);
     if !lost.is_empty() {
         return Err(Failure {
-            finding: Some(Finding::Lost(lost.clone())),
+            alert: Some(HistoryMismatch::Lost(lost.clone())),
             ..lost_text(&lost).into()
         });
     }

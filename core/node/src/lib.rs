@@ -18,6 +18,7 @@ mod fingerprint;
 pub mod health;
 mod ingest;
 mod judgement;
+mod maintenance;
 pub mod members;
 pub mod port;
 mod raft;
@@ -26,13 +27,12 @@ mod readers;
 pub mod recording;
 mod retention;
 mod schema_requests;
-mod upkeep;
 pub mod words;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ::raft::RawNode;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, NodeId, Term, Tick};
 use kingbus_log::state::applied::Applied;
 use kingbus_log::{HardState, Recovered, Writer};
@@ -41,35 +41,35 @@ use serde::Serialize;
 
 use self::admin::Requests;
 pub use self::config::Config;
-use self::config::{COMMIT_NOTE_TICKS, ELECTION_TICKS};
+use self::config::{COMMIT_WRITE_TICKS, ELECTION_TICKS};
 use self::failover::Failover;
 use self::health::Health;
 use self::ingest::Ingest;
-pub use self::members::alone::go_on_alone;
+use self::maintenance::Maintenance;
+pub use self::members::alone::force_new_cluster;
 use self::members::reconfigure::Reconfiguring;
-use self::members::stranger::Stranger;
+use self::members::stranger::ClusterMismatch;
 use self::members::versions::Versions;
 use self::members::wiped::Disks;
 use self::port::{DiskInput, Effect, Input, PeerInput, ReplicaInput};
-use self::raft::handover::HandOver;
-use self::raft::majority::Majority;
-use self::raft::pace::Pace;
+use self::raft::handover::TransferLeadership;
+use self::raft::majority::Quorum;
+use self::raft::pace::LearnerThrottle;
 pub use self::raft::peer;
 use self::raft::raft_log::RaftLog;
 use self::raft::ready::{self, Pending};
 use self::raft::snapshot::Snapshots;
 use self::raft::stall::Stall;
-use self::reach::Reach;
+use self::reach::SourceReachability;
 use self::readers::fetch::Reads;
 use self::readers::find::Searches;
 use self::readers::listing::Listings;
 use self::readers::replicas::Replicas;
-use self::readers::serving::Currency;
+use self::readers::serving::Freshness;
 use self::retention::Retention;
 use self::retention::purge::Purge;
 use self::retention::space::NearlyFull;
-use self::upkeep::Upkeep;
-use self::words::Errands;
+use self::words::ForwardedRequests;
 
 /// The state machine of one node. It is serialized only to compute its
 /// [`fingerprint`](Node::fingerprint).
@@ -88,13 +88,13 @@ pub struct Node {
     stall: Option<Stall>,
     is_asked_to_rejoin: bool,
     disks: Disks,
-    stranger: Option<Stranger>,
+    stranger: Option<ClusterMismatch>,
     /// The founder that each member last reported, if the log has had more than one.
     founders_heard: BTreeMap<NodeId, Option<DiskId>>,
     /// The most recent identity mismatch, and when it occurred.
     impostor: Option<(String, Tick)>,
     /// Why archiving is failing, if this node is the leader.
-    archive_trouble: Option<String>,
+    archive_error: Option<String>,
     versions: Versions,
     /// The accounts last sent to the shell.
     accounts_told: AllAccounts,
@@ -102,28 +102,28 @@ pub struct Node {
     commit_noted: u64,
     /// The term and last index most recently acknowledged to a leader.
     acknowledged: (Term, Index),
-    majority: Majority,
-    pace: Pace,
+    quorum: Quorum,
+    pace: LearnerThrottle,
     /// Range of the randomized election timeout, in ticks.
     election_spread: usize,
     applied: Applied,
     ingest: Ingest,
-    reach: Reach,
+    reach: SourceReachability,
     failover: Failover,
     replicas: Replicas,
     reads: Reads,
     listings: Listings,
     searches: Searches,
     requests: Requests,
-    errands: Errands,
+    forwarded: ForwardedRequests,
     reconfiguring: Reconfiguring,
-    handover: Option<HandOver>,
-    currency: Currency,
+    handover: Option<TransferLeadership>,
+    freshness: Freshness,
     purge: Purge,
     retention: Retention,
     snapshots: Snapshots,
     disk: Disk,
-    upkeep: Upkeep,
+    maintenance: Maintenance,
     health: Health,
 }
 
@@ -134,7 +134,7 @@ struct Disk {
     /// Free space as last reported.
     free_bytes: Option<u64>,
     nearly_full: NearlyFull,
-    damaged: Option<String>,
+    corrupt: Option<String>,
 }
 
 impl Node {
@@ -142,7 +142,11 @@ impl Node {
     pub fn new(config: Config, recovered: Recovered) -> Node {
         let commit_noted = recovered.commit.0;
         let applied = recovered.applied.clone();
-        let (begins, hard, upkeep) = (recovered.begins, recovered.hard, Upkeep::new(&recovered));
+        let (begins, hard, maintenance) = (
+            recovered.begins,
+            recovered.hard,
+            Maintenance::new(&recovered),
+        );
         let writer = Writer::new(config.layout(), config.opening, &recovered);
         let raft = ready::raft_node(&config, recovered);
         let mut node = Node {
@@ -159,32 +163,32 @@ impl Node {
             stranger: None,
             founders_heard: BTreeMap::new(),
             impostor: None,
-            archive_trouble: None,
+            archive_error: None,
             versions: Versions::default(),
             accounts_told: AllAccounts::default(),
             commit_noted,
             acknowledged: (Term(0), Index(0)),
-            majority: Majority::default(),
-            pace: Pace::default(),
+            quorum: Quorum::default(),
+            pace: LearnerThrottle::default(),
             election_spread: ELECTION_TICKS,
             applied,
             ingest: Ingest::default(),
-            reach: Reach::default(),
+            reach: SourceReachability::default(),
             failover: Failover::default(),
             replicas: Replicas::default(),
             reads: Reads::default(),
             listings: Listings::default(),
             searches: Searches::default(),
             requests: Requests::default(),
-            errands: Errands::default(),
+            forwarded: ForwardedRequests::default(),
             reconfiguring: Reconfiguring::new(),
             handover: None,
-            currency: Currency::default(),
+            freshness: Freshness::default(),
             purge: Purge::default(),
             retention: Retention::default(),
             snapshots: Snapshots::default(),
             disk: Disk::default(),
-            upkeep,
+            maintenance,
             health: Health::default(),
         };
         node.finish_purge(begins);
@@ -204,13 +208,15 @@ impl Node {
                 self.pace.lose(peer);
                 self.raft.report_unreachable(peer.0);
             }
-            Input::Peer(PeerInput::Impostor(what)) => self.impostor = Some((what, self.now)),
+            Input::Peer(PeerInput::IdentityMismatch(what)) => {
+                self.impostor = Some((what, self.now))
+            }
             Input::Source(input) => self.source_input(input),
             Input::Replica(input) => self.replica_input(input),
             Input::Disk(input) => self.disk_input(input),
             Input::Admin(input) => self.admin_input(input),
             Input::Clock(unix_s) => self.clock_says(unix_s),
-            Input::Woken => self.doubt_lead(),
+            Input::Resumed => self.doubt_lead(),
         }
         if !only_noted {
             self.drive();
@@ -234,10 +240,10 @@ impl Node {
         }
         self.note_untold();
         self.pace_tick();
-        if self.now.0.is_multiple_of(COMMIT_NOTE_TICKS) {
+        if self.now.0.is_multiple_of(COMMIT_WRITE_TICKS) {
             self.note_commit_when_idle();
         }
-        self.hand_over_tick();
+        self.transfer_leadership_tick();
         self.seek_way_to_source();
         self.failover_tick();
         self.give_up_snapshots();
@@ -245,27 +251,27 @@ impl Node {
         self.expire_searches();
         self.replicas_tick();
         self.keep_what_is_needed();
-        self.upkeep_tick();
+        self.maintenance_tick();
         self.health_tick();
     }
 
     /// Whether the node has withdrawn from the cluster because its disk is corrupt. It does not
     /// even send the messages it prepared before the corruption was detected.
     fn out_of_cluster(&self) -> bool {
-        self.disk.damaged.is_some() && !planted(Bug::DamagedNodeVotes)
+        self.disk.corrupt.is_some() && !injected(Bug::CorruptNodeVotes)
     }
 
     fn disk_input(&mut self, input: DiskInput) {
         match input {
             DiskInput::Written { seq } => {
-                if planted(Bug::DamageForgotten) {
-                    self.disk.damaged = None;
+                if injected(Bug::CorruptionForgotten) {
+                    self.disk.corrupt = None;
                 }
                 self.written(seq);
             }
             DiskInput::Full(full) => self.disk.full = full,
             DiskInput::Free(bytes) => self.free_bytes(bytes),
-            DiskInput::Damaged { text } => self.disk.damaged = Some(text),
+            DiskInput::Corrupt { text } => self.disk.corrupt = Some(text),
             DiskInput::Rows { token, rows } => self.rows_read(token, rows),
             DiskInput::Checkpoint { token, checkpoint } => self.checkpoint_read(token, checkpoint),
             DiskInput::File { token, file } => self.file_read(token, file),
@@ -273,8 +279,8 @@ impl Node {
             DiskInput::Body { token, body } => self.body_read(token, body),
             DiskInput::Unreadable { span, text } => self.unreadable(span, text),
             DiskInput::IndexFailed(why) => self.index_failed(why),
-            DiskInput::Unindexed(bytes) => self.upkeep.unindexed = bytes,
-            DiskInput::Done(done) => self.chore_done(done),
+            DiskInput::Unindexed(bytes) => self.maintenance.unindexed = bytes,
+            DiskInput::Done(done) => self.job_done(done),
         }
     }
 
@@ -286,7 +292,7 @@ impl Node {
         self.tell_version();
         self.tell_accounts();
         self.raise_version();
-        self.answer_hand_over();
+        self.answer_transfer_leadership();
         self.replicate();
         self.acknowledge_ahead();
         self.carry_out_purge();

@@ -11,14 +11,14 @@
 //! A leader with high latency to the source asks the other voters to measure theirs, and transfers
 //! leadership to one that is much closer, because every semi-sync commit pays that latency.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Epoch, NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
 use serde::Serialize;
 
 use super::Node;
 use super::port::{Effect, SourceEffect};
-use super::words::Word;
+use super::words::ControlMessage;
 
 /// The other voters are asked after this long without a connection, and again at the same interval.
 const LOST_MS: u64 = 1_000;
@@ -30,22 +30,22 @@ const ANSWER_MS: u64 = 500;
 const REACHED_MS: u64 = 3_000;
 
 /// A source that takes at least this long for a login and a few queries has high latency.
-const FAR_MS: u64 = 60;
+const HIGH_LATENCY_MS: u64 = 60;
 
 /// Number of consecutive slow probes before the other voters are asked, and the minimum interval
 /// between such requests.
-const FAR_TIMES: u32 = 3;
-const FAR_AGAIN_MS: u64 = 60_000;
+const HIGH_LATENCY_PROBES: u32 = 3;
+const MEASURE_INTERVAL_MS: u64 = 60_000;
 
 /// Leadership moves to a voter only if its latency is lower by this factor.
-const NEARER: u64 = 3;
+const LATENCY_FACTOR: u64 = 3;
 
 /// The epoch for a follower's probe. No leader's connection uses it.
 pub(super) const PROBE: Epoch = Epoch(0);
 
 /// Reachability and latency of the source from this node and the other voters.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Reach {
+pub(super) struct SourceReachability {
     /// When this leader first asked the other voters after failing to connect.
     asked_first: Option<Tick>,
     /// When it last asked them.
@@ -76,7 +76,7 @@ impl Node {
     pub(super) fn source_not_reached(&mut self) {
         if let Some(elsewhere) = self.reach.elsewhere.take()
             && self.raft.raft.lead_transferee.is_none()
-            && !planted(Bug::UnreachedSourceKept)
+            && !injected(Bug::UnreachedSourceKept)
         {
             self.raft.transfer_leader(elsewhere.0);
         }
@@ -86,7 +86,7 @@ impl Node {
     pub(super) fn seek_way_to_source(&mut self) {
         let due = |at: Tick| at.after_ms(LOST_MS) <= self.now;
         let is_lost = self.ingest.away.is_some_and(due);
-        if !is_lost || !due(self.reach.asked) || self.applied.speaks < Version::SECOND {
+        if !is_lost || !due(self.reach.asked) || self.applied.cluster_version < Version::SECOND {
             return;
         }
         self.reach.asked = self.now;
@@ -94,7 +94,7 @@ impl Node {
         let own = self.config.id;
         let voters = self.members().voters().filter(|id| *id != own);
         let voters: Vec<NodeId> = voters.collect();
-        self.say(&Word::TryReach, voters);
+        self.say(&ControlMessage::TryReach, voters);
     }
 
     /// Whether no voter has reported that it can reach the source, although they have had time to.
@@ -108,23 +108,24 @@ impl Node {
     /// Records this leader's latency to the source.
     pub(super) fn source_answered_in(&mut self, ms: u64) {
         let reach = &mut self.reach;
-        let is_far = ms >= FAR_MS;
+        let is_far = ms >= HIGH_LATENCY_MS;
         reach.own_ms = ms;
         reach.far_times = if is_far { reach.far_times + 1 } else { 0 };
-        let asked_lately = |at: Tick| at.after_ms(FAR_AGAIN_MS) > self.now;
-        if reach.far_times < FAR_TIMES || reach.far_asked.is_some_and(asked_lately) {
+        let asked_lately = |at: Tick| at.after_ms(MEASURE_INTERVAL_MS) > self.now;
+        if reach.far_times < HIGH_LATENCY_PROBES || reach.far_asked.is_some_and(asked_lately) {
             return;
         }
         reach.far_asked = Some(self.now);
         let own = self.config.id;
         let voters = self.members().voters().filter(|id| *id != own);
         let voters: Vec<NodeId> = voters.collect();
-        self.say(&Word::Measure, voters);
+        self.say(&ControlMessage::Measure, voters);
     }
 
     /// Handles another voter's report of its latency to the source.
     pub(super) fn source_answered_voter(&mut self, voter: NodeId, ms: u64) {
-        let is_nearer = ms * NEARER < self.reach.own_ms && self.reach.far_times >= FAR_TIMES;
+        let is_nearer =
+            ms * LATENCY_FACTOR < self.reach.own_ms && self.reach.far_times >= HIGH_LATENCY_PROBES;
         let is_free = self.raft.raft.lead_transferee.is_none() && !self.does_without(voter);
         if self.is_leader() && is_nearer && is_free && self.members().is_voter(voter) {
             self.raft.transfer_leader(voter.0);
@@ -137,7 +138,7 @@ impl Node {
         if let Some(definition) = source.filter(|_| !self.is_leader()) {
             self.reach.asked_by = Some((leader, measures, self.now));
             let epoch = PROBE;
-            let look = SourceEffect::Look { epoch, definition };
+            let look = SourceEffect::Probe { epoch, definition };
             self.out.push_back(Effect::Source(look));
         }
     }
@@ -145,10 +146,10 @@ impl Node {
     /// Reports a successful probe to the leader.
     pub(super) fn probe_answered(&mut self) {
         match self.reach.asked_by.take() {
-            Some((leader, false, _)) => self.say(&Word::Reached, [leader]),
+            Some((leader, false, _)) => self.say(&ControlMessage::Reached, [leader]),
             Some((leader, true, asked)) => {
                 let ms = (self.now.0 - asked.0) * TICK_MS;
-                self.say(&Word::Measured(ms), [leader]);
+                self.say(&ControlMessage::Measured(ms), [leader]);
             }
             None => {}
         }

@@ -26,7 +26,7 @@ impl Node {
     }
 
     pub(super) fn set_schemas(&mut self, token: u64, new: Option<NewSchemas>) {
-        if self.applied.speaks < Version::SECOND {
+        if self.applied.cluster_version < Version::SECOND {
             let text = "a node of the cluster runs an older version, which keeps no schema: upgrade it first";
             return self.refuse_request(token, text);
         }

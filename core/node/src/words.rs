@@ -17,31 +17,31 @@ use bytes::Bytes;
 use kingbus_api::report::Report;
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_base::version::Version;
-use kingbus_log::Spare;
+use kingbus_log::RepairCopy;
 use kingbus_log::members::MemberChange;
-use kingbus_log::state::succession::Server;
+use kingbus_log::state::failover_state::Server;
 use raft::eraftpb::Message;
 use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::config::REQUESTS_MAX;
-use super::health::pulse::Pulse;
+use super::health::pulse::Ping;
 use super::port::{AdminEffect, Effect};
-use super::raft::peer::{Envelope, NOTE};
+use super::raft::peer::{ENVELOPE_ONLY, Envelope};
 
 /// Tokens from this value on identify forwarded requests. The shell's tokens are lower.
-const OF_OTHERS: u64 = 1 << 63;
+const FORWARDED_TOKEN_BASE: u64 = 1 << 63;
 
 /// A control message between two nodes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Word {
+pub(super) enum ControlMessage {
     /// The sender's health report.
-    Report(Box<Report>, Pulse),
+    Report(Box<Report>, Ping),
     /// An admin request forwarded to the leader.
-    Ask {
+    Forward {
         /// Echoed in the response.
         number: u64,
-        request: ForLeader,
+        request: LeaderRequest,
     },
     /// The leader cannot connect to the source, and asks the receiver to try.
     TryReach,
@@ -52,34 +52,37 @@ pub(super) enum Word {
     /// Reply to `Measure`, in milliseconds.
     Measured(u64),
     /// The result of a forwarded request.
-    Told {
+    ForwardResult {
         /// Copied from the request.
         number: u64,
         /// The reason for the failure, or `None` on success.
         refused: Option<String>,
     },
     /// The sender cannot read these entries, and requests repair copies.
-    Want { first: Index, last: Index },
-    /// Reply to `Want`: all the copies that the sender has.
-    Spares { first: Index, spares: Vec<Spare> },
+    RequestRepairCopies { first: Index, last: Index },
+    /// Reply to `RequestRepairCopies`: all the copies that the sender has.
+    RepairCopies {
+        first: Index,
+        repair_copies: Vec<RepairCopy>,
+    },
     /// The leader cannot reach a member, which it knows by this disk ID.
-    Missed {
+    MemberUnreachable {
         member: NodeId,
         disk: Option<DiskId>,
     },
-    /// Reply to `Missed`: that member's disk was replaced.
-    Emptied(NodeId),
+    /// Reply to `MemberUnreachable`: that member's disk was replaced.
+    DiskReplaced(NodeId),
 }
 
 /// A request that only the leader can execute.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum ForLeader {
+pub(super) enum LeaderRequest {
     /// Change the membership.
     ChangeMembers(Vec<MemberChange>),
     /// Purge everything before this binlog file.
     Purge(String),
     /// Transfer leadership to another voter.
-    HandOver,
+    TransferLeadership,
     /// Purge the binlog files that were closed by this time, in Unix seconds.
     PurgeBefore(u64),
     /// Switch over to this server, or to the best candidate.
@@ -88,7 +91,7 @@ pub(super) enum ForLeader {
 
 /// Admin requests that other nodes have forwarded to this one.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Errands {
+pub(super) struct ForwardedRequests {
     last: u64,
     /// The requesting node and its request number, by token.
     waiting: BTreeMap<u64, (NodeId, u64)>,
@@ -96,7 +99,7 @@ pub(super) struct Errands {
     heard: BTreeMap<NodeId, u64>,
 }
 
-impl Errands {
+impl ForwardedRequests {
     /// Returns the number of pending requests.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
@@ -105,15 +108,22 @@ impl Errands {
 
 impl Envelope {
     /// Whether the envelope carries a control message instead of a Raft message.
-    pub fn is_word(&self) -> bool {
-        self.message.msg_type == NOTE && !self.message.context.is_empty()
+    pub fn is_control_message(&self) -> bool {
+        self.message.msg_type == ENVELOPE_ONLY && !self.message.context.is_empty()
     }
 }
 
 /// Builds the health reports that a node repeatedly sends when it cannot open its log, to report
 /// the corruption.
-pub fn of_damaged(node: NodeId, text: &str, to: impl Iterator<Item = NodeId>) -> Vec<Envelope> {
-    let word = Word::Report(Box::new(Report::of_damaged(node, text)), Pulse::default());
+pub fn for_corrupt_node(
+    node: NodeId,
+    text: &str,
+    to: impl Iterator<Item = NodeId>,
+) -> Vec<Envelope> {
+    let word = ControlMessage::Report(
+        Box::new(Report::for_corrupt_node(node, text)),
+        Ping::default(),
+    );
     let context = Bytes::from(postcard::to_stdvec(&word).expect("a word can be encoded"));
     let each = to.map(|to| Envelope {
         from: node,
@@ -124,9 +134,9 @@ pub fn of_damaged(node: NodeId, text: &str, to: impl Iterator<Item = NodeId>) ->
         nearly_full: false,
         needs: Index(u64::MAX),
         disk: None,
-        disk_known: None,
+        receiver_disk: None,
         founder: None,
-        knows: Version::LAST,
+        supported_version: Version::LAST,
         message: message(node, to, &context),
     });
     each.collect()
@@ -135,7 +145,7 @@ pub fn of_damaged(node: NodeId, text: &str, to: impl Iterator<Item = NodeId>) ->
 /// Builds a message that carries `context` and is not passed to Raft.
 fn message(from: NodeId, to: NodeId, context: &Bytes) -> Message {
     Message {
-        msg_type: NOTE,
+        msg_type: ENVELOPE_ONLY,
         from: from.0,
         to: to.0,
         context: context.clone(),
@@ -145,7 +155,7 @@ fn message(from: NodeId, to: NodeId, context: &Bytes) -> Message {
 
 impl Node {
     /// Sends a control message to these nodes.
-    pub(super) fn say(&mut self, word: &Word, to: impl IntoIterator<Item = NodeId>) {
+    pub(super) fn say(&mut self, word: &ControlMessage, to: impl IntoIterator<Item = NodeId>) {
         let context = postcard::to_stdvec(word).expect("a word can be encoded");
         let context = Bytes::from(context);
         for to in to {
@@ -156,44 +166,49 @@ impl Node {
 
     /// Handles a control message. One that cannot be decoded is from a newer binary or is garbage,
     /// and is ignored.
-    pub(super) fn hear_word(&mut self, envelope: &Envelope) {
+    pub(super) fn receive_control_message(&mut self, envelope: &Envelope) {
         if self.is_apart(envelope) {
             return;
         }
         let is_member = self.members().get(envelope.from).is_some();
         match postcard::from_bytes(&envelope.message.context) {
-            Ok(Word::Report(report, pulse)) => {
-                self.hear_report(envelope.from, *report, &pulse);
+            Ok(ControlMessage::Report(report, ping)) => {
+                self.hear_report(envelope.from, *report, &ping);
             }
-            Ok(Word::Ask { number, request }) if is_member => {
+            Ok(ControlMessage::Forward { number, request }) if is_member => {
                 self.asked_by(envelope.from, number, request);
             }
-            Ok(Word::TryReach) if is_member => self.try_reach(envelope.from, false),
-            Ok(Word::Measure) if is_member => self.try_reach(envelope.from, true),
-            Ok(Word::Measured(ms)) if is_member => {
+            Ok(ControlMessage::TryReach) if is_member => self.try_reach(envelope.from, false),
+            Ok(ControlMessage::Measure) if is_member => self.try_reach(envelope.from, true),
+            Ok(ControlMessage::Measured(ms)) if is_member => {
                 self.source_answered_voter(envelope.from, ms);
             }
-            Ok(Word::Reached) if is_member => self.reached_by(envelope.from),
-            Ok(Word::Want { first, last }) if is_member => {
+            Ok(ControlMessage::Reached) if is_member => self.reached_by(envelope.from),
+            Ok(ControlMessage::RequestRepairCopies { first, last }) if is_member => {
                 self.wanted_by(envelope.from, first, last)
             }
-            Ok(Word::Spares { first, spares }) if is_member => {
-                self.spares_came(Some(envelope.from), first, Some(spares))
+            Ok(ControlMessage::RepairCopies {
+                first,
+                repair_copies,
+            }) if is_member => {
+                self.repair_copies_came(Some(envelope.from), first, Some(repair_copies))
             }
-            Ok(Word::Missed { member, disk }) => self.hear_missed(envelope.from, member, disk),
-            Ok(Word::Emptied(member)) => self.hear_emptied(envelope.from, member),
+            Ok(ControlMessage::MemberUnreachable { member, disk }) => {
+                self.hear_missed(envelope.from, member, disk)
+            }
+            Ok(ControlMessage::DiskReplaced(member)) => self.hear_emptied(envelope.from, member),
             Ok(
-                Word::Ask { .. }
-                | Word::Want { .. }
-                | Word::Spares { .. }
-                | Word::TryReach
-                | Word::Reached
-                | Word::Measure
-                | Word::Measured(_),
+                ControlMessage::Forward { .. }
+                | ControlMessage::RequestRepairCopies { .. }
+                | ControlMessage::RepairCopies { .. }
+                | ControlMessage::TryReach
+                | ControlMessage::Reached
+                | ControlMessage::Measure
+                | ControlMessage::Measured(_),
             ) => {}
             // Accepted from non-members, because a leader that removed itself still reports the
             // result.
-            Ok(Word::Told { number, refused }) => {
+            Ok(ControlMessage::ForwardResult { number, refused }) => {
                 if let Some(token) = self.take_request(self.config.id.0, number) {
                     self.answer(token, refused);
                 }
@@ -203,10 +218,11 @@ impl Node {
     }
 
     /// Executes a leader-only request, or forwards it to the leader.
-    pub(super) fn for_leader(&mut self, token: u64, request: ForLeader) {
+    pub(super) fn for_leader(&mut self, token: u64, request: LeaderRequest) {
         let leader = NodeId(self.raft.raft.leader_id);
         let is_other = leader != self.config.id && self.members().get(leader).is_some();
-        let is_heard = self.applied.speaks >= Version::SECOND && self.disk.damaged.is_none();
+        let is_heard =
+            self.applied.cluster_version >= Version::SECOND && self.disk.corrupt.is_none();
         if !is_other || !is_heard {
             return self.lead_request(token, request);
         }
@@ -215,31 +231,31 @@ impl Node {
         }
         let number = self.next_request();
         self.await_request(number, token);
-        self.say(&Word::Ask { number, request }, [leader]);
+        self.say(&ControlMessage::Forward { number, request }, [leader]);
     }
 
     /// Executes an admin request forwarded by another node.
-    fn asked_by(&mut self, from: NodeId, number: u64, request: ForLeader) {
+    fn asked_by(&mut self, from: NodeId, number: u64, request: LeaderRequest) {
         let members: Vec<NodeId> = self.members().iter().map(|member| member.id).collect();
-        let errands = &mut self.errands;
-        errands.heard.retain(|id, _| members.contains(id));
-        if errands.heard.insert(from, number) == Some(number) {
+        let forwarded = &mut self.forwarded;
+        forwarded.heard.retain(|id, _| members.contains(id));
+        if forwarded.heard.insert(from, number) == Some(number) {
             return;
         }
-        if errands.waiting.len() >= REQUESTS_MAX {
+        if forwarded.waiting.len() >= REQUESTS_MAX {
             let refused = Some("the leader has too many requests; try again later".to_owned());
-            return self.say(&Word::Told { number, refused }, [from]);
+            return self.say(&ControlMessage::ForwardResult { number, refused }, [from]);
         }
-        errands.last += 1;
-        let token = OF_OTHERS | errands.last;
-        errands.waiting.insert(token, (from, number));
+        forwarded.last += 1;
+        let token = FORWARDED_TOKEN_BASE | forwarded.last;
+        forwarded.waiting.insert(token, (from, number));
         self.lead_request(token, request);
     }
 
     /// Answers an admin request, locally or through the node that forwarded it.
     pub(super) fn answer(&mut self, token: u64, refused: Option<String>) {
-        if let Some((node, number)) = self.errands.waiting.remove(&token) {
-            return self.say(&Word::Told { number, refused }, [node]);
+        if let Some((node, number)) = self.forwarded.waiting.remove(&token) {
+            return self.say(&ControlMessage::ForwardResult { number, refused }, [node]);
         }
         self.out.push_back(Effect::Admin(match refused {
             None => AdminEffect::Done { token },

@@ -16,7 +16,7 @@ const ACCOUNTS_MAX: usize = 1000;
 
 /// The privileges of an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rights {
+pub struct Privileges {
     /// Read the binlog: REPLICATION SLAVE.
     pub replicate: bool,
     /// View the status of kingbus and its source: REPLICATION CLIENT.
@@ -25,22 +25,22 @@ pub struct Rights {
     pub admin: bool,
 }
 
-impl Rights {
+impl Privileges {
     /// The privileges of a replication account.
-    pub const OF_REPLICA: Rights = Rights {
+    pub const OF_REPLICA: Privileges = Privileges {
         replicate: true,
         monitor: true,
         admin: false,
     };
 
     /// All privileges.
-    pub const ALL: Rights = Rights {
+    pub const ALL: Privileges = Privileges {
         replicate: true,
         monitor: true,
         admin: true,
     };
 
-    fn change(&mut self, of: Rights, to: bool) {
+    fn change(&mut self, of: Privileges, to: bool) {
         for (right, is_meant) in [
             (&mut self.replicate, of.replicate),
             (&mut self.monitor, of.monitor),
@@ -65,31 +65,31 @@ pub enum Requires {
 
 /// A password hash.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct PasswordHash {
     /// The authentication plugin.
     pub plugin: Plugin,
     /// The `authentication_string` of MySQL.
     pub text: String,
 }
 
-impl fmt::Debug for Kept {
+impl fmt::Debug for PasswordHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}(secret)", self.plugin.name())
     }
 }
 
-impl Kept {
+impl PasswordHash {
     /// Hashes a password with a random salt.
-    pub fn of(plugin: Plugin, password: &Password, salt: [u8; SALT_LEN]) -> Kept {
+    pub fn of(plugin: Plugin, password: &Password, salt: [u8; SALT_LEN]) -> PasswordHash {
         let text = match plugin {
             Plugin::CachingSha2 => crypt::make(password.as_bytes(), salt),
             Plugin::Native => Verifier::new(password).native_text(),
         };
-        Kept { plugin, text }
+        PasswordHash { plugin, text }
     }
 
     /// Validates and wraps a hash copied from another server.
-    pub fn copied(plugin: Plugin, text: String) -> Result<Kept, String> {
+    pub fn copied(plugin: Plugin, text: String) -> Result<PasswordHash, String> {
         match plugin {
             Plugin::CachingSha2 => crypt::check(&text)?,
             Plugin::Native if Verifier::of_native_text(&text).is_none() => {
@@ -98,7 +98,7 @@ impl Kept {
             }
             Plugin::Native => {}
         }
-        Ok(Kept { plugin, text })
+        Ok(PasswordHash { plugin, text })
     }
 
     /// Whether the password matches this hash.
@@ -114,11 +114,11 @@ impl Kept {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// The current password.
-    pub password: Kept,
+    pub password: PasswordHash,
     /// The retained password, still valid while clients move to the new one.
-    pub password_before: Option<Kept>,
+    pub password_before: Option<PasswordHash>,
     /// The account's privileges.
-    pub rights: Rights,
+    pub rights: Privileges,
     /// The account's TLS requirement.
     pub requires: Requires,
 }
@@ -132,12 +132,12 @@ pub struct AccountChange {
     /// The account name.
     pub name: String,
     /// The operation.
-    pub what: What,
+    pub what: AccountOperation,
 }
 
 /// An operation on an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum What {
+pub enum AccountOperation {
     /// CREATE USER.
     Create {
         /// The account.
@@ -148,16 +148,16 @@ pub enum What {
     /// ALTER USER.
     Alter {
         /// The new password, and whether the current one is retained.
-        password: Option<(Kept, bool)>,
+        password: Option<(PasswordHash, bool)>,
         /// Whether to discard the retained password.
         discard_old: bool,
         /// The new TLS requirement.
         requires: Option<Requires>,
     },
     /// Adds these privileges.
-    Grant(Rights),
+    Grant(Privileges),
     /// Removes these privileges.
-    Revoke(Rights),
+    Revoke(Privileges),
     /// DROP USER.
     Drop {
         /// IF EXISTS: succeed if there is no such account.
@@ -165,15 +165,15 @@ pub enum What {
     },
 }
 
-impl What {
+impl AccountOperation {
     /// Returns the statement name for MySQL's error message.
     pub fn statement(&self) -> &'static str {
         match self {
-            What::Create { .. } => "CREATE USER",
-            What::Drop { .. } => "DROP USER",
-            What::Grant(_) => "GRANT",
-            What::Revoke(_) => "REVOKE",
-            What::Alter { .. } => "ALTER USER",
+            AccountOperation::Create { .. } => "CREATE USER",
+            AccountOperation::Drop { .. } => "DROP USER",
+            AccountOperation::Grant(_) => "GRANT",
+            AccountOperation::Revoke(_) => "REVOKE",
+            AccountOperation::Alter { .. } => "ALTER USER",
         }
     }
 }
@@ -204,20 +204,20 @@ fn changed(all: &mut BTreeMap<String, Account>, change: &AccountChange) -> bool 
     let count = all.len();
     let account = all.get_mut(&change.name);
     match (&change.what, account) {
-        (What::Create { unless_there, .. }, Some(_)) => return *unless_there,
-        (What::Create { account, .. }, None) => {
+        (AccountOperation::Create { unless_there, .. }, Some(_)) => return *unless_there,
+        (AccountOperation::Create { account, .. }, None) => {
             if count >= ACCOUNTS_MAX {
                 return false;
             }
             all.insert(change.name.clone(), account.clone());
         }
-        (What::Drop { if_there }, None) => return *if_there,
-        (What::Drop { .. }, Some(_)) => {
+        (AccountOperation::Drop { if_there }, None) => return *if_there,
+        (AccountOperation::Drop { .. }, Some(_)) => {
             all.remove(&change.name);
         }
         (_, None) => return false,
         (
-            What::Alter {
+            AccountOperation::Alter {
                 password,
                 discard_old,
                 requires,
@@ -236,8 +236,8 @@ fn changed(all: &mut BTreeMap<String, Account>, change: &AccountChange) -> bool 
             }
             account.requires = requires.unwrap_or(account.requires);
         }
-        (What::Grant(rights), Some(account)) => account.rights.change(*rights, true),
-        (What::Revoke(rights), Some(account)) => account.rights.change(*rights, false),
+        (AccountOperation::Grant(rights), Some(account)) => account.rights.change(*rights, true),
+        (AccountOperation::Revoke(rights), Some(account)) => account.rights.change(*rights, false),
     }
     true
 }
@@ -246,25 +246,25 @@ fn changed(all: &mut BTreeMap<String, Account>, change: &AccountChange) -> bool 
 mod tests {
     use super::*;
 
-    fn kept(password: &str) -> Kept {
-        Kept::of(Plugin::Native, &Password::new(password), [0; SALT_LEN])
+    fn kept(password: &str) -> PasswordHash {
+        PasswordHash::of(Plugin::Native, &Password::new(password), [0; SALT_LEN])
     }
 
     fn made(name: &str, unless_there: bool) -> AccountChange {
         let account = Account {
             password: kept("first"),
             password_before: None,
-            rights: Rights::default(),
+            rights: Privileges::default(),
             requires: Requires::Nothing,
         };
-        let what = What::Create {
+        let what = AccountOperation::Create {
             account,
             unless_there,
         };
         of(name, what)
     }
 
-    fn of(name: &str, what: What) -> AccountChange {
+    fn of(name: &str, what: AccountOperation) -> AccountChange {
         let name = name.to_owned();
         AccountChange { name, what }
     }
@@ -276,8 +276,8 @@ mod tests {
         let before = accounts.clone();
         for (number, change) in [
             made("a", false),
-            of("b", What::Grant(Rights::ALL)),
-            of("b", What::Drop { if_there: false }),
+            of("b", AccountOperation::Grant(Privileges::ALL)),
+            of("b", AccountOperation::Drop { if_there: false }),
         ]
         .iter()
         .enumerate()
@@ -288,19 +288,19 @@ mod tests {
         assert_eq!(accounts.all, before.all);
         accounts.failed = None;
         accounts.change(2, 9, &made("a", true));
-        accounts.change(2, 10, &of("b", What::Drop { if_there: true }));
+        accounts.change(2, 10, &of("b", AccountOperation::Drop { if_there: true }));
         assert_eq!(accounts, before);
-        accounts.change(2, 11, &of("a", What::Drop { if_there: false }));
+        accounts.change(2, 11, &of("a", AccountOperation::Drop { if_there: false }));
         assert!(accounts.all.is_empty());
     }
 
     #[test]
-    fn retained_password_counts_until_it_is_discarded() {
+    fn retained_password_is_valid_until_discarded() {
         let mut accounts = Accounts::default();
         accounts.change(1, 1, &made("a", false));
         let mut alter = |password, discard_old| {
             let requires = None;
-            let what = What::Alter {
+            let what = AccountOperation::Alter {
                 password,
                 discard_old,
                 requires,
@@ -318,13 +318,13 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_given_and_taken_one_by_one() {
-        let mut rights = Rights::default();
-        rights.change(Rights::OF_REPLICA, true);
-        assert_eq!(rights, Rights::OF_REPLICA);
-        let monitor = Rights {
+    fn privileges_are_granted_and_revoked_individually() {
+        let mut rights = Privileges::default();
+        rights.change(Privileges::OF_REPLICA, true);
+        assert_eq!(rights, Privileges::OF_REPLICA);
+        let monitor = Privileges {
             monitor: true,
-            ..Rights::default()
+            ..Privileges::default()
         };
         rights.change(monitor, false);
         assert!(rights.replicate && !rights.monitor && !rights.admin);
@@ -333,10 +333,13 @@ mod tests {
     #[test]
     fn passwords_are_kept_and_copied_as_in_mysql() {
         for plugin in [Plugin::CachingSha2, Plugin::Native] {
-            let kept = Kept::of(plugin, &Password::new("hunter2"), [3; SALT_LEN]);
+            let kept = PasswordHash::of(plugin, &Password::new("hunter2"), [3; SALT_LEN]);
             assert!(kept.is(&Password::new("hunter2")) && !kept.is(&Password::new("hunter3")));
-            assert_eq!(Kept::copied(plugin, kept.text.clone()), Ok(kept.clone()));
-            assert!(Kept::copied(plugin, "x".to_owned()).is_err());
+            assert_eq!(
+                PasswordHash::copied(plugin, kept.text.clone()),
+                Ok(kept.clone())
+            );
+            assert!(PasswordHash::copied(plugin, "x".to_owned()).is_err());
             assert!(!format!("{kept:?}").contains(&kept.text));
         }
     }

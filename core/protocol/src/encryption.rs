@@ -80,7 +80,7 @@ pub struct Encryption {
 
 impl Encryption {
     /// Returns the settings that version 0.1 used.
-    pub fn of_first() -> Encryption {
+    pub fn v1_default() -> Encryption {
         Encryption {
             public_key: PublicKey::Fetched,
             ..Encryption::default()

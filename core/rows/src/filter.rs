@@ -21,23 +21,23 @@ struct Pattern {
 
 /// The error for an invalid table pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WrongPattern(String);
+pub struct InvalidPattern(String);
 
-impl fmt::Display for WrongPattern {
+impl fmt::Display for InvalidPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
 impl std::str::FromStr for Filter {
-    type Err = WrongPattern;
+    type Err = InvalidPattern;
 
-    fn from_str(text: &str) -> Result<Filter, WrongPattern> {
+    fn from_str(text: &str) -> Result<Filter, InvalidPattern> {
         let mut filter = Filter::default();
         let patterns = text.split(',').map(str::trim).filter(|one| !one.is_empty());
         for (number, pattern) in patterns.enumerate() {
             if number == PATTERNS_MAX {
-                return Err(WrongPattern(format!(
+                return Err(InvalidPattern(format!(
                     "more than {PATTERNS_MAX} tables are named"
                 )));
             }
@@ -48,7 +48,7 @@ impl std::str::FromStr for Filter {
             let parts = name.split_once('.');
             let parts = parts.filter(|(database, table)| !database.is_empty() && !table.is_empty());
             let (database, table) = parts.ok_or_else(|| {
-                WrongPattern(format!(
+                InvalidPattern(format!(
                     "`{pattern}` is not DATABASE.TABLE, such as shop.orders or shop.*"
                 ))
             })?;
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_named_and_not_allowed_is_outside_of_the_rights() {
+    fn only_named_and_disallowed_objects_exceed_the_privileges() {
         let outside = |wanted| filter(wanted).outside_of(&filter("shop.*, !shop.cards"));
         for allowed in ["", "*.cards", "shop.*", "shop.orders", "!crm.*"] {
             assert_eq!(outside(allowed), None, "{allowed}");

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_are_told_as_text_and_by_their_parts() {
+    fn geometries_are_rendered_as_text_and_by_their_parts() {
         let place = [1.5f64, -2.5].map(f64::to_le_bytes).concat();
         let (point, line) = (of(1, &[&place]), of(2, &[&place, &place]));
         let stored = |shape: &[u8]| [&4326u32.to_le_bytes(), shape].concat();

@@ -15,16 +15,16 @@
 #![forbid(unsafe_code)]
 
 mod charset;
+mod compat;
+mod compressed;
 mod decimal;
 mod filter;
-mod foreign;
 mod geometry;
 mod image;
 mod json;
 mod line;
-mod packed;
 mod patch;
-pub mod place;
+pub mod resume;
 mod row;
 pub mod schema;
 mod statement;
@@ -35,6 +35,6 @@ mod text;
 mod time;
 mod value;
 
-pub use filter::{Filter, WrongPattern};
+pub use filter::{Filter, InvalidPattern};
 pub use line::Format;
-pub use stream::{Changes, Unreadable, Wanted};
+pub use stream::{Changes, StreamOptions, Unreadable};

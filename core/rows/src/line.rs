@@ -13,7 +13,7 @@ use super::image::Cell;
 use super::row::Row;
 use super::table::Table;
 use super::text::{put_name, put_number, put_string, put_unsigned};
-use super::time::Moment;
+use super::time::DateTimeParts;
 
 /// Longest text of a statement in a line.
 const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -123,7 +123,7 @@ impl Lines {
         text: Option<&str>,
     ) {
         self.open(out, database, table);
-        self.put_what(out, op, text);
+        self.put_operation(out, op, text);
     }
 
     /// Writes a rollback to a savepoint: only the first `kept` lines remain valid.
@@ -140,7 +140,7 @@ impl Lines {
         self.count = 0;
         out.extend_from_slice(b"{\"scn\":");
         put_unsigned(out, scn);
-        self.put_what(out, op, text);
+        self.put_operation(out, op, text);
         self.close(out, Some(scn).filter(|scn| *scn > 0));
     }
 
@@ -160,7 +160,7 @@ impl Lines {
         }
     }
 
-    fn put_what(&self, out: &mut Vec<u8>, op: &str, text: Option<&str>) {
+    fn put_operation(&self, out: &mut Vec<u8>, op: &str, text: Option<&str>) {
         // Debezium consumers treat every line with `op` as a row change.
         put_string(
             out,
@@ -255,7 +255,7 @@ impl Lines {
         match self.format {
             Format::Kingbus => {
                 head.extend_from_slice(b",\"at\":\"");
-                Moment::of_unix(us / 1_000_000, us % 1_000_000).put_iso(head);
+                DateTimeParts::of_unix(us / 1_000_000, us % 1_000_000).put_iso(head);
                 head.push(b'"');
             }
             Format::Debezium => {

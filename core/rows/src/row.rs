@@ -1,11 +1,11 @@
 //! Writes the row-specific fields of a line: the operation, the images, and notes on missing
 //! information.
 
-use super::foreign;
+use super::compat;
 use super::image::Cell;
 use super::json::Document;
 use super::line::Format;
-use super::table::{Known, Table};
+use super::table::{MetadataLevel, Table};
 use super::text::{put_name, put_string, put_text};
 use super::value::put_value;
 
@@ -138,7 +138,7 @@ impl Row<'_> {
                 (Cell::Value(bytes), _) => {
                     let malformed = || self.malformed(at, "a malformed value");
                     let charset = put_value(out, column, bytes).ok_or_else(malformed)?;
-                    foreign::convert(self.format, out, value, column, bytes)
+                    compat::convert(self.format, out, value, column, bytes)
                         .ok_or_else(malformed)?;
                     // Consumers of other formats know which columns are binary.
                     let charset =
@@ -151,7 +151,7 @@ impl Row<'_> {
                     let mut document = Document::parse(bytes).ok_or_else(malformed)?;
                     patches.apply(&mut document).ok_or_else(malformed)?;
                     document.put(out);
-                    foreign::convert(self.format, out, value, column, bytes)
+                    compat::convert(self.format, out, value, column, bytes)
                         .ok_or_else(malformed)?;
                 }
             }
@@ -194,10 +194,10 @@ impl Row<'_> {
             },
         );
         match self.table.known {
-            Known::Names => {}
-            Known::History => put_string(out, "names", "history"),
-            Known::Signs => put_string(out, "unknown", "names"),
-            Known::Types => put_string(out, "unknown", "names, signs, character sets"),
+            MetadataLevel::Names => {}
+            MetadataLevel::History => put_string(out, "names", "history"),
+            MetadataLevel::Signs => put_string(out, "unknown", "names"),
+            MetadataLevel::Types => put_string(out, "unknown", "names, signs, character sets"),
         }
         failed.map_or(Ok(()), |at| Err(self.malformed(at, "a malformed change")))
     }

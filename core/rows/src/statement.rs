@@ -8,7 +8,7 @@ use crate::schema::{Statement, tokens};
 
 /// The effect of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Does {
+pub(super) enum StatementKind {
     /// Starts a transaction. The changes of an XA transaction, which has an ID, take effect at its
     /// `XA COMMIT`.
     Begin(Option<String>),
@@ -27,15 +27,15 @@ pub(super) enum Does {
 
 /// Classifies a statement. Transaction control statements have a fixed form, because the server
 /// generates them.
-pub(super) fn does(statement: &Statement<'_>) -> Does {
+pub(super) fn classify(statement: &Statement<'_>) -> StatementKind {
     let mut words = tokens(&statement.text, statement.sql_mode)
         .filter_map(|one| one.name().map(str::to_uppercase));
     match words.next().as_deref().unwrap_or_default() {
-        "BEGIN" => Does::Begin(None),
-        "COMMIT" => Does::Commit,
-        "SAVEPOINT" => Does::Savepoint(words.next().unwrap_or_default()),
-        "ROLLBACK" => Does::Rollback(words.nth(1)),
-        "RELEASE" => Does::Nothing,
+        "BEGIN" => StatementKind::Begin(None),
+        "COMMIT" => StatementKind::Commit,
+        "SAVEPOINT" => StatementKind::Savepoint(words.next().unwrap_or_default()),
+        "ROLLBACK" => StatementKind::Rollback(words.nth(1)),
+        "RELEASE" => StatementKind::Nothing,
         "XA" => {
             let name = statement
                 .text
@@ -44,16 +44,16 @@ pub(super) fn does(statement: &Statement<'_>) -> Does {
                 .unwrap_or_default()
                 .to_owned();
             match words.next().as_deref() {
-                Some("START") => Does::Begin(Some(name)),
-                Some("COMMIT") => Does::EndXa("xa commit", name),
-                Some("ROLLBACK") => Does::EndXa("xa rollback", name),
-                _ => Does::Nothing,
+                Some("START") => StatementKind::Begin(Some(name)),
+                Some("COMMIT") => StatementKind::EndXa("xa commit", name),
+                Some("ROLLBACK") => StatementKind::EndXa("xa rollback", name),
+                _ => StatementKind::Nothing,
             }
         }
         "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" | "CALL" | "WITH" | "DO" | "SELECT" => {
-            Does::Change
+            StatementKind::Change
         }
-        _ => Does::Define,
+        _ => StatementKind::Define,
     }
 }
 
@@ -68,7 +68,7 @@ pub(super) fn statement<'a>(query: &Query<'a>) -> Statement<'a> {
     };
     Statement {
         database: String::from_utf8_lossy(query.schema),
-        is_doubtful: query.error_code != 0 || text.contains(char::REPLACEMENT_CHARACTER),
+        is_uncertain: query.error_code != 0 || text.contains(char::REPLACEMENT_CHARACTER),
         text,
         sql_mode,
         server_charset: collation(server.into()).map(|(charset, _)| charset),
@@ -106,24 +106,30 @@ mod tests {
     fn statements_are_told_apart() {
         let name = || "X'61',X'',1".to_owned();
         for (text, expected) in [
-            ("COMMIT", Does::Commit),
-            ("SAVEPOINT `a`", Does::Savepoint("A".to_owned())),
-            ("ROLLBACK TO `A`", Does::Rollback(Some("A".to_owned()))),
-            ("ROLLBACK", Does::Rollback(None)),
-            ("XA START X'61',X'',1", Does::Begin(Some(name()))),
-            ("XA END X'61',X'',1", Does::Nothing),
-            ("XA COMMIT X'61',X'',1", Does::EndXa("xa commit", name())),
-            ("GRANT SELECT ON *.* TO a", Does::Define),
-            ("-- why\nINSERT INTO t VALUES (1)", Does::Change),
-            ("(SELECT f())", Does::Change),
-            ("/*!50003 DELETE FROM t */", Does::Change),
-            ("", Does::Define),
+            ("COMMIT", StatementKind::Commit),
+            ("SAVEPOINT `a`", StatementKind::Savepoint("A".to_owned())),
+            (
+                "ROLLBACK TO `A`",
+                StatementKind::Rollback(Some("A".to_owned())),
+            ),
+            ("ROLLBACK", StatementKind::Rollback(None)),
+            ("XA START X'61',X'',1", StatementKind::Begin(Some(name()))),
+            ("XA END X'61',X'',1", StatementKind::Nothing),
+            (
+                "XA COMMIT X'61',X'',1",
+                StatementKind::EndXa("xa commit", name()),
+            ),
+            ("GRANT SELECT ON *.* TO a", StatementKind::Define),
+            ("-- why\nINSERT INTO t VALUES (1)", StatementKind::Change),
+            ("(SELECT f())", StatementKind::Change),
+            ("/*!50003 DELETE FROM t */", StatementKind::Change),
+            ("", StatementKind::Define),
         ] {
             let statement = Statement {
                 text: text.into(),
                 ..Statement::default()
             };
-            assert_eq!(does(&statement), expected, "{text}");
+            assert_eq!(classify(&statement), expected, "{text}");
         }
     }
 }

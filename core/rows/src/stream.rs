@@ -9,11 +9,11 @@ use kingbus_binlog::event::{
 };
 use kingbus_binlog::scn::Scn;
 
+use super::compressed::CompressedTransaction;
 use super::filter::Filter;
 use super::image::{Rows, ends_statement, table_id};
 use super::line::{Format, Lines, Transaction};
-use super::packed::Packed;
-use super::statement::{Does, does, statement};
+use super::statement::{StatementKind, classify, statement};
 use super::tables::Tables;
 use crate::schema::{Ddl, History, Statement};
 
@@ -28,7 +28,7 @@ const SAVEPOINTS_MAX: usize = 1_024;
 
 /// The options and privileges of a consumer's stream.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct StreamOptions {
     /// The requested tables.
     pub filter: Filter,
     /// The tables that it may read.
@@ -80,7 +80,7 @@ pub struct Changes {
     /// Remaining bytes of an event that is being skipped.
     unwanted: usize,
     /// The rest of a compressed transaction.
-    packed: Option<Packed>,
+    packed: Option<CompressedTransaction>,
     tables: Tables,
     lines: Lines,
     /// Whether a transaction is open.
@@ -93,7 +93,7 @@ pub struct Changes {
 
 impl Changes {
     /// Creates a stream for a consumer.
-    pub fn new(wanted: Wanted) -> Changes {
+    pub fn new(wanted: StreamOptions) -> Changes {
         Changes {
             purpose: Purpose::Reader,
             tolerant: wanted.tolerant,
@@ -114,11 +114,11 @@ impl Changes {
     /// the source's schema was being read, so the history may already reflect them: their tables
     /// become unknown.
     pub fn for_history(history: Arc<History>, doubts: bool) -> Changes {
-        let wanted = Wanted {
+        let wanted = StreamOptions {
             rights: "!*.*".parse().expect("a pattern"),
             tolerant: true,
             history: Some(history),
-            ..Wanted::default()
+            ..StreamOptions::default()
         };
         Changes {
             purpose: Purpose::History { doubts },
@@ -212,14 +212,18 @@ impl Changes {
             return Ok(());
         }
         let (mib, most) = (len >> 20, EVENT_BYTES_MAX >> 20);
-        self.cannot_tell(
+        self.report_unreadable(
             format!("an event of {mib} MiB, and {most} MiB are the most that is read"),
             out,
         )
     }
 
     /// Reads the next event of a compressed transaction.
-    fn unpack(&mut self, mut packed: Packed, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    fn unpack(
+        &mut self,
+        mut packed: CompressedTransaction,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unreadable> {
         match packed.next_event() {
             Ok(None) => Ok(()),
             Ok(Some(event)) => {
@@ -229,7 +233,7 @@ impl Changes {
             }
             Err(text) => {
                 self.is_block = false;
-                self.cannot_tell(text.to_owned(), out)
+                self.report_unreadable(text.to_owned(), out)
             }
         }
     }
@@ -253,7 +257,7 @@ impl Changes {
                 if let Some(scn) = clock(event) {
                     self.end(out);
                     self.lines.transaction.scn = scn;
-                    self.tables.passed_over(self.number());
+                    self.tables.skipped_to(self.number());
                 }
             }
             kind::FORMAT_DESCRIPTION => {
@@ -297,11 +301,12 @@ impl Changes {
                 self.end(out);
             }
             kind::TRANSACTION_PAYLOAD => {
-                read = Packed::new(event, checksum).map(|packed| self.packed = Some(packed));
+                read = CompressedTransaction::new(event, checksum)
+                    .map(|packed| self.packed = Some(packed));
             }
             _ => {}
         }
-        read.or_else(|text| self.cannot_tell(text, out))
+        read.or_else(|text| self.report_unreadable(text, out))
     }
 
     fn number(&self) -> u64 {
@@ -363,37 +368,37 @@ impl Changes {
     }
 
     fn query(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) -> Result<(), String> {
-        match does(statement) {
-            Does::Nothing => {}
-            Does::Begin(xa) => (self.is_block, self.lines.transaction.xa) = (true, xa),
-            Does::Commit => self.end(out),
-            Does::Savepoint(name) => {
+        match classify(statement) {
+            StatementKind::Nothing => {}
+            StatementKind::Begin(xa) => (self.is_block, self.lines.transaction.xa) = (true, xa),
+            StatementKind::Commit => self.end(out),
+            StatementKind::Savepoint(name) => {
                 self.savepoints.truncate(SAVEPOINTS_MAX - 1);
                 self.savepoints.push_front((name, self.lines.count()));
             }
-            Does::Rollback(Some(name)) => {
+            StatementKind::Rollback(Some(name)) => {
                 let found = self.savepoints.iter().find(|(known, _)| *known == name);
                 let (_, kept) =
                     found.ok_or("a rollback to a savepoint that is not known any more")?;
                 self.lines.rollback(out, *kept);
             }
-            Does::Rollback(None) => {
+            StatementKind::Rollback(None) => {
                 self.lines.rollback(out, 0);
                 self.end(out);
             }
-            Does::EndXa(op, name) => {
+            StatementKind::EndXa(op, name) => {
                 self.lines.transaction.xa = Some(name);
                 self.lines.say(out, "", None, op, None);
                 self.end(out);
             }
-            Does::Define => {
+            StatementKind::Define => {
                 self.define(statement, out);
                 // The rows of `CREATE TABLE .. SELECT` follow the statement.
                 self.is_block |= statement.text.trim_end().ends_with("START TRANSACTION");
                 self.end_unless_block(out);
             }
             // It may change any table, whatever its default database is.
-            Does::Change => {
+            StatementKind::Change => {
                 match self.tables.rights().is_all() {
                     true => self.lines.say(
                         out,
@@ -414,9 +419,9 @@ impl Changes {
     /// only if the consumer may read every affected table.
     fn define(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) {
         if let Purpose::History { doubts } = self.purpose {
-            let is_doubtful = doubts || statement.is_doubtful;
+            let is_uncertain = doubts || statement.is_uncertain;
             let statement = Statement {
-                is_doubtful,
+                is_uncertain,
                 ..statement.clone()
             };
             return self.tables.define(self.number(), &statement, true);
@@ -451,7 +456,7 @@ impl Changes {
     }
 
     /// Reports an undecodable change as a line if tolerant, otherwise as an error.
-    fn cannot_tell(&mut self, text: String, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    fn report_unreadable(&mut self, text: String, out: &mut Vec<u8>) -> Result<(), Unreadable> {
         if !self.tolerant {
             let scn = self.lines.transaction.scn;
             return Err(Unreadable { scn, text });

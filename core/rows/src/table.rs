@@ -143,7 +143,7 @@ pub(super) struct Column {
 
 /// How much column metadata is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Known {
+pub(super) enum MetadataLevel {
     /// Only types (before MySQL 8.0).
     Types,
     /// Also signedness and character sets.
@@ -162,7 +162,7 @@ pub(super) struct Table {
     pub(super) columns: Vec<Column>,
     /// The columns of the primary key, in its order.
     pub(super) key: Vec<usize>,
-    pub(super) known: Known,
+    pub(super) known: MetadataLevel,
 }
 
 /// Parses only the table ID, database and name, for filtering.
@@ -201,7 +201,7 @@ impl Table {
             name: String::from_utf8_lossy(name).into_owned(),
             columns: Vec::with_capacity(count),
             key: Vec::new(),
-            known: Known::Types,
+            known: MetadataLevel::Types,
         };
         for (number, code) in types.iter().enumerate() {
             let kind = kind(*code, &mut shapes).ok_or_else(|| {
@@ -226,7 +226,7 @@ impl Table {
         while !r.is_empty() {
             let field = r.u8()?;
             let mut of = Reader::new(r.lenenc_bytes()?);
-            self.known = self.known.max(Known::Signs);
+            self.known = self.known.max(MetadataLevel::Signs);
             match field {
                 field::SIGNS => {
                     let numbers = self
@@ -243,7 +243,7 @@ impl Table {
                 field::ENUM_DEFAULT_CHARSET => self.default_charset(Kind::is_choice, &mut of)?,
                 field::ENUM_CHARSETS => self.charsets(Kind::is_choice, &mut of)?,
                 field::NAMES => {
-                    self.known = Known::Names;
+                    self.known = MetadataLevel::Names;
                     for column in &mut self.columns {
                         let name = of.lenenc_bytes()?;
                         *column = column.called(String::from_utf8_lossy(name).into_owned());
@@ -324,13 +324,13 @@ impl Table {
     /// Fills in missing metadata from a definition, provided that it is consistent with the table
     /// map.
     pub(super) fn complete(&mut self, definition: &Definition) {
-        let (defined, has_signs) = (&definition.columns, self.known > Known::Types);
+        let (defined, has_signs) = (&definition.columns, self.known > MetadataLevel::Types);
         let fits = self.columns.iter().zip(defined).all(|(column, defined)| {
             let is_checked = has_signs && matches!(column.kind, Kind::Int(_));
             column.kind.family() == Some(defined.family)
                 && (!is_checked || column.unsigned == defined.unsigned)
         });
-        if self.known == Known::Names || !fits || defined.len() != self.columns.len() {
+        if self.known == MetadataLevel::Names || !fits || defined.len() != self.columns.len() {
             return;
         }
         for (column, defined) in self.columns.iter_mut().zip(defined) {
@@ -345,7 +345,7 @@ impl Table {
             .filter(|at| defined[*at].key.is_some())
             .collect();
         self.key.sort_by_key(|at| defined[*at].key);
-        self.known = Known::History;
+        self.known = MetadataLevel::History;
     }
 
     /// Returns the number of JSON columns.

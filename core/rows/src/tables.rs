@@ -117,7 +117,7 @@ impl Tables {
 
     /// Records that the stream skipped ahead to after transaction `number`, so DDL may have been
     /// missed.
-    pub(super) fn passed_over(&mut self, number: u64) {
+    pub(super) fn skipped_to(&mut self, number: u64) {
         let first = self.followed + 1;
         self.change(number, |history| history.forget_all(first));
         self.transaction_ended(number);

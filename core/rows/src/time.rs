@@ -8,7 +8,7 @@ const SECONDS_OF_DAY: u64 = 86_400;
 
 /// The components of a date and time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Moment {
+pub(super) struct DateTimeParts {
     pub(super) year: u64,
     pub(super) month: u64,
     pub(super) day: u64,
@@ -18,11 +18,11 @@ pub(super) struct Moment {
     pub(super) micros: u64,
 }
 
-impl Moment {
+impl DateTimeParts {
     /// Converts seconds since 1970; 0 is the zero date.
-    pub(super) fn of_unix(seconds: u64, micros: u64) -> Moment {
+    pub(super) fn of_unix(seconds: u64, micros: u64) -> DateTimeParts {
         if seconds == 0 && micros == 0 {
-            return Moment::default();
+            return DateTimeParts::default();
         }
         let (days, rest) = (seconds / SECONDS_OF_DAY, seconds % SECONDS_OF_DAY);
         // Years begin in March, eras of 400 years in the year 0.
@@ -32,7 +32,7 @@ impl Moment {
         let day = day - (365 * year + year / 4 - year / 100);
         let month = (5 * day + 2) / 153;
         let january = u64::from(month >= 10);
-        Moment {
+        DateTimeParts {
             year: year + era * 400 + january,
             month: month + 3 - 12 * january,
             day: day - (153 * month + 2) / 5 + 1,
@@ -44,10 +44,10 @@ impl Moment {
     }
 
     /// Unpacks the integer part of DATETIME(n).
-    fn of_packed(packed: u64, micros: u64) -> Moment {
+    fn of_packed(packed: u64, micros: u64) -> DateTimeParts {
         let (days, time) = (packed >> 17, packed & 0x1_ffff);
         let months = days >> 5;
-        Moment {
+        DateTimeParts {
             year: months / 13,
             month: months % 13,
             day: days & 31,
@@ -118,11 +118,11 @@ fn micros(fraction: &[u8]) -> u64 {
 /// DATE: three bytes.
 pub(super) fn put_date(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
     let packed = u64::from(Reader::new(bytes).u24()?);
-    let date = Moment {
+    let date = DateTimeParts {
         year: packed >> 9,
         month: packed >> 5 & 15,
         day: packed & 31,
-        ..Moment::default()
+        ..DateTimeParts::default()
     };
     date.put_date(out);
     Some(())
@@ -132,14 +132,14 @@ pub(super) fn put_date(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
 pub(super) fn put_datetime(out: &mut Vec<u8>, bytes: &[u8], digits: u8) -> Option<()> {
     let (packed, fraction) = bytes.split_at_checked(5)?;
     let packed = big_endian(packed).checked_sub(0x80_0000_0000)?;
-    Moment::of_packed(packed, micros(fraction)).put(out, digits);
+    DateTimeParts::of_packed(packed, micros(fraction)).put(out, digits);
     Some(())
 }
 
 /// TIMESTAMP(n) since 5.6: four bytes and the fraction.
 pub(super) fn put_timestamp(out: &mut Vec<u8>, bytes: &[u8], digits: u8) -> Option<()> {
     let (seconds, fraction) = bytes.split_at_checked(4)?;
-    Moment::of_unix(big_endian(seconds), micros(fraction)).put(out, digits);
+    DateTimeParts::of_unix(big_endian(seconds), micros(fraction)).put(out, digits);
     Some(())
 }
 
@@ -184,7 +184,7 @@ pub(super) fn put_old_datetime(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
     let number = Reader::new(bytes).u64()?;
     let (year, month, day) = pairs(number / 1_000_000);
     let (hour, minute, second) = pairs(number % 1_000_000);
-    let moment = Moment {
+    let moment = DateTimeParts {
         year,
         month,
         day,
@@ -200,7 +200,7 @@ pub(super) fn put_old_datetime(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
 /// TIMESTAMP before 5.6: four bytes.
 pub(super) fn put_old_timestamp(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
     let seconds = Reader::new(bytes).u32()?;
-    Moment::of_unix(u64::from(seconds), 0).put(out, 0);
+    DateTimeParts::of_unix(u64::from(seconds), 0).put(out, 0);
     Some(())
 }
 
@@ -211,8 +211,8 @@ pub(super) fn put_json_time(out: &mut Vec<u8>, bytes: &[u8], with: JsonTime) -> 
     let (negative, packed) = (packed < 0, packed.unsigned_abs());
     let (whole, micros) = (packed >> 24, packed & 0xff_ffff);
     match with {
-        JsonTime::Date => Moment::of_packed(whole, 0).put_date(out),
-        JsonTime::DateTime => Moment::of_packed(whole, micros).put(out, 6),
+        JsonTime::Date => DateTimeParts::of_packed(whole, 0).put_date(out),
+        JsonTime::DateTime => DateTimeParts::of_packed(whole, micros).put(out, 6),
         JsonTime::Time => {
             if negative {
                 out.push(b'-');
@@ -245,7 +245,7 @@ mod tests {
     fn seconds_become_dates() {
         let date = |seconds| {
             written(|out| {
-                Moment::of_unix(seconds, 0).put(out, 0);
+                DateTimeParts::of_unix(seconds, 0).put(out, 0);
                 Some(())
             })
             .expect("a date")

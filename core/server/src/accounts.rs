@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use kingbus_protocol::accounts::{Account, AllAccounts, Kept};
+use kingbus_protocol::accounts::{Account, AllAccounts, PasswordHash};
 use kingbus_protocol::auth::{Nonce, Password, Plugin, Verifier};
 
 /// The replicated accounts, shared by all connections of a node.
@@ -35,7 +35,7 @@ impl StoredAccounts {
     }
 
     /// Whether any stored password requires full authentication (`caching_sha2_password`).
-    pub fn need_exchange(&self) -> bool {
+    pub fn needs_full_auth(&self) -> bool {
         let all = self.all();
         let mut passwords = all.values().flat_map(passwords);
         passwords.any(|kept| kept.plugin == Plugin::CachingSha2)
@@ -49,7 +49,7 @@ impl StoredAccounts {
 
     /// Whether a challenge response matches one of the account's passwords. False if no verifier is
     /// cached yet.
-    pub(super) fn answered(
+    pub(super) fn check_response(
         &self,
         account: &Account,
         plugin: Plugin,
@@ -68,7 +68,7 @@ impl StoredAccounts {
 
     /// Whether this is one of the account's passwords. If so, caches a verifier, so that the next
     /// login can use fast authentication.
-    pub(super) fn proves(&self, account: &Account, password: &Password) -> bool {
+    pub(super) fn verify_password(&self, account: &Account, password: &Password) -> bool {
         let Some(kept) = passwords(account).find(|kept| kept.is(password)) else {
             return false;
         };
@@ -92,6 +92,6 @@ impl StoredAccounts {
 }
 
 /// Returns the account's valid passwords: the current one and the retained one.
-fn passwords(account: &Account) -> impl Iterator<Item = &Kept> {
+fn passwords(account: &Account) -> impl Iterator<Item = &PasswordHash> {
     std::iter::once(&account.password).chain(&account.password_before)
 }

@@ -158,7 +158,7 @@ pub(super) fn parse(payload: &[u8], query_attributes: bool) -> Result<Command<'_
         number::REGISTER_SLAVE => registration(&mut reader)
             .map(Command::Register)
             .ok_or(malformed(false)),
-        number::BINLOG_DUMP => dump_by_place(&mut reader).map(Command::Dump),
+        number::BINLOG_DUMP => dump_by_position(&mut reader).map(Command::Dump),
         number::BINLOG_DUMP_GTID => dump_by_gtid(&mut reader).map(Command::Dump),
         _ => {
             let error = SqlError::new(1047, "08S01", "Unknown command");
@@ -199,7 +199,7 @@ fn short_text(reader: &mut Reader<'_>) -> Option<String> {
 }
 
 /// Parses COM_BINLOG_DUMP after its first byte.
-fn dump_by_place(reader: &mut Reader<'_>) -> Result<Dump, BadCommand> {
+fn dump_by_position(reader: &mut Reader<'_>) -> Result<Dump, BadCommand> {
     let mut fields = || Some((reader.u32()?, reader.u16()?, reader.u32()?));
     let (position, flags, server_id) = fields().ok_or(malformed(true))?;
     let place = place(reader.rest(), u64::from(position))?;

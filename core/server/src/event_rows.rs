@@ -1,10 +1,10 @@
 //! Builds the rows of SHOW BINLOG EVENTS from the events of a dump.
 
 use kingbus_base::types::Coordinate;
-use kingbus_binlog::event::listing::{FIRST_BYTES, Listed, Listing};
+use kingbus_binlog::event::listing::{FIRST_BYTES, Listing, ListingRow};
 use kingbus_binlog::event::{Checksum, HEADER_LEN, Header, Rotate, event_len, flags, kind};
 
-use super::question::EventRow;
+use super::node_request::EventRow;
 use super::sql::Events;
 
 /// Size limit of one result, over all rows.
@@ -115,7 +115,7 @@ impl EventRows {
         let place = (at.file.clone(), position, end);
         self.add(place.clone(), row);
         // Events inside a compressed transaction get its end position.
-        let inside: Vec<Listed> = match head.kind {
+        let inside: Vec<ListingRow> = match head.kind {
             kind::TRANSACTION_PAYLOAD if !self.is_over => self.listing.inside(event).collect(),
             _ => Vec::new(),
         };
@@ -124,7 +124,7 @@ impl EventRows {
         }
     }
 
-    fn add(&mut self, (file, position, end): (String, u64, u64), row: Listed) {
+    fn add(&mut self, (file, position, end): (String, u64, u64), row: ListingRow) {
         if self.is_over {
             return;
         }

@@ -1,11 +1,11 @@
 //! Frames events as MySQL packets (header, status byte, event), splitting those that exceed the
 //! maximum packet size.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::event::event_len;
 
 use super::packets::Extent;
-use super::semi_sync::{self, Asking};
+use super::semi_sync::{self, AckRequests};
 
 /// Longest payload of one packet; a payload of this length is followed by another packet.
 const PACKET_PAYLOAD_MAX: usize = 0xff_ffff;
@@ -17,7 +17,7 @@ pub(super) const BEFORE_EVENT_LEN: usize = PACKET_HEADER_LEN + 1;
 const STATUS_OK: u8 = 0;
 
 /// Minimum free space in the output buffer: enough for the headers of one more packet.
-pub const PACKETS_ROOM_MIN: usize = 64;
+pub const PACKETS_BUFFER_MIN: usize = 64;
 
 /// Event fragments of at least this length are not copied.
 pub const DIRECT_BYTES_MIN: usize = 16 << 10;
@@ -55,7 +55,7 @@ pub(super) struct Framer {
     /// The current packet is of full length, so another one has to follow it.
     packet_full: bool,
     /// Set for a semi-sync replica.
-    asking: Option<Asking>,
+    asking: Option<AckRequests>,
 }
 
 impl Framer {
@@ -70,7 +70,7 @@ impl Framer {
     /// Creates a framer for a semi-sync replica, which may use compression.
     pub(super) fn semi_sync(seq: u8, compresses: bool) -> Framer {
         Framer {
-            asking: Some(Asking::new(compresses)),
+            asking: Some(AckRequests::new(compresses)),
             ..Framer::new(seq)
         }
     }
@@ -97,7 +97,7 @@ impl Framer {
     /// Returns the sequence number of the next packet. Valid between events.
     pub(super) fn seq(&self) -> u8 {
         match &self.asking {
-            Some(asking) if asking.has_asked() && !planted(Bug::NumberedOn) => 1,
+            Some(asking) if asking.has_asked() && !injected(Bug::NumberedOn) => 1,
             Some(_) | None => self.seq,
         }
     }
@@ -110,7 +110,7 @@ impl Framer {
 
     /// Whether the current compressed packet must end here for a semi-sync replica.
     pub(super) fn ends_block(&self) -> bool {
-        let ends = self.asking.as_ref().is_some_and(Asking::ends_block);
+        let ends = self.asking.as_ref().is_some_and(AckRequests::ends_block);
         ends && self.between_events()
     }
 
@@ -124,13 +124,16 @@ impl Framer {
     /// Whether all event bytes are copied to the output buffer, so that the last event of a
     /// compressed packet is known.
     fn copies_all(&self) -> bool {
-        self.asking.as_ref().is_some_and(Asking::compresses)
+        self.asking.as_ref().is_some_and(AckRequests::compresses)
     }
 
     /// Frames `events` into `room` until it is full or the next fragment is long enough to send
     /// directly.
     pub(super) fn frame<'a>(&mut self, mut events: &'a [u8], room: &mut [u8]) -> Framed<'a> {
-        assert!(room.len() >= PACKETS_ROOM_MIN, "there is room for headers");
+        assert!(
+            room.len() >= PACKETS_BUFFER_MIN,
+            "there is room for headers"
+        );
         // Finish an event whose last fragment was sent directly.
         let mut filled = self.end(room);
         loop {
@@ -138,7 +141,7 @@ impl Framer {
             filled += whole.bytes;
             events = &events[whole.event_bytes()..];
             let left = &mut room[filled..];
-            if events.is_empty() || left.len() < PACKETS_ROOM_MIN || self.ends_block() {
+            if events.is_empty() || left.len() < PACKETS_BUFFER_MIN || self.ends_block() {
                 break;
             }
             if self.event_left == 0 {

@@ -5,7 +5,7 @@ use kingbus_base::reader::Reader;
 use kingbus_protocol::auth::{Nonce, Plugin};
 use kingbus_protocol::compression::{Algorithm, Algorithms, Method, ZSTD_LEVELS};
 
-use super::refusal;
+use super::errors;
 use super::result::SqlError;
 
 /// The contents of the server greeting.
@@ -41,7 +41,7 @@ pub enum Tls {
     /// Login requires TLS.
     Required,
     /// Login requires TLS and a client certificate.
-    Certified,
+    ClientCertRequired,
 }
 
 /// Capability flags (`CLIENT_...`).
@@ -87,7 +87,7 @@ fn offered(greeting: &Greeting) -> u32 {
     };
     let encrypted = match greeting.tls {
         Tls::None => 0,
-        Tls::Offered | Tls::Required | Tls::Certified => capability::SSL,
+        Tls::Offered | Tls::Required | Tls::ClientCertRequired => capability::SSL,
     };
     let compressed = greeting.compression.iter().map(offers);
     compressed.fold(OFFERED | encrypted, |all, one| all | one)
@@ -152,12 +152,12 @@ impl Response<'_> {
         }
         if self.agreed & capability::ZSTD_COMPRESSION_ALGORITHM != 0 {
             let level = self.zstd_level.filter(|level| ZSTD_LEVELS.contains(level));
-            let level = level.ok_or_else(refusal::wrong_zstd_level)?;
+            let level = level.ok_or_else(errors::wrong_zstd_level)?;
             return Ok(Some(Method::Zstd { level }));
         }
         match allowed.has(Algorithm::Uncompressed) {
             true => Ok(None),
-            false => Err(refusal::uncompressed()),
+            false => Err(errors::uncompressed()),
         }
     }
 }

@@ -12,15 +12,15 @@
 mod accounts;
 mod answer;
 mod command;
+mod compressed;
+mod errors;
 mod event_rows;
 mod frame;
 mod handshake;
 mod login;
-mod packed;
+mod node_request;
 mod packets;
 mod prepared;
-mod question;
-mod refusal;
 mod result;
 mod semi_sync;
 mod session;
@@ -31,13 +31,13 @@ mod variables;
 pub use accounts::StoredAccounts;
 pub use command::Registration;
 pub use event_rows::EventRows;
-pub use frame::{DIRECT_BYTES_MIN, Framed, PACKETS_ROOM_MIN};
+pub use frame::{DIRECT_BYTES_MIN, Framed, PACKETS_BUFFER_MIN};
 pub use handshake::{Greeting, Tls};
 pub use login::{Account, ServerKey};
-pub use packets::{Extent, Packets};
-pub use question::{
-    Client, ClientDump, Clients, EventRow, FileSize, NewSource, Question, Secret, Told,
+pub use node_request::{
+    Client, ClientDump, Clients, EventRow, FileSize, NewSource, NodeReply, NodeRequest, Secret,
 };
+pub use packets::{Extent, Packets};
 pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, Session};
 pub use sql::Events;
 pub use time::text as time_text;

@@ -3,7 +3,7 @@
 use std::hint;
 use std::sync::Arc;
 
-use kingbus_protocol::accounts::{self, Requires, Rights};
+use kingbus_protocol::accounts::{self, Privileges, Requires};
 use kingbus_protocol::auth::{self, Password, Plugin, Verifier, crypt};
 use rsa::RsaPrivateKey;
 use rsa::pkcs8::{EncodePublicKey, LineEnding};
@@ -56,26 +56,28 @@ impl Account {
     }
 
     /// Looks up a user. Accounts in the configuration take precedence.
-    fn find(&self, name: &[u8]) -> Who {
+    fn find(&self, name: &[u8]) -> Principal {
         match &self.operator {
             Some((user, verifier)) if user.as_bytes() == name => {
-                Who::Configured(verifier.clone(), Rights::ALL)
+                Principal::Configured(verifier.clone(), Privileges::ALL)
             }
             _ if self.user.as_bytes() == name => {
-                Who::Configured(self.verifier.clone(), Rights::OF_REPLICA)
+                Principal::Configured(self.verifier.clone(), Privileges::OF_REPLICA)
             }
             _ => self
                 .stored
                 .named(name)
-                .map_or(Who::Nobody, |account| Who::Stored(Box::new(account))),
+                .map_or(Principal::Nobody, |account| {
+                    Principal::Stored(Box::new(account))
+                }),
         }
     }
 }
 
 /// The account that a client is logging in as.
 #[derive(Debug)]
-enum Who {
-    Configured(Verifier, Rights),
+enum Principal {
+    Configured(Verifier, Privileges),
     Stored(Box<accounts::Account>),
     Nobody,
 }
@@ -116,7 +118,7 @@ pub(super) struct Login {
     key: Option<Arc<ServerKey>>,
     scramble: auth::Nonce,
     seed: [u8; 32],
-    who: Who,
+    who: Principal,
     /// The account requirement (TLS, certificate) that the connection satisfies.
     secured: Requires,
     state: State,
@@ -169,11 +171,11 @@ impl Login {
     }
 
     /// Returns the account's privileges.
-    pub(super) fn rights(&self) -> Rights {
+    pub(super) fn rights(&self) -> Privileges {
         match &self.who {
-            Who::Configured(_, rights) => *rights,
-            Who::Stored(account) => account.rights,
-            Who::Nobody => Rights::default(),
+            Principal::Configured(_, rights) => *rights,
+            Principal::Stored(account) => account.rights,
+            Principal::Nobody => Privileges::default(),
         }
     }
 
@@ -183,8 +185,8 @@ impl Login {
         };
         let named = Plugin::from_name(name);
         let kept = match &self.who {
-            Who::Stored(account) => Some(account.password.plugin),
-            Who::Configured(..) | Who::Nobody => None,
+            Principal::Stored(account) => Some(account.password.plugin),
+            Principal::Configured(..) | Principal::Nobody => None,
         };
         match (named, kept) {
             (_, Some(kept)) if named != Some(kept) => self.switch(kept),
@@ -225,9 +227,9 @@ impl Login {
 
     fn is_password(&self, password: &Password) -> bool {
         match &self.who {
-            Who::Configured(verifier, _) => verifier.check_password(password),
-            Who::Stored(account) => self.account.stored.proves(account, password),
-            Who::Nobody => {
+            Principal::Configured(verifier, _) => verifier.check_password(password),
+            Principal::Stored(account) => self.account.stored.verify_password(account, password),
+            Principal::Nobody => {
                 // Take as long as for an existing user.
                 hint::black_box(crypt::make(password.as_bytes(), [0; crypt::SALT_LEN]));
                 false
@@ -244,12 +246,12 @@ impl Login {
     fn check(&mut self, plugin: Plugin, answer: &[u8]) -> Step {
         let answer = if answer == NO_PASSWORD { &[] } else { answer };
         let right = match &self.who {
-            Who::Configured(verifier, _) => verifier.check(plugin, &self.scramble, answer),
-            Who::Stored(account) => {
+            Principal::Configured(verifier, _) => verifier.check(plugin, &self.scramble, answer),
+            Principal::Stored(account) => {
                 let stored = &self.account.stored;
-                stored.answered(account, plugin, &self.scramble, answer)
+                stored.check_response(account, plugin, &self.scramble, answer)
             }
-            Who::Nobody => {
+            Principal::Nobody => {
                 let verifier = &self.account.verifier;
                 hint::black_box(verifier.check(plugin, &self.scramble, answer));
                 false
@@ -259,7 +261,7 @@ impl Login {
         if fast && !right {
             // Request full authentication, as MySQL does on a cache miss.
             let exchange = match (&self.key, self.secured >= Requires::Tls) {
-                (_, true) if self.account.stored.need_exchange() => Some(State::Password),
+                (_, true) if self.account.stored.needs_full_auth() => Some(State::Password),
                 (Some(_), false) => Some(State::KeyRequestOrPassword),
                 _ => None,
             };
@@ -273,8 +275,8 @@ impl Login {
 
     fn verdict(&self, right: bool, fast: bool, with_password: bool) -> Step {
         let requires = match &self.who {
-            Who::Stored(account) => account.requires,
-            Who::Configured(..) | Who::Nobody => Requires::Nothing,
+            Principal::Stored(account) => account.requires,
+            Principal::Configured(..) | Principal::Nobody => Requires::Nothing,
         };
         match right && self.secured >= requires {
             true => Step::Accepted { fast },

@@ -69,7 +69,7 @@ impl Packets {
     }
 
     /// Returns the shortest prefix of at least `bytes`, or all packets if they are shorter.
-    pub fn first_with(&self, bytes: usize) -> Extent {
+    pub fn prefix_of(&self, bytes: usize) -> Extent {
         let mut first = Extent::default();
         while first.bytes < bytes.min(self.all.bytes) {
             first.bytes += packet_len(&self.bytes[first.bytes..]);

@@ -15,7 +15,7 @@ pub(super) const REPLY_BYTES_MAX: usize = 1 + 8 + 512;
 
 /// Decides which events request an acknowledgement.
 #[derive(Debug, Default)]
-pub(super) struct Asking {
+pub(super) struct AckRequests {
     boundary: Boundary,
     checksum: Checksum,
     /// Whether the most recently started event requests an acknowledgement.
@@ -25,11 +25,11 @@ pub(super) struct Asking {
     unpacked: bool,
 }
 
-impl Asking {
-    pub(super) fn new(compresses: bool) -> Asking {
-        Asking {
+impl AckRequests {
+    pub(super) fn new(compresses: bool) -> AckRequests {
+        AckRequests {
             compresses,
-            ..Asking::default()
+            ..AckRequests::default()
         }
     }
 

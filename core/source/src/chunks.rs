@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use bytes::buf::Limit;
 use bytes::{BufMut, Bytes};
 use kingbus_base::buffers::{Buffer, Buffers, CHUNK_BYTES_MAX};
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Epoch;
 use kingbus_binlog::event::HEADER_LEN;
 use kingbus_binlog::gtid::Gtid;
@@ -204,7 +204,7 @@ impl Chunks {
     /// Returns the sequence number of the chunk with the last event. No transaction may be open.
     pub(super) fn last_seq(&self) -> u64 {
         match &self.filling {
-            Some(_) if !planted(Bug::AcknowledgedWithChunkBefore) => self.next_seq,
+            Some(_) if !injected(Bug::AcknowledgedWithChunkBefore) => self.next_seq,
             Some(_) | None => self.next_seq.saturating_sub(1),
         }
     }
@@ -217,7 +217,7 @@ impl Chunks {
     /// Returns the next chunk. A partly filled one is emitted only if little is in flight and
     /// `hold_back` is false.
     pub(super) fn poll(&mut self, hold_back: bool) -> Option<(u64, Bytes)> {
-        if self.is_little_under_way() && !hold_back {
+        if self.is_pipeline_short() && !hold_back {
             self.close_complete();
         }
         let (seq, body) = self.ready.pop_front()?;
@@ -232,7 +232,7 @@ impl Chunks {
         }
     }
 
-    fn is_little_under_way(&self) -> bool {
+    fn is_pipeline_short(&self) -> bool {
         let chunks = self.ready.len() + self.in_flight.len();
         chunks < FEW_CHUNKS && self.uncommitted < FEW_BYTES
     }
@@ -251,7 +251,7 @@ impl Chunks {
             memory.reserve(room);
         } else if memory.capacity() - memory.len() < room {
             let buffer = self.buffers.take(CHUNK_BYTES_MAX, 0);
-            self.filling().builder.go_on_in(buffer);
+            self.filling().builder.continue_in(buffer);
         }
         room
     }
@@ -307,7 +307,7 @@ impl Chunks {
                 complete: 0,
             });
         }
-        self.give_out(filling.builder.finish(Part::Whole, start));
+        self.emit(filling.builder.finish(Part::Whole, start));
         true
     }
 
@@ -317,10 +317,10 @@ impl Chunks {
         assert_eq!(filling.complete, 0, "a part is alone in its chunk");
         let len = filling.builder.events_len();
         filling.builder.transaction(open.entry(0, len as u32));
-        self.give_out(filling.builder.finish(part, filling.start + len as u64));
+        self.emit(filling.builder.finish(part, filling.start + len as u64));
     }
 
-    fn give_out(&mut self, body: Buffer) {
+    fn emit(&mut self, body: Buffer) {
         let body = self.buffers.share(body);
         self.uncommitted += body.len();
         self.ready.push_back((self.next_seq, body));

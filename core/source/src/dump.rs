@@ -10,7 +10,7 @@ use kingbus_protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, parse_header};
 
 use super::assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 use super::reply::{ServerError, is_eof};
-use super::{Failure, Finding, Retry};
+use super::{Failure, HistoryMismatch, Retry};
 
 const COM_BINLOG_DUMP_GTID: u8 = 0x1e;
 /// Requests HEARTBEAT_V2, which has 64-bit positions. Older sources ignore the flag.
@@ -44,7 +44,7 @@ pub(super) fn command(server_id: u32, executed: &GtidSet) -> Vec<u8> {
 
 /// The options negotiated before the stream started.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
+pub(super) struct DumpOptions {
     /// Events have the semi-sync prefix.
     pub(super) semi_sync: bool,
     /// The source accepts acknowledgements that it did not request.
@@ -56,7 +56,7 @@ pub(super) struct Asked {
 /// The state of the stream.
 #[derive(Debug)]
 pub(super) struct Dump {
-    asked: Asked,
+    asked: DumpOptions,
     /// Whether any event has arrived.
     begun: bool,
     long: Option<Long>,
@@ -88,7 +88,7 @@ struct Long {
 }
 
 impl Dump {
-    pub(super) fn new(asked: Asked) -> Dump {
+    pub(super) fn new(asked: DumpOptions) -> Dump {
         Dump {
             asked,
             begun: false,
@@ -185,7 +185,7 @@ impl Dump {
         self.ack_wanted = self.awaited || (self.asked.semi_sync && unasked);
         if needed == event_len {
             to.event(event)?;
-            self.behind_event(to);
+            self.after_event(to);
         } else {
             to.begin_long(event)?;
             self.long = Some(Long {
@@ -212,7 +212,7 @@ impl Dump {
     pub(super) fn arrived(&mut self, to: &mut Assembler) -> Result<(), Failure> {
         if let Some(long) = self.long.filter(|long| long.packet_left > 0) {
             let len = to.arrived()?;
-            self.behind_piece(long, len, to);
+            self.after_piece(long, len, to);
         }
         Ok(())
     }
@@ -225,8 +225,8 @@ impl Dump {
     ) -> Result<usize, Failure> {
         if long.packet_left > 0 {
             let piece = &input[..input.len().min(long.packet_left)];
-            to.go_on(piece)?;
-            self.behind_piece(long, piece.len(), to);
+            to.feed_more(piece)?;
+            self.after_piece(long, piece.len(), to);
             return Ok(piece.len());
         }
         let Some((len, _)) = parse_header(input) else {
@@ -245,12 +245,12 @@ impl Dump {
             packet_left: len,
             goes_on,
         };
-        self.behind_piece(next, 0, to);
+        self.after_piece(next, 0, to);
         Ok(HEADER_LEN)
     }
 
     /// Records that `len` bytes of the long event were consumed.
-    fn behind_piece(&mut self, mut long: Long, len: usize, to: &Assembler) {
+    fn after_piece(&mut self, mut long: Long, len: usize, to: &Assembler) {
         long.packet_left -= len;
         long.event_left -= len;
         if long.packet_left > 0 || long.goes_on {
@@ -258,12 +258,12 @@ impl Dump {
         } else {
             assert_eq!(long.event_left, 0, "the last packet ends with the event");
             self.long = None;
-            self.behind_event(to);
+            self.after_event(to);
         }
     }
 
     /// Queues an acknowledgement at the end of a transaction, when its chunk is known.
-    fn behind_event(&mut self, to: &Assembler) {
+    fn after_event(&mut self, to: &Assembler) {
         let was_inside = std::mem::replace(&mut self.inside, to.in_transaction());
         if was_inside && !self.inside && self.asked.semi_sync {
             self.waits = Some(self.awaited);
@@ -344,9 +344,9 @@ fn refused(error: &ServerError, asked_last: bool) -> Failure {
         }
         FATAL_ERROR_READING_BINLOG if has("purged") && asked_last => {
             let text = "the source has no more the last transaction that the store has; going on without it";
-            let finding = Some(Finding::LastIsGone);
+            let alert = Some(HistoryMismatch::LastIsGone);
             return Failure {
-                finding,
+                alert,
                 ..text.into()
             };
         }

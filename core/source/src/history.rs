@@ -8,14 +8,14 @@
 //! files and GTIDs that were never in any file, such as those added when a dump is loaded. File
 //! headers list only the former.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_log::state::meta::LastTransaction;
 use serde::{Deserialize, Serialize};
 
 /// What a connection discovered about the source's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Finding {
+pub enum HistoryMismatch {
     /// The source has lost some of its own transactions that are stored: these, or unknown ones.
     Lost(GtidSet),
     /// The source has these GTIDs, but they were never in its binlog.
@@ -59,7 +59,7 @@ impl History {
     }
 
     /// Whether the next file header must resolve the doubtful GTIDs.
-    pub(super) fn has_doubts(&self) -> bool {
+    pub(super) fn has_unverified_gtids(&self) -> bool {
         !self.doubtful.is_empty()
     }
 
@@ -93,7 +93,7 @@ impl History {
     pub(super) fn lost(&mut self, names: &GtidSet) -> GtidSet {
         self.settle();
         match self.own {
-            Some(own) if !planted(Bug::PreviousGtidsNotCompared) => {
+            Some(own) if !injected(Bug::PreviousGtidsNotCompared) => {
                 self.has.of_uuid(own).minus(names)
             }
             Some(_) | None => GtidSet::new(),
@@ -103,7 +103,7 @@ impl History {
     /// Returns the GTIDs of earlier files that are not stored.
     pub(super) fn missing(&mut self, names: &GtidSet) -> GtidSet {
         self.settle();
-        match planted(Bug::PurgedSourceAccepted) {
+        match injected(Bug::PurgedSourceAccepted) {
             true => GtidSet::new(),
             false => names.minus(&self.has),
         }

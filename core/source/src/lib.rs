@@ -13,7 +13,7 @@ use bytes::Bytes;
 use kingbus_api::facts::SourceFacts;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::auth::Password;
-use kingbus_protocol::compression::Wanted;
+use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::{PublicKey, SslMode};
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ mod stored;
 
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
-pub use history::{Finding, History};
+pub use history::{History, HistoryMismatch};
 pub use session::Session;
 pub use stored::{StoredFile, number, raised};
 
@@ -52,7 +52,7 @@ pub struct Settings {
     pub timeout_ms: u64,
     /// Whether to use semi-sync if the source supports it.
     pub semi_sync: bool,
-    pub compression: Wanted,
+    pub compression: CompressionSettings,
     pub ssl_mode: SslMode,
     /// The key that encrypts the password on a connection without TLS.
     pub public_key: PublicKey,
@@ -137,7 +137,7 @@ pub struct Failure {
     /// The message for the status: what failed, where, and the remedy.
     pub text: String,
     /// What was discovered about the source's history, if that is the cause.
-    pub finding: Option<Finding>,
+    pub alert: Option<HistoryMismatch>,
     /// When to retry.
     pub retry: Retry,
 }
@@ -169,7 +169,7 @@ impl From<String> for Failure {
     fn from(text: String) -> Failure {
         Failure {
             text,
-            finding: None,
+            alert: None,
             retry: Retry::Soon,
         }
     }

@@ -5,7 +5,7 @@
 
 use kingbus_base::reader::Reader;
 use kingbus_protocol::auth::{self, NONCE_LEN, Nonce, Plugin};
-use kingbus_protocol::compression::{Algorithm, Method, Wanted};
+use kingbus_protocol::compression::{Algorithm, CompressionSettings, Method};
 use kingbus_protocol::encryption::{PublicKey, SslMode};
 use mysql_common::constants::CapabilityFlags;
 
@@ -215,7 +215,10 @@ fn required() -> CapabilityFlags {
 }
 
 /// Selects the first configured algorithm that the source supports.
-fn compression(wanted: &Wanted, has: CapabilityFlags) -> Result<Option<Method>, String> {
+fn compression(
+    wanted: &CompressionSettings,
+    has: CapabilityFlags,
+) -> Result<Option<Method>, String> {
     let mut algorithms = wanted.algorithms.iter();
     let found = algorithms.find_map(|algorithm| match algorithm {
         Algorithm::Uncompressed => Some(None),

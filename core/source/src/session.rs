@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::buf::Limit;
 use bytes::{Buf, BytesMut};
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::compression::{Method, pack, unpack};
@@ -46,7 +46,7 @@ pub struct Session {
     encrypted: bool,
     input: BytesMut,
     /// Set if compression was negotiated.
-    packed: Option<Packed>,
+    packed: Option<CompressedStream>,
     inbound: Inbound,
     assembler: Assembler,
     outputs: VecDeque<Output>,
@@ -58,7 +58,7 @@ pub struct Session {
 
 /// The compression state after the login.
 #[derive(Debug)]
-struct Packed {
+struct CompressedStream {
     method: Method,
     /// Received bytes that are not yet decompressed.
     input: BytesMut,
@@ -217,7 +217,7 @@ impl Session {
                 self.settings.timeout_ms
             }
         };
-        if silent_ms <= silence_ms_max || planted(Bug::SilenceUnnoticed) {
+        if silent_ms <= silence_ms_max || injected(Bug::SilenceUnnoticed) {
             return Ok(());
         }
         let text = match &self.phase {
@@ -265,7 +265,7 @@ impl Session {
         self.heard_ms = self.now_ms;
         self.send(0, &dump::command(self.settings.server_id, &executed));
         let last = stored.as_ref().and_then(|stored| stored.last);
-        let asked = dump::Asked {
+        let asked = dump::DumpOptions {
             semi_sync,
             acks_unasked: release.reads_any_acknowledgement(),
             last: last.is_some(),
@@ -280,7 +280,7 @@ impl Session {
         self.assembler.committed(seq);
         if let Phase::Dump(dump) = &mut self.phase
             && let Some(ack) =
-                dump.committed(seq + u64::from(planted(Bug::AcknowledgedUncommitted)))
+                dump.committed(seq + u64::from(injected(Bug::AcknowledgedUncommitted)))
         {
             self.send(0, &ack);
         }
@@ -313,7 +313,7 @@ impl Session {
 
     /// Decompresses the next packet into the input buffer; false if it is incomplete.
     fn unpack(&mut self) -> Result<bool, Failure> {
-        let Some(Packed { method, input }) = &mut self.packed else {
+        let Some(CompressedStream { method, input }) = &mut self.packed else {
             return Ok(false);
         };
         match unpack(*method, PACKED_BYTES_MAX, input, &mut self.input) {
@@ -375,7 +375,7 @@ impl Session {
                     self.send(seq.wrapping_add(1), &answer);
                 }
                 login::Next::Done => {
-                    self.packed = login.compression().map(|method| Packed {
+                    self.packed = login.compression().map(|method| CompressedStream {
                         method,
                         input: self.input.split(),
                     });

@@ -144,7 +144,7 @@ impl Setup {
     /// Returns the next step; None at the end.
     fn next(&mut self, settings: &Settings, answer: Answer) -> Result<Option<Step>, String> {
         if let Some(lacks) = &self.lacks {
-            return Err(not_followed(lacks, &answer));
+            return Err(unsupported_source(lacks, &answer));
         }
         let error = match (self.step, answer) {
             (Step::Facts, Answer::Rows(rows)) if !rows.is_empty() => {
@@ -247,13 +247,13 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
         return Err("the source's answer to the question for its version is malformed".to_owned());
     };
     let text = |name: &str, value: &Value| match value {
-        Some(bytes) => String::from_utf8(bytes.clone()).map_err(|_| strange(name, bytes)),
-        None => Err(strange(name, b"NULL")),
+        Some(bytes) => String::from_utf8(bytes.clone()).map_err(|_| unexpected_value(name, bytes)),
+        None => Err(unexpected_value(name, b"NULL")),
     };
     let set = |name: &str, value: &Value| {
         let text = text(name, value)?;
         text.parse::<GtidSet>()
-            .map_err(|_| strange(name, text.as_bytes()))
+            .map_err(|_| unexpected_value(name, text.as_bytes()))
     };
     let owned = text("gtid_owned", owned)?;
     let gtid_mode = text("gtid_mode", gtid_mode)?;
@@ -268,25 +268,25 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
     let checksum = text("binlog_checksum", checksum)?;
     let version = text("version", version)?;
     if version.len() > VERSION_BYTES_MAX {
-        return Err(strange("version", version.as_bytes()));
+        return Err(unexpected_value("version", version.as_bytes()));
     }
     let facts = SourceFacts {
         version,
         encrypted: false,
         server_id: server_id
             .parse()
-            .map_err(|_| strange("server_id", server_id.as_bytes()))?,
+            .map_err(|_| unexpected_value("server_id", server_id.as_bytes()))?,
         server_uuid: uuid
             .parse()
-            .map_err(|_| strange("server_uuid", uuid.as_bytes()))?,
+            .map_err(|_| unexpected_value("server_uuid", uuid.as_bytes()))?,
         owned: without_owners(&owned)
             .parse()
-            .map_err(|_| strange("gtid_owned", owned.as_bytes()))?,
+            .map_err(|_| unexpected_value("gtid_owned", owned.as_bytes()))?,
         executed: set("gtid_executed", executed)?,
         purged: set("gtid_purged", purged)?,
         binlog_checksum: match checksum.as_str() {
             "CRC32" | "NONE" => checksum,
-            _ => return Err(strange("binlog_checksum", checksum.as_bytes())),
+            _ => return Err(unexpected_value("binlog_checksum", checksum.as_bytes())),
         },
         semi_sync: false,
         variables: SourceVariables::default(),
@@ -321,13 +321,13 @@ fn without_owners(owned: &str) -> String {
     set
 }
 
-fn strange(name: &str, value: &[u8]) -> String {
+fn unexpected_value(name: &str, value: &[u8]) -> String {
     let value: String = String::from_utf8_lossy(value).chars().take(200).collect();
     format!("the source's {name} cannot be understood: '{value}'")
 }
 
 /// Explains why a server that is missing a variable is unsupported, based on its version comment.
-fn not_followed(lacks: &ServerError, kind: &Answer) -> String {
+fn unsupported_source(lacks: &ServerError, kind: &Answer) -> String {
     let kind = match kind {
         Answer::Rows(rows) => rows.iter().flatten().flatten().next().cloned(),
         Answer::Done | Answer::Refused(_) => None,

@@ -8,9 +8,9 @@
 //! and restarts the same file repeatedly. Such a name counts as number 0, and gets a stored number
 //! when it repeats.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::event::boundary::Step;
-use kingbus_binlog::event::{FileMark, Header, kind};
+use kingbus_binlog::event::{FileFingerprint, Header, kind};
 use kingbus_log::state::meta::LastTransaction;
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ pub struct StoredFile {
     /// again.
     pub of_source: bool,
     /// Distinguishes it from another file with the same name.
-    pub mark: FileMark,
+    pub mark: FileFingerprint,
     /// The position after its last complete transaction.
     pub position: u64,
     /// The last transaction, if the source must resend it.
@@ -41,7 +41,7 @@ impl StoredFile {
         if head.kind == kind::PREVIOUS_GTIDS {
             return Ok(true);
         }
-        if start >= self.position || planted(Bug::FileMayGoBack) {
+        if start >= self.position || injected(Bug::FileMayGoBack) {
             return Ok(false);
         }
         let end = start + u64::from(head.len);
@@ -89,7 +89,7 @@ fn split(name: &str) -> Option<(&str, &str)> {
 
 /// Returns the offset that places the source's file after `last`. The previous offset is kept if it
 /// is large enough.
-pub(super) fn raise_behind(last: &str, file: &str, raise: u64) -> u64 {
+pub(super) fn raise_after(last: &str, file: &str, raise: u64) -> u64 {
     let number = |name| match split(name) {
         Some(_) => number(name),
         None => Some(0),
@@ -123,18 +123,18 @@ mod tests {
     }
 
     #[test]
-    fn a_file_comes_behind_the_last_one() {
+    fn a_new_file_sorts_after_the_last_one() {
         // Another source whose file number is lower, higher, or the same.
-        assert_eq!(raise_behind("binlog.000007", "binlog.000001", 0), 7);
-        assert_eq!(raise_behind("binlog.000007", "other.000009", 0), 0);
-        assert_eq!(raise_behind("binlog.000007", "binlog.000007", 0), 1);
+        assert_eq!(raise_after("binlog.000007", "binlog.000001", 0), 7);
+        assert_eq!(raise_after("binlog.000007", "other.000009", 0), 0);
+        assert_eq!(raise_after("binlog.000007", "binlog.000007", 0), 1);
         // The next file of the same source.
-        assert_eq!(raise_behind("binlog.000008", "binlog.000002", 7), 7);
+        assert_eq!(raise_after("binlog.000008", "binlog.000002", 7), 7);
         // A source whose file number went backwards.
-        assert_eq!(raise_behind("binlog.000008", "binlog.000001", 7), 8);
+        assert_eq!(raise_after("binlog.000008", "binlog.000001", 7), 8);
         // An unnumbered file, which the source restarts.
-        assert_eq!(raise_behind("a.b", "a.b", 0), 1);
-        assert_eq!(raise_behind("a.b.000001", "a.b", 1), 2);
-        assert_eq!(raise_behind("a.b", "binlog.000001", 0), 0);
+        assert_eq!(raise_after("a.b", "a.b", 0), 1);
+        assert_eq!(raise_after("a.b.000001", "a.b", 1), 2);
+        assert_eq!(raise_after("a.b", "binlog.000001", 0), 0);
     }
 }

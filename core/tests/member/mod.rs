@@ -36,7 +36,7 @@ pub fn config(members: Members) -> Config {
         checkpoint_bytes: 16 << 10,
         recent_rows_max: 16,
         limits: Default::default(),
-        conduct: Default::default(),
-        knows: kingbus_core::base::version::Version::LAST,
+        options: Default::default(),
+        supported_version: kingbus_core::base::version::Version::LAST,
     }
 }

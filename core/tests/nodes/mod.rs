@@ -7,7 +7,7 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{NodeId, SegmentId, TICK_MS};
 use kingbus_core::base::version::Version;
 use kingbus_core::log::members::{MemberChange, Members};
-use kingbus_core::log::{Checked, Chore, Done, Recovered};
+use kingbus_core::log::{Checked, Done, Job, Recovered};
 use kingbus_core::node::peer::{Body, Envelope};
 use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, SourceEffect,
@@ -63,9 +63,9 @@ impl Cluster {
             recent_rows_max: 4_096,
             ..member::config(members)
         };
-        config.conduct.rejoins = rejoins;
+        config.options.rejoins = rejoins;
         if self.old_program == Some(id) {
-            config.knows = Version::FIRST;
+            config.supported_version = Version::FIRST;
         }
         let machine = Machine {
             node: Node::new(config, Recovered::default()),
@@ -180,8 +180,8 @@ impl Machine {
                 }
                 sync.then_some((id, Input::Disk(DiskInput::Written { seq })))
             }
-            Effect::Disk(DiskEffect::Chore(chore)) => {
-                Some((id, Input::Disk(DiskInput::Done(on_a_sound_disk(chore.0)))))
+            Effect::Disk(DiskEffect::Job(job)) => {
+                Some((id, Input::Disk(DiskInput::Done(on_a_sound_disk(job.0)))))
             }
             Effect::Peer(envelope) => {
                 let (to, frame) = (envelope.to.0, envelope.into_frame());
@@ -211,9 +211,9 @@ impl Machine {
     }
 }
 
-fn on_a_sound_disk(chore: Chore) -> Done {
-    match chore {
-        Chore::Check(first, last) => Done::Checked(Box::new(Checked {
+fn on_a_sound_disk(job: Job) -> Done {
+    match job {
+        Job::Check(first, last) => Done::Checked(Box::new(Checked {
             first,
             last,
             bytes: 0,
@@ -221,7 +221,7 @@ fn on_a_sound_disk(chore: Chore) -> Done {
             lacking: Vec::new(),
             file: None,
         })),
-        Chore::Note(_) => Done::Noted,
+        Job::Note(_) => Done::Noted,
         other => panic!("{other:?}"),
     }
 }

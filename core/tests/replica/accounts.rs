@@ -152,7 +152,7 @@ fn account_logs_in_with_its_password_alone() {
 }
 
 #[test]
-fn old_password_counts_while_it_is_retained() {
+fn old_password_is_valid_while_retained() {
     let stored = Arc::default();
     operate(&stored, &["CREATE USER r IDENTIFIED BY 'old'"]);
     let counts = |password| is_ok(&log_in(&stored, true, "r", password).1);

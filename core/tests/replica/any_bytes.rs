@@ -119,7 +119,7 @@ fn sql() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn garbage_instead_of_a_login_does_no_harm(
+    fn garbage_instead_of_a_login_is_handled_safely(
         garbage in prop::collection::vec(any::<u8>(), 0..300),
         cuts in prop::collection::vec(any::<usize>(), 0..5),
     ) {
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_login_does_no_harm(at in 0_usize..90, byte: u8, len in 0_usize..100) {
+    fn corrupt_login_does_no_harm(at in 0_usize..90, byte: u8, len in 0_usize..100) {
         let mut payload = response(REPLICA_9_7, 255, "repl", &[1; 32], "caching_sha2_password");
         let at = at % payload.len();
         payload[at] = byte;
@@ -172,7 +172,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_dump_command_does_no_harm(at in 0_usize..100, byte: u8) {
+    fn corrupt_dump_command_does_no_harm(at in 0_usize..100, byte: u8) {
         let set: GtidSet = "8bc176b8-e510-11f1-b9c4-02fc00000001:1-3:tag:7".parse().unwrap();
         let mut command = dump_command(0, 1, &set);
         let at = at % command.len();

@@ -9,8 +9,8 @@ use kingbus_core::protocol::auth::{Password, Plugin, scramble};
 use kingbus_core::protocol::compression::Algorithms;
 use kingbus_core::protocol::packet::{HEADER_LEN, parse_header};
 use kingbus_core::server::{
-    Account, Greeting, Identity, Input, Output, Question, ServerKey, Session, StoredAccounts, Tls,
-    Told,
+    Account, Greeting, Identity, Input, NodeReply, NodeRequest, Output, ServerKey, Session,
+    StoredAccounts, Tls,
 };
 use rsa::RsaPrivateKey;
 
@@ -36,11 +36,11 @@ pub(crate) struct Client {
     pub(crate) acknowledged: Vec<(String, u64)>,
     pub(crate) closed: Option<String>,
     /// Whether a connection slot is available for the client.
-    pub(crate) has_place: bool,
+    pub(crate) has_slot: bool,
     /// The server log message for a denied login.
     pub(crate) denied: Option<String>,
     /// Requests sent to the node.
-    pub(crate) asked: Vec<Question>,
+    pub(crate) asked: Vec<NodeRequest>,
     /// Accounts stored in the Raft log.
     stored: Arc<StoredAccounts>,
     pub(crate) now: u64,
@@ -112,7 +112,7 @@ impl Client {
             encrypted: None,
             acknowledged: Vec::new(),
             closed: None,
-            has_place: true,
+            has_slot: true,
             denied: None,
             asked: Vec::new(),
             stored,
@@ -170,7 +170,7 @@ impl Client {
                 Output::Send(bytes) => self.sent.extend_from_slice(&bytes),
                 Output::Encrypt(begun) => self.encrypted = Some(begun),
                 Output::LogIn => self.session.step(Input::Admitted {
-                    has_place: self.has_place,
+                    has_slot: self.has_slot,
                     unix_time: self.now,
                 }),
                 Output::Denied(text) => self.denied = Some(text),
@@ -179,7 +179,7 @@ impl Client {
                     let told = self.tells(&question);
                     self.asked.push(question);
                     let unix_time = self.now;
-                    self.session.step(Input::Told { told, unix_time });
+                    self.session.step(Input::NodeReply { told, unix_time });
                 }
                 Output::Acknowledged(at) => self.acknowledged.push((at.file, at.position)),
                 Output::Close(reason) => self.closed = Some(reason),
@@ -187,10 +187,10 @@ impl Client {
         }
     }
 
-    fn tells(&self, question: &Question) -> Told {
+    fn tells(&self, question: &NodeRequest) -> NodeReply {
         match question {
-            Question::Accounts => Told::Accounts(self.stored.all()),
-            Question::ChangeAccount(change) => {
+            NodeRequest::Accounts => NodeReply::Accounts(self.stored.all()),
+            NodeRequest::ChangeAccount(change) => {
                 let mut accounts = Accounts {
                     all: self.stored.all(),
                     failed: None,
@@ -199,10 +199,10 @@ impl Client {
                 if accounts.failed.is_some() {
                     let statement = change.what.statement();
                     let text = format!("Operation {statement} failed for '{}'@'%'", change.name);
-                    return Told::Refused(1396, text);
+                    return NodeReply::Refused(1396, text);
                 }
                 self.stored.set(accounts.all);
-                Told::Done
+                NodeReply::Done
             }
             other => node::tells(other),
         }

@@ -227,7 +227,7 @@ fn malformed_compressed_packet_ends_the_connection_with_an_error() {
 
 proptest! {
     #[test]
-    fn any_bytes_after_the_login_do_no_harm(
+    fn arbitrary_bytes_after_login_are_handled_safely(
         by_zstd: bool,
         stream in prop::collection::vec(any::<u8>(), 0..300),
         len in 0_u8..60,

@@ -209,7 +209,7 @@ fn nothing_is_put_into_the_middle_of_an_event() {
 }
 
 #[test]
-fn only_quit_is_heard_during_a_dump() {
+fn only_quit_is_handled_during_a_dump() {
     let mut client = dumping();
     client.packet(0, b"\x03SELECT 1");
     client.packet(0, b"\xef\0\0\0\0\0\0\0\0binlog.000001");

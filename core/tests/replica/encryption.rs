@@ -23,7 +23,7 @@ fn login() -> (Vec<u8>, Vec<u8>) {
 }
 
 #[test]
-fn client_that_asks_for_it_goes_on_encrypted() {
+fn client_that_requests_tls_continues_encrypted() {
     for tls in [Tls::Offered, Tls::Required] {
         let mut client = connect(tls);
         let (request, login) = login();
@@ -65,7 +65,7 @@ fn nobody_encrypts_twice_or_where_it_is_not_offered() {
 }
 
 #[test]
-fn who_does_not_encrypt_is_refused_where_everybody_has_to() {
+fn unencrypted_client_is_rejected_when_tls_is_required() {
     let (_, login) = login();
     for (tls, refused) in [(Tls::Offered, false), (Tls::Required, true)] {
         let mut client = connect(tls);
@@ -76,10 +76,10 @@ fn who_does_not_encrypt_is_refused_where_everybody_has_to() {
 }
 
 #[test]
-fn who_shows_no_certificate_is_refused_where_everybody_has_to() {
+fn client_without_a_certificate_is_rejected_when_one_is_required() {
     let (request, login) = login();
     for (subject, refused) in [(Some("/CN=replica 1".to_owned()), false), (None, true)] {
-        let mut client = connect(Tls::Certified);
+        let mut client = connect(Tls::ClientCertRequired);
         client.packet(1, &request);
         client.step(Input::Encrypted {
             version: "TLSv1.3".to_owned(),
@@ -91,7 +91,7 @@ fn who_shows_no_certificate_is_refused_where_everybody_has_to() {
         let said = said(&mut client).join("\n");
         assert_eq!(said.contains("ERR 1045"), refused, "{said}");
     }
-    let mut client = connect(Tls::Certified);
+    let mut client = connect(Tls::ClientCertRequired);
     client.packet(1, &login);
     assert!(said(&mut client).join("\n").contains("ERR 1045"));
 }

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX};
-use kingbus_core::server::{DIRECT_BYTES_MIN, PACKETS_ROOM_MIN, Packets};
+use kingbus_core::server::{DIRECT_BYTES_MIN, PACKETS_BUFFER_MIN, Packets};
 use proptest::prelude::*;
 
 use crate::dumps::dumping;
@@ -80,7 +80,7 @@ fn events_around_the_size_of_a_packet_come_over() {
             vec![40 + PACKET_BYTES_MAX - 2],
             (1..end / (1 << 20)).map(|n| 40 + (n << 20)).collect(),
         ] {
-            for room in [PACKETS_ROOM_MIN, 100_000, 1 << 20] {
+            for room in [PACKETS_BUFFER_MIN, 100_000, 1 << 20] {
                 assert!(received(&events, &cuts, room) == events, "{len} {cuts:?}");
             }
         }
@@ -93,7 +93,7 @@ fn events_around_the_size_of_a_packet_come_over() {
 fn the_end_of_full_packets_is_not_kept_back() {
     let whole = event(PACKET_BYTES_MAX - 1);
     for (last, room) in
-        (1..120).flat_map(|last| [PACKETS_ROOM_MIN, 90, 130].map(|room| (last, room)))
+        (1..120).flat_map(|last| [PACKETS_BUFFER_MIN, 90, 130].map(|room| (last, room)))
     {
         let mut client = dumping();
         let mut room = vec![0; room];
@@ -162,7 +162,7 @@ proptest! {
             let seq = client.session.next_event_seq().expect("between events");
             let shared = packets.numbered_from(seq);
             prop_assert_eq!(shared.len(), all.bytes);
-            let first = packets.first_with(cut);
+            let first = packets.prefix_of(cut);
             prop_assert!(first.bytes >= cut.min(all.bytes) && first.bytes < cut + 5 + 200);
             let events = &stream[..first.event_bytes()];
             let filled = client.session.frame(events, &mut alone).filled;
@@ -178,7 +178,7 @@ proptest! {
     fn any_cut_outside_of_headers_gives_the_same(
         lens in prop::collection::vec(19_usize..200, 1..20),
         wanted in prop::collection::vec(0_usize..4000, 0..20),
-        room in PACKETS_ROOM_MIN..5000,
+        room in PACKETS_BUFFER_MIN..5000,
     ) {
         let events: Vec<Vec<u8>> = lens.iter().map(|len| event(*len)).collect();
         let starts: Vec<usize> = lens.iter().scan(0, |at, len| {

@@ -229,9 +229,9 @@ fn long_packet_before_the_login_is_refused_at_its_header() {
 }
 
 #[test]
-fn who_finds_no_place_is_told_so_in_place_of_ok() {
+fn client_over_the_connection_limit_gets_an_error_instead_of_ok() {
     let mut client = connect(false);
-    client.has_place = false;
+    client.has_slot = false;
     let right = answer(Plugin::CachingSha2, "repl");
     let login = response(REPLICA_9_7, 255, "repl", &right, "caching_sha2_password");
     client.packet(1, &login);
@@ -245,7 +245,7 @@ fn who_finds_no_place_is_told_so_in_place_of_ok() {
 }
 
 #[test]
-fn another_login_on_the_same_connection_goes_by_the_account_of_now() {
+fn change_user_uses_the_current_account() {
     let mut client = Client::logged_in(PYMYSQL, greeting());
     let account = Account::new("repl", &Password::new("changed"));
     client.session.set_account(Arc::new(account));

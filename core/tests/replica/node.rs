@@ -5,36 +5,36 @@ use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
 use kingbus_core::base::types::Coordinate;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::server::{
-    Client, ClientDump, Clients, EventRow, FileSize, Question, Registration, Told,
+    Client, ClientDump, Clients, EventRow, FileSize, NodeReply, NodeRequest, Registration,
 };
 
 const UUID: &str = "8bc176b8-e510-11f1-b9c4-02fc00000001";
 
-pub(crate) fn tells(question: &Question) -> Told {
+pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
     match question {
-        Question::Status | Question::Wait(..) => Told::Status(Box::new(status())),
-        Question::Clients => Told::Clients(clients()),
-        Question::Files => {
+        NodeRequest::Status | NodeRequest::Wait(..) => NodeReply::Status(Box::new(status())),
+        NodeRequest::Clients => NodeReply::Clients(clients()),
+        NodeRequest::Files => {
             let size = |(n, bytes): (usize, u64)| FileSize {
                 name: format!("binlog.{:06}", n + 1),
                 bytes,
             };
             let sizes = [879, 798, 198].into_iter().enumerate();
-            Told::Files(sizes.map(size).collect())
+            NodeReply::Files(sizes.map(size).collect())
         }
-        Question::Events(events) => {
+        NodeRequest::Events(events) => {
             let rows = events.rows.unwrap_or(u64::MAX) as usize;
-            Told::Events(self::events().into_iter().take(rows).collect())
+            NodeReply::Events(self::events().into_iter().take(rows).collect())
         }
-        Question::Kill(7) => Told::Refused(1094, "Unknown thread id: 7".to_owned()),
-        Question::Find(_) => Told::Refused(1220, "it is not in the store".to_owned()),
-        Question::Accounts => Told::Accounts(Default::default()),
-        Question::Kill(_)
-        | Question::ChangeAccount(_)
-        | Question::PurgeTo(_)
-        | Question::PurgeBefore(_)
-        | Question::Follow(_)
-        | Question::SetSource(_) => Told::Done,
+        NodeRequest::Kill(7) => NodeReply::Refused(1094, "Unknown thread id: 7".to_owned()),
+        NodeRequest::Find(_) => NodeReply::Refused(1220, "it is not in the store".to_owned()),
+        NodeRequest::Accounts => NodeReply::Accounts(Default::default()),
+        NodeRequest::Kill(_)
+        | NodeRequest::ChangeAccount(_)
+        | NodeRequest::PurgeTo(_)
+        | NodeRequest::PurgeBefore(_)
+        | NodeRequest::Follow(_)
+        | NodeRequest::SetSource(_) => NodeReply::Done,
     }
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn status() -> Status {
             encrypted: false,
             waits: None,
             behind_ms: None,
-            succession: None,
+            failover_state: None,
             refused: false,
         },
         stranger: None,
@@ -87,12 +87,12 @@ pub(crate) fn status() -> Status {
             segment: 1,
             ..DiskStatus::default()
         },
-        speaks: 2,
+        cluster_version: 2,
         retention: Default::default(),
         retention_agreed: false,
-        findings: Vec::new(),
+        alerts: Vec::new(),
         nodes: Vec::new(),
-        knows: 2,
+        supported_version: 2,
     }
 }
 

@@ -86,7 +86,7 @@ fn wrong_password_is_refused_as_by_mysql() {
 }
 
 #[test]
-fn damaged_commands_are_answered_as_by_mysql() {
+fn corrupt_commands_are_answered_as_by_mysql() {
     for (case, closes) in [
         ("short-set", true),
         ("bad-set", true),

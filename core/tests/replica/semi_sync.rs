@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use kingbus_core::binlog::event::{Header, kind};
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header};
-use kingbus_core::server::{Input, PACKETS_ROOM_MIN};
+use kingbus_core::server::{Input, PACKETS_BUFFER_MIN};
 use proptest::prelude::*;
 
 use crate::client::{Client, REPLICA_9_7, greeting, packet};
@@ -162,7 +162,7 @@ fn of_several_transactions_the_last_is_asked_for() {
         let events = file(&format!("mysql-9.7/{name}"));
         let last = ends(&events);
         let before_rotate = last[last.len() - 2] as u32 + 4;
-        for room in [PACKETS_ROOM_MIN, 200, 1 << 16] {
+        for room in [PACKETS_BUFFER_MIN, 200, 1 << 16] {
             let mut replica = Replica::new();
             replica.take(&events, room);
             assert_eq!(replica.asked(), [before_rotate], "{name}");
@@ -200,7 +200,7 @@ fn long_event_that_ends_a_transaction_is_followed_by_number_1() {
 }
 
 #[test]
-fn acknowledgements_are_heard_and_so_is_quit() {
+fn acknowledgements_and_quit_are_handled() {
     let ack = |position: u64, file: &str| {
         packet(
             0,
@@ -247,7 +247,7 @@ fn who_does_not_ask_for_it_is_not_asked() {
 }
 
 #[test]
-fn error_behind_an_event_that_asks_is_number_1() {
+fn error_after_an_ack_request_has_sequence_id_1() {
     let events = file("mysql-9.7/rotation/binlog.000001");
     let mut replica = Replica::new();
     replica.take(&events, 1 << 16);
@@ -269,7 +269,7 @@ proptest! {
     fn any_pieces_of_whole_events_come_over(
         file_name in prop::sample::select(vec!["statement", "row-types", "transaction-payload", "ddl"]),
         cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..20),
-        room in PACKETS_ROOM_MIN..5000,
+        room in PACKETS_BUFFER_MIN..5000,
     ) {
         let events = file(&format!("mysql-9.7/{file_name}.binlog"));
         let all = ends(&events);

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use kingbus_core::protocol::auth::{Password, Plugin, scramble};
-use kingbus_core::server::{NewSource, Question, Secret};
+use kingbus_core::server::{NewSource, NodeRequest, Secret};
 
 use crate::client::{Client, NOW, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting};
 use crate::describe::{Agreed, answers, describe};
@@ -75,7 +75,7 @@ fn gtids_are_waited_for() {
         client.query(&format!(
             "SELECT WAIT_FOR_EXECUTED_GTID_SET('{set}'{seconds})"
         ));
-        let wait = Question::Wait(set.parse().expect("a set"), ms);
+        let wait = NodeRequest::Wait(set.parse().expect("a set"), ms);
         assert_eq!(client.asked.pop(), Some(wait));
     }
 }
@@ -183,23 +183,26 @@ fn operators_change_something_and_replicas_do_not() {
     let cases = [
         (
             "PURGE BINARY LOGS TO 'binlog.000002'",
-            Question::PurgeTo("binlog.000002".to_owned()),
+            NodeRequest::PurgeTo("binlog.000002".to_owned()),
         ),
         (
             "PURGE MASTER LOGS BEFORE '1970-01-02 00:00:01'",
-            Question::PurgeBefore(86_401),
+            NodeRequest::PurgeBefore(86_401),
         ),
-        ("PURGE BINARY LOGS BEFORE NOW()", Question::PurgeBefore(NOW)),
-        ("STOP REPLICA", Question::Follow(false)),
+        (
+            "PURGE BINARY LOGS BEFORE NOW()",
+            NodeRequest::PurgeBefore(NOW),
+        ),
+        ("STOP REPLICA", NodeRequest::Follow(false)),
         (
             "START SLAVE IO_THREAD, SQL_THREAD FOR CHANNEL ''",
-            Question::Follow(true),
+            NodeRequest::Follow(true),
         ),
-        ("RESET REPLICA ALL", Question::SetSource(None)),
+        ("RESET REPLICA ALL", NodeRequest::SetSource(None)),
         (
             "CHANGE MASTER TO MASTER_HOST='db2', MASTER_PORT=3307, MASTER_PASSWORD='secret', \
              MASTER_AUTO_POSITION=1, MASTER_COMPRESSION_ALGORITHMS='zstd', MASTER_SSL=1",
-            Question::SetSource(Some(NewSource {
+            NodeRequest::SetSource(Some(NewSource {
                 host: Some("db2".to_owned()),
                 port: Some(3307),
                 user: None,

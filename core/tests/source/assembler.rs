@@ -86,10 +86,10 @@ fn store(binlog: &Binlog, file: Option<&str>) -> Sink {
         position: 4,
         last: None,
     });
-    store_behind(binlog, stored)
+    store_after(binlog, stored)
 }
 
-pub(crate) fn store_behind(binlog: &Binlog, stored: Option<StoredFile>) -> Sink {
+pub(crate) fn store_after(binlog: &Binlog, stored: Option<StoredFile>) -> Sink {
     let mut assembler = Assembler::new(EPOCH, stored, History::default());
     let mut sink = Sink::new();
     for event in &binlog.stream {
@@ -296,7 +296,7 @@ fn no_more_is_taken_than_may_be_uncommitted() {
                 assert!(assembler.wants_input());
             }
             let (now, later) = rest.split_at(rest.len().min(100_000));
-            assembler.go_on(now).unwrap();
+            assembler.feed_more(now).unwrap();
             rest = later;
         }
     }
@@ -397,7 +397,7 @@ fn refused(events: &[Vec<u8>]) -> String {
 }
 
 #[test]
-fn a_damaged_event_is_named_by_file_and_position() {
+fn a_corrupt_event_is_named_by_file_and_position() {
     for rows in [&[40][..], &[300_000]] {
         let mut binlog = Binlog::new(true);
         binlog.begin();

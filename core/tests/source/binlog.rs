@@ -1,6 +1,6 @@
 //! Generates binlog files as a MySQL 9.7 source writes and sends them.
 
-use kingbus_core::binlog::event::{FileMark, Header, kind, make_rotate};
+use kingbus_core::binlog::event::{FileFingerprint, Header, kind, make_rotate};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
 pub(crate) const SERVER_ID: u32 = 13401;
@@ -67,8 +67,8 @@ impl Binlog {
     }
 
     /// Returns the fingerprint of the first file.
-    pub(crate) fn mark(&self) -> FileMark {
-        FileMark::of_format(&self.stream[1]).and_previous(&self.stream[2])
+    pub(crate) fn mark(&self) -> FileFingerprint {
+        FileFingerprint::of_format(&self.stream[1]).and_previous(&self.stream[2])
     }
 
     /// Ends the file with a ROTATE and starts a new one.

@@ -62,13 +62,13 @@ fn goes_through(path: &Path) {
 fn real_files_are_stored_byte_for_byte() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../corpus");
     let mut seen = 0;
-    for folder in [
+    for directory in [
         "mysql-9.7",
         "mysql-9.7/rotation",
         "mysql-5.6",
         "mysql-5.6/rotation",
     ] {
-        for entry in std::fs::read_dir(corpus.join(folder)).unwrap() {
+        for entry in std::fs::read_dir(corpus.join(directory)).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_str().unwrap();
             let stem = name.strip_suffix(".binlog");

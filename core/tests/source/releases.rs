@@ -3,7 +3,7 @@
 use kingbus_core::binlog::event::{kind, make_heartbeat_v2};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::protocol::auth::Plugin;
-use kingbus_core::source::{Finding, Input, Retry};
+use kingbus_core::source::{HistoryMismatch, Input, Retry};
 
 use crate::binlog::{Binlog, SERVER_ID};
 use crate::server::{FACTS, OK, UNKNOWN_VARIABLE, Wire, dump, greeting, settings, stream};
@@ -129,7 +129,7 @@ fn each_release_is_asked_for_what_it_can_do() {
 }
 
 #[test]
-fn source_is_given_a_minute_to_find_the_place() {
+fn source_is_given_a_minute_to_find_the_position() {
     let mut wire = Wire::dumping(settings());
     wire.step(Input::Tick(60_000));
     assert_eq!((wire.failed.as_deref(), wire.begun), (None, false));
@@ -207,9 +207,9 @@ fn last_transaction_that_is_purged_meanwhile_is_no_loss() {
         let mut wire = Wire::new(settings());
         wire.log_in();
         wire.set_up(&FACTS);
-        wire.step(crate::server::dump_behind(asks));
+        wire.step(crate::server::dump_after(asks));
         wire.says(1, purged);
-        let finding = wire.why.expect("it ended").finding;
-        assert_eq!(finding, asks.then_some(Finding::LastIsGone));
+        let alert = wire.why.expect("it ended").alert;
+        assert_eq!(alert, asks.then_some(HistoryMismatch::LastIsGone));
     }
 }

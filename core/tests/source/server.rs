@@ -3,11 +3,11 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::event::FileMark;
+use kingbus_core::binlog::event::FileFingerprint;
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::log::state::meta::LastTransaction;
 use kingbus_core::protocol::auth::{Nonce, Password, Plugin, Verifier};
-use kingbus_core::protocol::compression::{Algorithm, Method, Wanted, pack, unpack};
+use kingbus_core::protocol::compression::{Algorithm, CompressionSettings, Method, pack, unpack};
 use kingbus_core::protocol::encryption::{PublicKey, SslMode};
 use kingbus_core::protocol::packet::{Inbound, write_packet};
 use kingbus_core::source::{Failure, Input, Output, Session, Settings, StoredFile};
@@ -38,7 +38,7 @@ pub(crate) fn settings() -> Settings {
         heartbeat_ms: 1000,
         timeout_ms: 5000,
         semi_sync: true,
-        compression: Wanted::default(),
+        compression: CompressionSettings::default(),
         ssl_mode: SslMode::Disabled,
         public_key: PublicKey::Fetched,
         random: [7; 32],
@@ -56,7 +56,7 @@ pub(crate) fn dump(executed: GtidSet) -> Input {
 
 /// Returns the input that resumes a dump after a store with one transaction, optionally asking the
 /// source to resend it.
-pub(crate) fn dump_behind(once_more: bool) -> Input {
+pub(crate) fn dump_after(once_more: bool) -> Input {
     let tsid = Tsid::untagged(UUID);
     let last = once_more.then_some(LastTransaction {
         gtid: Gtid { tsid, gno: 1 },
@@ -70,7 +70,7 @@ pub(crate) fn dump_behind(once_more: bool) -> Input {
             ordinal: 1,
             raise: 0,
             of_source: true,
-            mark: FileMark::default(),
+            mark: FileFingerprint::default(),
             position: 500,
             last,
         }),
@@ -102,7 +102,7 @@ pub(crate) struct Wire {
 
 impl Wire {
     pub(crate) fn new(settings: Settings) -> Wire {
-        let Wanted {
+        let CompressionSettings {
             algorithms,
             zstd_level: level,
         } = &settings.compression;

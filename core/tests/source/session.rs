@@ -2,7 +2,7 @@
 
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::protocol::auth::{self, Password, Plugin, Verifier};
-use kingbus_core::protocol::compression::{Method, Wanted};
+use kingbus_core::protocol::compression::{CompressionSettings, Method};
 use kingbus_core::protocol::encryption::{PublicKey, SslMode};
 use kingbus_core::protocol::packet::write_packet;
 use kingbus_core::source::{Input, Settings};
@@ -336,7 +336,8 @@ fn first_wanted_algorithm_that_the_source_has_is_taken() {
         (0, 4, Some(Method::Zlib)),
         (0x20, 4, None),
     ] {
-        let compression = Wanted::of_settings(Some("zstd,zlib"), None).expect("settings");
+        let compression =
+            CompressionSettings::of_settings(Some("zstd,zlib"), None).expect("settings");
         let mut wire = Wire::new(Settings {
             compression,
             ..settings()
@@ -424,7 +425,7 @@ fn what_comes_before_the_encryption_is_not_taken_for_encrypted() {
 }
 
 #[test]
-fn statements_are_carried_out_in_order_and_what_an_old_server_lacks_is_passed_over() {
+fn statements_run_in_order_and_unknown_variables_are_skipped() {
     let mut wire = Wire::new(settings());
     wire.log_in();
     wire.set_up(&FACTS);

@@ -4,7 +4,7 @@ use bytes::BufMut;
 use kingbus_core::base::buffers::CHUNK_BYTES_MAX;
 use kingbus_core::binlog::event::{kind, make_heartbeat_v2};
 use kingbus_core::log::chunk::{Chunk, Part};
-use kingbus_core::protocol::compression::Wanted;
+use kingbus_core::protocol::compression::CompressionSettings;
 use kingbus_core::source::{Input, Settings, UNCOMMITTED_BYTES_MAX};
 use proptest::prelude::*;
 
@@ -184,7 +184,7 @@ fn acknowledgements_go_out_when_the_chunk_is_committed() {
 }
 
 #[test]
-fn whether_the_source_waits_is_told_when_it_changes() {
+fn whether_the_source_waits_is_reported_when_it_changes() {
     let mut binlog = Binlog::new(true);
     let mut wire = Wire::dumping(settings());
     wire.receives(&stream(&binlog.stream, true));
@@ -308,7 +308,7 @@ fn packets_that_do_not_fit_the_event_are_malformed() {
 }
 
 #[test]
-fn a_damaged_event_ends_the_connection_before_it_is_complete() {
+fn a_corrupt_event_ends_the_connection_before_it_is_complete() {
     for len in [100, 3 << 20] {
         let mut binlog = Binlog::new(true);
         binlog.transaction(&[50]);
@@ -364,7 +364,7 @@ proptest! {
             binlog.transaction(rows);
         }
         binlog.rotate();
-        let compression = Wanted::of_settings(Some(algorithms), None).expect("settings");
+        let compression = CompressionSettings::of_settings(Some(algorithms), None).expect("settings");
         let mut wire = Wire::dumping(Settings { semi_sync, compression, ..settings() });
         prop_assert_eq!(wire.method.is_none(), algorithms == "uncompressed");
         let bytes = wire.packed(stream(&binlog.stream, semi_sync));

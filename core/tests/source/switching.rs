@@ -3,12 +3,12 @@
 
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::event::{
-    Checksum, FileMark, Header, Rotate, checksum_ok, kind, make_rotate,
+    Checksum, FileFingerprint, Header, Rotate, checksum_ok, kind, make_rotate,
 };
 use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
-use kingbus_core::source::{Assembler, Failure, Finding, History, StoredFile};
+use kingbus_core::source::{Assembler, Failure, History, HistoryMismatch, StoredFile};
 
-use crate::assembler::{Sink, drain, store_behind};
+use crate::assembler::{Sink, drain, store_after};
 use crate::binlog::{Binlog, UUID};
 
 fn stored(name: &str, raise: u64, of_source: bool) -> Option<StoredFile> {
@@ -17,7 +17,7 @@ fn stored(name: &str, raise: u64, of_source: bool) -> Option<StoredFile> {
         ordinal: 5,
         raise,
         of_source,
-        mark: FileMark::default(),
+        mark: FileFingerprint::default(),
         position: 4,
         last: None,
     })
@@ -52,7 +52,7 @@ fn names_of_another_source_never_go_backwards() {
         binlog.transaction(&[40]);
         binlog.rotate();
         binlog.transaction(&[40]);
-        let sink = store_behind(&binlog, stored("binlog.000007", 0, false));
+        let sink = store_after(&binlog, stored("binlog.000007", 0, false));
         let expected = [
             ("binlog.000008".to_owned(), 6, 7),
             ("binlog.000009".to_owned(), 7, 7),
@@ -76,7 +76,7 @@ fn a_source_that_is_ahead_keeps_its_names_and_every_byte() {
     let from = binlog.stream.len();
     binlog.rotate();
     binlog.stream.drain(..from - 3);
-    let sink = store_behind(&binlog, stored("binlog.000007", 0, false));
+    let sink = store_after(&binlog, stored("binlog.000007", 0, false));
     let expected = [
         ("binlog.000010".to_owned(), 6, 0),
         ("binlog.000011".to_owned(), 7, 0),
@@ -86,13 +86,13 @@ fn a_source_that_is_ahead_keeps_its_names_and_every_byte() {
 }
 
 #[test]
-fn a_file_goes_on_under_the_name_it_was_given() {
+fn a_file_resumes_under_its_assigned_name() {
     let mut binlog = Binlog::new(true);
     binlog.transaction(&[40]);
     binlog.rotate();
     let mut last = stored("binlog.000008", 7, true);
     last.as_mut().unwrap().mark = binlog.mark();
-    let sink = store_behind(&binlog, last);
+    let sink = store_after(&binlog, last);
     assert_eq!(files(&sink), [("binlog.000009".to_owned(), 6, 7)]);
     assert!(sink.chunks.iter().all(|chunk| chunk.file != binlog.file));
 }
@@ -113,12 +113,12 @@ fn acknowledgements_name_the_sources_own_file() {
 }
 
 /// Resumes after `position` in the first file of `stored`, with the events that `binlog` sends.
-fn go_on(stored: &Binlog, position: u64, binlog: &Binlog) -> Result<Sink, Failure> {
-    go_on_with(stored, position, binlog, History::default())
+fn resume(stored: &Binlog, position: u64, binlog: &Binlog) -> Result<Sink, Failure> {
+    resume_with(stored, position, binlog, History::default())
 }
 
-/// Like `go_on`, for a store with these GTIDs.
-fn go_on_with(
+/// Like `resume`, for a store with these GTIDs.
+fn resume_with(
     stored: &Binlog,
     position: u64,
     binlog: &Binlog,
@@ -143,8 +143,8 @@ fn go_on_with(
 }
 
 fn is_lost(gone_on: Result<Sink, Failure>) {
-    let finding = gone_on.err().expect("it is refused").finding;
-    assert!(matches!(finding, Some(Finding::Lost(_))), "{finding:?}");
+    let alert = gone_on.err().expect("it is refused").alert;
+    assert!(matches!(alert, Some(HistoryMismatch::Lost(_))), "{alert:?}");
 }
 
 #[test]
@@ -152,8 +152,8 @@ fn a_file_that_lost_its_end_does_not_go_on_with_something_else() {
     let mut binlog = Binlog::new(true);
     binlog.transaction(&[40]);
     let ends_at = binlog.position;
-    assert_eq!(go_on(&binlog, 4, &binlog).unwrap().whole, binlog.executed);
-    is_lost(go_on(&binlog, ends_at, &binlog));
+    assert_eq!(resume(&binlog, 4, &binlog).unwrap().whole, binlog.executed);
+    is_lost(resume(&binlog, ends_at, &binlog));
 }
 
 #[test]
@@ -163,14 +163,14 @@ fn a_file_does_not_end_where_the_store_has_something_else() {
     binlog.rotate();
     let rotated_at = binlog.bytes.len() as u64 + 4 - (binlog.position - 4);
     let rotates = |position| {
-        let sink = go_on(&binlog, position, &binlog)?;
+        let sink = resume(&binlog, position, &binlog)?;
         Ok::<_, Failure>(sink.bytes.len() as u64 - (binlog.position - 4))
     };
     assert_eq!(rotates(ends_at).unwrap(), rotated_at - ends_at);
     // The ROTATE is already stored; the connection was lost before the next file arrived.
     assert_eq!(rotates(rotated_at).unwrap(), 0);
-    is_lost(go_on(&binlog, rotated_at + 1, &binlog));
-    is_lost(go_on(&binlog, ends_at + 1, &binlog));
+    is_lost(resume(&binlog, rotated_at + 1, &binlog));
+    is_lost(resume(&binlog, ends_at + 1, &binlog));
 }
 
 #[test]
@@ -180,13 +180,13 @@ fn a_control_event_that_the_store_has_is_not_stored_again() {
     let ends_at = binlog.position;
     binlog.transaction(&[40]);
     let from = ends_at as usize - 4;
-    let sink = go_on(&binlog, ends_at, &binlog).unwrap();
+    let sink = resume(&binlog, ends_at, &binlog).unwrap();
     assert_eq!(sink.bytes, binlog.bytes[from..]);
 }
 
 /// Returns the stream of a source with a single file, which starts after `before` transactions and
 /// contains one more.
-fn begun_behind(before: u64) -> Binlog {
+fn started_after(before: u64) -> Binlog {
     let mut binlog = Binlog::new(true);
     for _ in 0..before {
         binlog.transaction(&[40]);
@@ -207,26 +207,26 @@ fn own(first: u64, last: u64) -> GtidSet {
 
 #[test]
 fn a_source_whose_file_begins_without_its_own_transactions_has_lost_them() {
-    let stored = begun_behind(1);
+    let stored = started_after(1);
     for (has, begun) in [(3, 2), (2, 0)] {
         let history = History::new(UUID, own(1, has), GtidSet::new(), None);
-        let gone_on = go_on_with(&stored, 4, &begun_behind(begun), history);
+        let gone_on = resume_with(&stored, 4, &started_after(begun), history);
         let failure = gone_on.err().expect("it is refused");
         let lost = own(begun + 1, has);
         assert!(failure.text.contains(&lost.to_string()), "{}", failure.text);
-        assert_eq!(failure.finding, Some(Finding::Lost(lost)));
+        assert_eq!(failure.alert, Some(HistoryMismatch::Lost(lost)));
     }
     // A different source may start anywhere.
     let has = History::new(Uuid([1; 16]), own(1, 2), GtidSet::new(), None);
-    assert!(go_on_with(&stored, 4, &begun_behind(0), has).is_ok());
+    assert!(resume_with(&stored, 4, &started_after(0), has).is_ok());
 }
 
 #[test]
-fn a_file_that_was_replaced_without_a_loss_is_stored_behind_the_old_one() {
-    let stored = begun_behind(0);
-    let binlog = begun_behind(2);
+fn a_file_replaced_without_loss_is_stored_after_the_old_one() {
+    let stored = started_after(0);
+    let binlog = started_after(2);
     let history = History::new(UUID, own(1, 2), GtidSet::new(), None);
-    let sink = go_on_with(&stored, 4, &binlog, history).unwrap();
+    let sink = resume_with(&stored, 4, &binlog, history).unwrap();
     assert_eq!(files(&sink), [("binlog.000002".to_owned(), 2, 1)]);
     assert_eq!(sink.whole, own(3, 3));
     // Starting from the file's first byte.
@@ -235,19 +235,19 @@ fn a_file_that_was_replaced_without_a_loss_is_stored_behind_the_old_one() {
 }
 
 #[test]
-fn what_was_in_deleted_files_is_told_from_what_never_was_in_any() {
-    let stored = begun_behind(0);
+fn purged_gtids_are_distinguished_from_never_logged_ones() {
+    let stored = started_after(0);
     let doubtful = own(3, 4);
     let history = || History::new(UUID, own(1, 4), doubtful.clone(), None);
-    let missing = go_on_with(&stored, 4, &begun_behind(4), history()).err();
+    let missing = resume_with(&stored, 4, &started_after(4), history()).err();
     let missing = missing.expect("it is refused");
-    assert_eq!(missing.finding, None);
+    assert_eq!(missing.alert, None);
     let text = missing.text;
     assert!(
         text.contains("purged transactions that the store needs"),
         "{text}"
     );
-    let never = go_on_with(&stored, 4, &begun_behind(2), history()).err();
-    let finding = never.expect("the connection ends").finding;
-    assert_eq!(finding, Some(Finding::NeverSent(doubtful)));
+    let never = resume_with(&stored, 4, &started_after(2), history()).err();
+    let alert = never.expect("the connection ends").alert;
+    assert_eq!(alert, Some(HistoryMismatch::NeverSent(doubtful)));
 }

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use kingbus_core::base::planted::Bug;
-use kingbus_sim::planted::{Finding, bug, search};
-use kingbus_sim::say::say;
+use kingbus_core::base::injected::Bug;
+use kingbus_sim::injected::{Alert, bug, search};
+use kingbus_sim::output::say;
 
 /// Plays seeds with each of the core's planted defects until it is caught. Exit code: 1 one is not.
 #[derive(Debug, Parser)]
@@ -34,9 +34,9 @@ fn main() -> ExitCode {
     } else {
         &asked.bugs
     };
-    let findings = search(bugs, asked.seeds_max, asked.jobs, &tell);
+    let alerts = search(bugs, asked.seeds_max, asked.jobs, &tell);
     if let Some(file) = asked.json {
-        let lines = findings.iter().map(serde_json::to_string);
+        let lines = alerts.iter().map(serde_json::to_string);
         let lines: Result<Vec<_>, _> = lines.collect();
         let text = lines.expect("a finding is always encodable").join("\n");
         if let Err(error) = fs::write(&file, text + "\n") {
@@ -44,21 +44,19 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     }
-    let missed = findings.iter().filter(|finding| finding.seeds.is_none());
+    let missed = alerts.iter().filter(|alert| alert.seeds.is_none());
     let missed = missed.count();
     say(format_args!(
         "{} of {} defects caught",
-        findings.len() - missed,
-        findings.len()
+        alerts.len() - missed,
+        alerts.len()
     ));
     ExitCode::from(u8::from(missed > 0))
 }
 
-fn tell(finding: &Finding) {
-    match (&finding.oracle, finding.seeds) {
-        (Some(oracle), Some(seeds)) => {
-            say(format_args!("{:<32} {seeds:>5}  {oracle}", finding.name))
-        }
-        (Some(_), None) | (None, _) => say(format_args!("{:<32}     -  not caught", finding.name)),
+fn tell(alert: &Alert) {
+    match (&alert.oracle, alert.seeds) {
+        (Some(oracle), Some(seeds)) => say(format_args!("{:<32} {seeds:>5}  {oracle}", alert.name)),
+        (Some(_), None) | (None, _) => say(format_args!("{:<32}     -  not caught", alert.name)),
     }
 }

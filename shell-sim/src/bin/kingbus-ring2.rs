@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand};
-use kingbus_sim::ring2::plan::Plan;
-use kingbus_sim::ring2::{Outcome, run};
+use kingbus_sim::shell::plan::Plan;
+use kingbus_sim::shell::{Outcome, run};
 
 /// Plays seeds of the shell in a model of the operating system. Exit code: 1 a property did not hold.
 #[derive(Debug, Parser)]
@@ -50,8 +50,8 @@ fn range(text: &str) -> Result<(u64, u64), String> {
 }
 
 fn play(plan: Plan) -> Outcome {
-    let folder = tempfile::tempdir().expect("a folder for the indexes");
-    run(plan, folder.path())
+    let directory = tempfile::tempdir().expect("a folder for the indexes");
+    run(plan, directory.path())
 }
 
 fn main() -> ExitCode {

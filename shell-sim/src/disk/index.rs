@@ -20,7 +20,7 @@ pub struct Index {
     /// An undo log for each batch since the last flush.
     undo: Vec<Vec<Undo>>,
     /// The entry whose row fails its checksum, regardless of the row's actual bytes.
-    rotten: Option<EntryIndex>,
+    corrupt_row: Option<EntryIndex>,
 }
 
 #[derive(Debug)]
@@ -28,12 +28,12 @@ enum Undo {
     Row(EntryIndex, Option<Row>),
     File(EntryIndex, Option<BinlogFile>),
     Checkpoint(EntryIndex, Option<Box<Checkpoint>>),
-    Forget(Box<Forgotten>),
+    Forget(Box<PurgedItems>),
 }
 
 /// The items that a purge deleted.
 #[derive(Debug)]
-struct Forgotten {
+struct PurgedItems {
     rows: BTreeMap<EntryIndex, Row>,
     files: BTreeMap<EntryIndex, BinlogFile>,
     checkpoints: BTreeMap<EntryIndex, Box<Checkpoint>>,
@@ -45,19 +45,19 @@ impl Index {
         let undo = ops.into_iter().map(|op| match op {
             IndexOp::Row(row) => {
                 let before = self.rows.insert(row.index, row.clone());
-                comes_in_order(&self.rows, before.as_ref(), &row);
+                assert_append_only(&self.rows, before.as_ref(), &row);
                 Undo::Row(row.index, before)
             }
             IndexOp::File(file) => {
                 let before = self.files.insert(file.first, file.clone());
-                comes_in_order(&self.files, before.as_ref(), &file);
+                assert_append_only(&self.files, before.as_ref(), &file);
                 Undo::File(file.first, before)
             }
             IndexOp::Checkpoint(checkpoint) => {
                 let at = checkpoint.applied.index;
                 Undo::Checkpoint(at, self.checkpoints.insert(at, checkpoint))
             }
-            IndexOp::Forget(before) => Undo::Forget(Box::new(Forgotten {
+            IndexOp::Forget(before) => Undo::Forget(Box::new(PurgedItems {
                 rows: cut(&mut self.rows, before),
                 files: cut(&mut self.files, before),
                 checkpoints: cut(&mut self.checkpoints, EntryIndex(before.0 - 1)),
@@ -96,13 +96,13 @@ impl Index {
     /// Corrupts a random row. Returns false if there are no rows.
     pub fn rot(&mut self, rng: &mut Rng) -> bool {
         let nth = rng.below(self.rows.len().max(1) as u64);
-        self.rotten = self.rows.keys().nth(nth as usize).copied();
-        self.rotten.is_some()
+        self.corrupt_row = self.rows.keys().nth(nth as usize).copied();
+        self.corrupt_row.is_some()
     }
 
     /// Whether the corrupt row is in `from..to`.
-    pub fn is_rotten(&self, from: EntryIndex, to: EntryIndex) -> bool {
-        self.rotten
+    pub fn has_corrupt_row(&self, from: EntryIndex, to: EntryIndex) -> bool {
+        self.corrupt_row
             .is_some_and(|at| (from..to).contains(&at) && self.rows.contains_key(&at))
     }
 
@@ -157,7 +157,7 @@ impl Index {
 
 /// Asserts that the index is append-only, as in a real shell. An item that is rewritten at startup
 /// must be unchanged.
-fn comes_in_order<T: PartialEq + std::fmt::Debug>(
+fn assert_append_only<T: PartialEq + std::fmt::Debug>(
     table: &BTreeMap<EntryIndex, T>,
     before: Option<&T>,
     now: &T,

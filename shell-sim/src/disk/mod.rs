@@ -1,12 +1,12 @@
 //! Models a node's disk: segment files, whose writes are pending until synced, and an index, which
 //! is never synced.
 
-mod answer;
-mod atlas;
-mod chores;
-mod flaws;
+mod corruption;
+mod fault_matrix;
 mod image;
 mod index;
+mod index_reads;
+mod jobs;
 pub mod open;
 mod segments;
 
@@ -15,8 +15,8 @@ use kingbus_core::base::types::{SegmentId, Span};
 use kingbus_core::log::state::index::{Content, IndexOp, Row};
 use kingbus_core::log::{Bookmarks, RECORD_HEADER_LEN, check_body};
 
-pub use self::chores::ROTTEN;
 pub use self::index::Index;
+pub use self::jobs::CORRUPT_ITEM;
 pub use self::segments::Segments;
 use crate::rng::Rng;
 use crate::schedule::{BadReads, IndexLoss, Settings};
@@ -49,7 +49,7 @@ pub struct Disk {
     /// Makes reads fail or return wrong data.
     pub bad_reads: Option<BadReads>,
     /// The index has failed. It accepts no writes or reads until it is rebuilt.
-    pub index_gone: bool,
+    pub index_failed: bool,
     /// The node's stored notes on corruption and scrub progress.
     notes: Vec<u8>,
     /// The last stored bookmark, and the running process's bookmark state.
@@ -75,7 +75,7 @@ impl Disk {
             full: false,
             stuck: 0,
             bad_reads: None,
-            index_gone: false,
+            index_failed: false,
             notes: Vec::new(),
             bookmark: Vec::new(),
             bookmarks: Bookmarks::default(),
@@ -129,7 +129,7 @@ impl Disk {
         if self.segments.is_deleted(span.segment) {
             return Ok(None);
         }
-        let sound = self.bad_reads.is_none() && !self.segments.is_flawed();
+        let sound = self.bad_reads.is_none() && !self.segments.has_overlays();
         if sound || span.len == 0 || self.segments.is_hot(span, world.hot_bytes) {
             return Ok(Some(self.segments.bytes(span)));
         }
@@ -157,9 +157,9 @@ impl Disk {
     /// Whether this index read fails. A failed index is abandoned, as in a real shell.
     pub fn index_fails(&mut self) -> bool {
         let fails = self.bad_reads == Some(BadReads::Failing)
-            && !self.index_gone
+            && !self.index_failed
             && self.rng.chance(INDEX_FAILING_PPM);
-        self.index_gone |= fails;
+        self.index_failed |= fails;
         fails
     }
 
@@ -178,7 +178,7 @@ impl Disk {
         if let Some(bookmark) = self.bookmarks.next(&ops) {
             self.bookmark = bookmark;
         }
-        if self.index_gone {
+        if self.index_failed {
             return;
         }
         self.index.put(ops);
@@ -224,7 +224,7 @@ impl Disk {
     /// durable.
     pub fn stop(&mut self) -> u64 {
         self.syncing = None;
-        (self.full, self.index_gone) = (false, false);
+        (self.full, self.index_failed) = (false, false);
         self.segments.stop()
     }
 
@@ -235,7 +235,7 @@ impl Disk {
             return (self.stop(), 0);
         }
         self.syncing = None;
-        (self.full, self.stuck, self.index_gone) = (false, 0, false);
+        (self.full, self.stuck, self.index_failed) = (false, 0, false);
         match loss {
             IndexLoss::AllKept | IndexLoss::Kept => self.index.flush(),
             IndexLoss::Suffix => self.index.lose_suffix(&mut self.rng),

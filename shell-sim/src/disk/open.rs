@@ -5,7 +5,7 @@ use kingbus_core::base::types::{Index as EntryIndex, SegmentId};
 use kingbus_core::base::version::Version;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::index::{IndexOp, Row};
-use kingbus_core::log::{Bookmarks, Damage, Recovered, Recovery, beginning};
+use kingbus_core::log::{Bookmarks, Corruption, Recovered, Recovery, find_log_start};
 
 use super::{Disk, INPUT_OUTPUT_ERROR};
 use crate::schedule::BadReads;
@@ -50,10 +50,16 @@ impl Disk {
     pub fn read_from(&self, cluster: Uuid, checkpoint_bytes: u64) -> SegmentId {
         let segments = &self.segments;
         let mut read = |id, offset, len| Ok(segments.read_as_written(id, offset, len));
-        let beginning = beginning(cluster, &self.ids(), &mut read);
+        let beginning = find_log_start(cluster, &self.ids(), &mut read);
         let checkpoint = self.index.last_checkpoint();
-        let knows = Version::LAST;
-        let mut recovery = Recovery::new(cluster, checkpoint_bytes, beginning, checkpoint, knows);
+        let supported_version = Version::LAST;
+        let mut recovery = Recovery::new(
+            cluster,
+            checkpoint_bytes,
+            beginning,
+            checkpoint,
+            supported_version,
+        );
         let mut read = |id, offset, len| Ok(segments.read(id, offset, len as u64));
         recovery.skip_to(&self.bookmark, &mut read);
         recovery.from_segment()
@@ -63,7 +69,7 @@ impl Disk {
     pub fn first_segment(&self, cluster: Uuid) -> SegmentId {
         let segments = &self.segments;
         let mut read = |id, offset, len| Ok(segments.read_durable(id, offset, len));
-        let beginning = beginning(cluster, &self.ids(), &mut read);
+        let beginning = find_log_start(cluster, &self.ids(), &mut read);
         beginning.map_or(SegmentId(0), |beginning| beginning.first)
     }
 
@@ -77,21 +83,27 @@ impl Disk {
         &self,
         cluster: Uuid,
         checkpoint_bytes: u64,
-        knows: Version,
+        supported_version: Version,
         begin: Begin,
-    ) -> Result<(Recovered, Vec<Vec<IndexOp>>), Damage> {
+    ) -> Result<(Recovered, Vec<Vec<IndexOp>>), Corruption> {
         let failing = self.bad_reads == Some(BadReads::Failing);
         let segments = &self.segments;
         let mut read = |id, offset: u64, len: usize| match failing {
             true => Err(INPUT_OUTPUT_ERROR.to_owned()),
             false => Ok(segments.read(id, offset, len as u64)),
         };
-        let beginning = beginning(cluster, &self.ids(), &mut read);
+        let beginning = find_log_start(cluster, &self.ids(), &mut read);
         let checkpoint = self
             .index
             .last_checkpoint()
             .filter(|_| begin == Begin::Late);
-        let mut recovery = Recovery::new(cluster, checkpoint_bytes, beginning, checkpoint, knows);
+        let mut recovery = Recovery::new(
+            cluster,
+            checkpoint_bytes,
+            beginning,
+            checkpoint,
+            supported_version,
+        );
         if begin == Begin::Late {
             recovery.skip_to(&self.bookmark, &mut read);
         }
@@ -115,13 +127,14 @@ impl Disk {
         &mut self,
         cluster: Uuid,
         checkpoint_bytes: u64,
-        knows: Version,
-    ) -> Result<Opened, Damage> {
-        let (mut recovered, ops) = self.recover(cluster, checkpoint_bytes, knows, Begin::Late)?;
+        supported_version: Version,
+    ) -> Result<Opened, Corruption> {
+        let (mut recovered, ops) =
+            self.recover(cluster, checkpoint_bytes, supported_version, Begin::Late)?;
         recovered.notes = self.notes.clone().into();
         self.bookmarks = Bookmarks::default();
-        self.index_gone = recovered.unindexed.is_some();
-        for batch in ops.iter().filter(|_| !self.index_gone) {
+        self.index_failed = recovered.unindexed.is_some();
+        for batch in ops.iter().filter(|_| !self.index_failed) {
             self.index.put(batch.clone());
         }
         for segment in &recovered.discard {

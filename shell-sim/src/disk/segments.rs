@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kingbus_core::base::types::{SegmentId, Span};
 use kingbus_core::log::{RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN};
 
-use super::flaws::Flaw;
+use super::corruption::CorruptRange;
 use super::image::Image;
 use crate::rng::Rng;
 
@@ -21,7 +21,7 @@ pub struct Segments {
     /// The last acknowledged write.
     answered: u64,
     /// Corruption and repair writes that overlay the files.
-    pub(super) flaws: Vec<Flaw>,
+    pub(super) flaws: Vec<CorruptRange>,
     /// The last overlay is a repair write that is not yet durable.
     pub(super) is_patching: bool,
     /// If set, the next `fdatasync` loses a sector. True means that the sector is written to the
@@ -182,7 +182,7 @@ impl Segments {
             && !self
                 .flaws
                 .iter()
-                .any(|flaw| flaw.touches(segment, offset, offset + len))
+                .any(|corrupt_range| corrupt_range.touches(segment, offset, offset + len))
         {
             return bytes;
         }
@@ -216,7 +216,7 @@ impl Segments {
     }
 
     /// Whether the first segment is being created and nothing is durable yet.
-    pub fn is_unborn(&self) -> bool {
+    pub fn has_no_durable_segment(&self) -> bool {
         !self.files.is_empty() && self.files.values().all(|file| file.durable.end() == 0)
     }
 
@@ -224,7 +224,8 @@ impl Segments {
     pub fn delete(&mut self, segment: SegmentId) {
         if let Some(file) = self.files.remove(&segment) {
             self.deleted.insert(segment, file);
-            self.flaws.retain(|flaw| !flaw.is_of(segment));
+            self.flaws
+                .retain(|corrupt_range| !corrupt_range.is_of(segment));
         }
     }
 
@@ -253,7 +254,7 @@ impl Segments {
             // The next process numbers its writes from 1 and does not wait for these.
             write.seq = 0;
         }
-        self.forgive();
+        self.drop_undetectable_corruption();
         self.pending.len() as u64
     }
 
@@ -312,7 +313,7 @@ impl Segments {
                 file.cache.clone_from(&file.durable);
             }
         }
-        self.forgive();
+        self.drop_undetectable_corruption();
         (writes, lost)
     }
 

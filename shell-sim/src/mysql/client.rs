@@ -11,7 +11,7 @@ use kingbus_core::base::types::Coordinate;
 use kingbus_core::protocol::auth::{self, Nonce, Password, Plugin};
 use kingbus_core::protocol::compression::{Algorithms, Method};
 use kingbus_core::server::{
-    Account, Greeting, Identity, Input, Output, PACKETS_ROOM_MIN, Session, StoredAccounts, Tls,
+    Account, Greeting, Identity, Input, Output, PACKETS_BUFFER_MIN, Session, StoredAccounts, Tls,
 };
 
 use super::packets::Packets;
@@ -233,7 +233,7 @@ impl Client {
     pub fn frame(&mut self, mut events: &[u8]) -> Vec<u8> {
         let mut room = vec![
             0;
-            PACKETS_ROOM_MIN
+            PACKETS_BUFFER_MIN
                 + self.rng.below(2 * events.len().min(32 << 10) as u64) as usize
         ];
         let mut out = Vec::new();
@@ -357,7 +357,7 @@ impl Client {
                     });
                 }
                 Output::LogIn => self.session.step(Input::Admitted {
-                    has_place: true,
+                    has_slot: true,
                     unix_time: UNIX_TIME,
                 }),
                 Output::Denied(_) => {}

@@ -73,7 +73,7 @@ impl Server {
     /// Returns a new connection and its handshake packet.
     pub fn new(setup: Setup, source: &Source) -> (Server, Vec<u8>) {
         let capabilities = (0xdfff_f7ff | if setup.tls { TLS } else { 0 }).to_le_bytes();
-        let version = source.describes_itself().0;
+        let version = source.version_and_checksum().0;
         let first = [
             &[10],
             version.as_bytes(),

@@ -12,7 +12,7 @@ use super::{OneHistory, Violation};
 
 /// The progress of a consumer.
 #[derive(Debug, Default)]
-pub struct Consumed {
+pub struct ConsumerProgress {
     /// The SCN of its last complete transaction.
     pub scn: Scn,
     /// The number of rows received of the next transaction.
@@ -31,12 +31,12 @@ struct Line<'a> {
     last: bool,
 }
 
-impl Consumed {
+impl ConsumerProgress {
     /// Creates a restarted consumer that resumes after `scn`.
-    pub fn behind(scn: Scn) -> Consumed {
-        Consumed {
+    pub fn behind(scn: Scn) -> ConsumerProgress {
+        ConsumerProgress {
             scn,
-            ..Consumed::default()
+            ..ConsumerProgress::default()
         }
     }
 
@@ -81,7 +81,7 @@ impl Consumed {
             }
         }
         if line.last || is_heartbeat {
-            *self = Consumed::behind(line.scn);
+            *self = ConsumerProgress::behind(line.scn);
         }
         Ok(())
     }

@@ -6,13 +6,13 @@ use kingbus_core::api::status::Status;
 use super::{Violation, number};
 
 /// Reports that a node rejected an intact disk.
-pub fn a_crash_is_not_damage<T>(node: usize, damage: &str) -> Result<T, Violation> {
-    let text = format!("node {} refuses its disk: {damage}", number(node));
+pub fn a_crash_is_not_damage<T>(node: usize, corruption: &str) -> Result<T, Violation> {
+    let text = format!("node {} refuses its disk: {corruption}", number(node));
     Err(Violation::new("a_crash_is_not_damage", text))
 }
 
 /// Checks that a node with an intact disk does not report it as corrupt.
-pub fn a_sound_disk_is_trusted(status: &Status) -> Result<(), Violation> {
+pub fn check_intact_disk_accepted(status: &Status) -> Result<(), Violation> {
     match status.disk.state.as_str() {
         "damaged" => a_crash_is_not_damage(
             status.node as usize - 1,

@@ -3,8 +3,8 @@
 use super::{Violation, number};
 
 /// Fails if a node acts although its disk is corrupt.
-pub fn a_damaged_node_is_silent(node: usize, damaged: bool, does: &str) -> Result<(), Violation> {
-    if !damaged {
+pub fn a_damaged_node_is_silent(node: usize, corrupt: bool, does: &str) -> Result<(), Violation> {
+    if !corrupt {
         return Ok(());
     }
     let text = format!("node {} has a damaged disk and {does}", number(node));

@@ -6,7 +6,10 @@ use super::election_safety::ElectionSafety;
 use super::{Violation, number};
 
 /// Checks a node's report that it has transferred leadership.
-pub fn hands_over_to_another(node: usize, elections: &ElectionSafety) -> Result<(), Violation> {
+pub fn check_leadership_transferred(
+    node: usize,
+    elections: &ElectionSafety,
+) -> Result<(), Violation> {
     if elections.leader() != Some(node) {
         return Ok(());
     }

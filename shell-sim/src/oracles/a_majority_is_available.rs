@@ -8,7 +8,7 @@ const OUTAGE_US_MAX: u64 = 9_000_000;
 
 /// A period during which the same quorum was healthy.
 #[derive(Debug, Default)]
-pub struct Calm {
+pub struct QuorumAvailability {
     /// The healthy nodes, each with its incarnation.
     nodes: Vec<(usize, u64)>,
     /// When one of them was last leader, or when the period started.
@@ -17,7 +17,7 @@ pub struct Calm {
     served_us: Vec<u64>,
 }
 
-impl Calm {
+impl QuorumAvailability {
     /// Checks the nodes that are healthy now. `nodes` is empty if they are not a quorum.
     pub fn watch(
         &mut self,
@@ -27,7 +27,7 @@ impl Calm {
         refuses: impl Fn(usize) -> bool,
     ) -> Result<(), Violation> {
         if nodes != self.nodes || nodes.is_empty() {
-            *self = Calm {
+            *self = QuorumAvailability {
                 served_us: vec![now_us; nodes.len()],
                 nodes,
                 led_us: now_us,

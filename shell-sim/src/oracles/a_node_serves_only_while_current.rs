@@ -8,7 +8,7 @@ use super::Violation;
 const SILENCE_US_MAX: u64 = 3_600_000;
 
 /// Checks a serving node whose last message from a peer arrived at `heard_us`.
-pub fn serves_while_current(node: usize, now_us: u64, heard_us: u64) -> Result<(), Violation> {
+pub fn check_serves_while_fresh(node: usize, now_us: u64, heard_us: u64) -> Result<(), Violation> {
     let silence_us = now_us.saturating_sub(heard_us);
     if silence_us <= SILENCE_US_MAX {
         return Ok(());

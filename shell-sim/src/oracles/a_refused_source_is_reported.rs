@@ -7,19 +7,19 @@ use kingbus_core::binlog::gtid::GtidSet;
 use super::{Violation, number};
 
 /// The error prefix for a source that is missing stored GTIDs.
-pub const LACKS: &str = "the source lacks transactions that the store has";
+pub const SOURCE_MISSING_GTIDS: &str = "the source lacks transactions that the store has";
 /// The error prefix for a source that has purged required GTIDs. Takes precedence.
 pub const PURGED: &str = "the source purged transactions that the store needs";
 
 /// Part of the error for a source that stays refused until an operator configures one.
-pub const IS_ITS_OWN: &str = "They are its own";
+pub const SOURCE_REFUSED_PERMANENTLY: &str = "They are its own";
 
 /// The error for a source that is accepted but has to wait.
 const NOT_NOW: &str = "nothing new is taken now";
 
 /// The GTID state that a source reported to a node that already has data.
 #[derive(Debug)]
-pub struct Told {
+pub struct SourceAssessment {
     purged: GtidSet,
     /// The node had not reported having all of `purged`. It may have them by the time it validates
     /// the source, because the last chunks of the previous connection are applied first.
@@ -31,17 +31,21 @@ pub struct Told {
     first: bool,
 }
 
-impl Told {
+impl SourceAssessment {
     /// Compares a source's `facts` with a node's last reported executed set and cluster version.
     /// `purged` contains the purged GTIDs that were once in the source's binlog files.
-    pub fn new((executed, speaks): (&GtidSet, u8), facts: &SourceFacts, purged: GtidSet) -> Told {
+    pub fn new(
+        (executed, cluster_version): (&GtidSet, u8),
+        facts: &SourceFacts,
+        purged: GtidSet,
+    ) -> SourceAssessment {
         let mut lacking = executed.minus(&facts.executed);
         lacking.subtract(&facts.owned);
-        Told {
+        SourceAssessment {
             needed: !purged.minus(executed).is_empty(),
             purged,
             lacking: !lacking.is_empty(),
-            first: speaks < 2,
+            first: cluster_version < 2,
         }
     }
 
@@ -51,8 +55,8 @@ impl Told {
         let needed = !self.purged.minus(stored).is_empty();
         match (needed, self.needed, self.lacking) {
             // The source may be missing more GTIDs now than when the node connected.
-            (true, _, _) => &[PURGED, LACKS],
-            (false, false, true) => &[LACKS],
+            (true, _, _) => &[PURGED, SOURCE_MISSING_GTIDS],
+            (false, false, true) => &[SOURCE_MISSING_GTIDS],
             // The result depends on what was applied in between.
             (false, true, _) | (false, false, false) => &[],
         }
@@ -62,12 +66,12 @@ impl Told {
 /// Checks the source error in a node's status.
 pub fn a_refused_source_is_reported(
     status: &Status,
-    told: &Told,
+    told: &SourceAssessment,
     stored: &GtidSet,
 ) -> Result<(), Violation> {
     let error = status.source.error.as_deref().unwrap_or_default();
     let due = match told.due(stored) {
-        due if told.first && !due.is_empty() => &[PURGED, LACKS],
+        due if told.first && !due.is_empty() => &[PURGED, SOURCE_MISSING_GTIDS],
         due => due,
     };
     let is_said =
@@ -81,7 +85,7 @@ pub fn a_refused_source_is_reported(
 }
 
 /// Fails if a node connects to a source that it has permanently refused.
-pub fn a_refusal_stays(node: usize, refused: bool) -> Result<(), Violation> {
+pub fn check_refusal_persists(node: usize, refused: bool) -> Result<(), Violation> {
     if !refused {
         return Ok(());
     }

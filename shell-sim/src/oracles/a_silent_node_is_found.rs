@@ -1,6 +1,6 @@
 //! Checks that each node raises an alert for every unreachable member (docs/internals/health.md).
 
-use kingbus_core::api::finding::Kind;
+use kingbus_core::api::alert::Kind;
 use kingbus_core::api::status::Status;
 
 use super::Violation;
@@ -18,8 +18,8 @@ pub fn a_silent_node_is_found(
 ) -> Result<(), Violation> {
     for (id, since_us) in silent.filter(|(_, since_us)| since_us + MISSED_US_MAX <= now_us) {
         let name = Kind::NodeUnreachable.name();
-        let mut findings = status.findings.iter();
-        if !findings.any(|finding| finding.name == name && finding.node == Some(id)) {
+        let mut alerts = status.alerts.iter();
+        if !alerts.any(|alert| alert.name == name && alert.node == Some(id)) {
             let ms = (now_us - since_us) / 1_000;
             let text = format!(
                 "node {} does not miss node {id}, silent for {ms} ms",

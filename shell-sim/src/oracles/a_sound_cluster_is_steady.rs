@@ -13,7 +13,7 @@ const BEGUN_US: u64 = 8_000_000;
 
 /// The maximum latency from a commit to a replica or to the acknowledgement, given that each hop
 /// and each sync takes under 3 ms.
-const WAY_US_MAX: u64 = 50_000;
+const LATENCY_US_MAX: u64 = 50_000;
 
 /// Checks a run without faults.
 #[derive(Debug, Default)]
@@ -68,14 +68,12 @@ impl Steady {
 
     fn is_late(&self, now_us: u64, transaction: u64) -> bool {
         let committed_us = self.committed_us.get(&transaction);
-        committed_us.is_some_and(|us| us + WAY_US_MAX < now_us)
+        committed_us.is_some_and(|us| us + LATENCY_US_MAX < now_us)
     }
 
     /// Fails if a node has an alert or a violation was recorded earlier.
-    pub fn watch(&mut self, now_us: u64, findings: &[String]) -> Result<(), Violation> {
-        let found = findings
-            .first()
-            .filter(|_| self.is_due && now_us >= BEGUN_US);
+    pub fn watch(&mut self, now_us: u64, alerts: &[String]) -> Result<(), Violation> {
+        let found = alerts.first().filter(|_| self.is_due && now_us >= BEGUN_US);
         match self.wrong.as_ref().or(found) {
             Some(text) => Err(Violation::new("a_sound_cluster_is_steady", text)),
             None => Ok(()),

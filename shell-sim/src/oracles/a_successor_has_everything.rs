@@ -15,7 +15,7 @@ pub fn a_successor_has_everything(server: u64, lacks: &GtidSet) -> Result<(), Vi
 }
 
 /// Fails if a node connects to a source that, according to the log, has been failed over.
-pub fn a_left_source_is_left(node: usize, left: bool) -> Result<(), Violation> {
+pub fn check_old_source_not_used(node: usize, left: bool) -> Result<(), Violation> {
     if !left {
         return Ok(());
     }

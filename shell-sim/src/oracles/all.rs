@@ -17,7 +17,7 @@ use super::answers_are_durable::answers_are_durable;
 use super::committed_is_durable_on_a_majority::Committed;
 use super::configurations::id;
 use super::executed_is_a_function_of_the_log::Executed;
-use super::honest_purge::{honest_purge, honestly_ahead};
+use super::honest_purge::{check_errant_refusal, honest_purge};
 use super::leader_completeness::leader_completeness;
 use super::log_has_no_gap::log_has_no_gap;
 use super::log_matching::LogMatching;
@@ -126,7 +126,7 @@ impl Oracles {
     }
 
     /// Treats this node's whole log as committed, because it forces a new cluster without a quorum.
-    pub fn goes_on_alone(&mut self, node: usize) {
+    pub fn forces_new_cluster(&mut self, node: usize) {
         self.committed.last = self.last_written(node);
     }
 
@@ -153,8 +153,8 @@ impl Oracles {
     ) -> Result<Option<Base>, Violation> {
         let records = Record::parse_all(written);
         let begins = |record: &Record| matches!(record, Record::Begins { .. });
-        let anew = offset == 0 && records.iter().any(begins);
-        let base = anew.then(|| base_in(written)).flatten();
+        let rebuild = offset == 0 && records.iter().any(begins);
+        let base = rebuild.then(|| base_in(written)).flatten();
         if let Some(base) = &base {
             self.state.restored(node, base.applied.index);
             self.members.recovered(node, base.applied.index);
@@ -206,7 +206,7 @@ impl Oracles {
     /// in a later step.
     pub fn knows_committed(&mut self, node: usize, index: Index) {
         let known = (&self.logs, &self.members);
-        self.committed.knows(node, index, known);
+        self.committed.supported_version(node, index, known);
     }
 
     /// Checks a commit index that a leader announces.
@@ -285,13 +285,13 @@ impl Oracles {
     }
 
     /// Checks a node's refusal of a replica with errant GTIDs.
-    pub fn refuses_what_is_ahead(
+    pub fn refuses_errant_gtids(
         &self,
         node: usize,
         executed: &GtidSet,
         text: &str,
     ) -> Result<(), Violation> {
-        honestly_ahead(node, executed, self.history.executed(), text)
+        check_errant_refusal(node, executed, self.history.executed(), text)
     }
 
     /// Whether every transaction acknowledged to a source has been applied on some node.

@@ -3,7 +3,7 @@
 
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
-use kingbus_core::log::Chore;
+use kingbus_core::log::Job;
 use kingbus_core::node::bounds::Bound;
 use kingbus_core::node::port::DiskEffect;
 
@@ -24,8 +24,8 @@ const KEPT: [&str; 8] = [
 
 /// Checks a disk request from an idle node. Only the scrub and retention limits justify one.
 pub fn uses_no_disk(node: usize, effect: &DiskEffect, has_limits: bool) -> Result<(), Violation> {
-    let scrubs = matches!(effect, DiskEffect::Chore(given)
-        if matches!(given.0, Chore::Check(..) | Chore::Note(_)));
+    let scrubs = matches!(effect, DiskEffect::Job(given)
+        if matches!(given.0, Job::Check(..) | Job::Note(_)));
     match has_limits || scrubs {
         true => Ok(()),
         false => wrong(format!(

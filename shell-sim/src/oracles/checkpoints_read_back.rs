@@ -10,7 +10,7 @@ use super::Violation;
 /// represent many of the fields.
 pub fn checkpoints_read_back(put: &Checkpoint) -> Result<(), Violation> {
     match Checkpoint::decode(&put.encode()) {
-        Ok(read) if read == *put || put.applied.speaks == Version::FIRST => Ok(()),
+        Ok(read) if read == *put || put.applied.cluster_version == Version::FIRST => Ok(()),
         read => Err(Violation::new(
             "checkpoints_read_back",
             format!("{put:?} is read as {read:?}"),

@@ -19,7 +19,7 @@ impl Committed {
     /// membership changes before the node announces it. Otherwise it may be committed by a
     /// configuration that takes effect in this same step, so it is checked when the node acts on
     /// it.
-    pub(super) fn knows(
+    pub(super) fn supported_version(
         &mut self,
         node: usize,
         index: Index,

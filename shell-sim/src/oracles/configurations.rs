@@ -19,14 +19,14 @@ pub struct Configurations {
     nobody: Members,
     /// Keyed by the index of the entry that created them.
     changes: BTreeMap<u64, Members>,
-    nodes: Vec<Seen>,
+    nodes: Vec<AppliedIndex>,
     /// Founder disk IDs that an operator chose when recovering from quorum loss.
     new_founders: Vec<DiskId>,
 }
 
 /// A node's applied index.
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct AppliedIndex {
     /// The applied index at the start of the current step.
     before: u64,
     now: u64,
@@ -40,13 +40,13 @@ impl Configurations {
             nobody: Members::default(),
             changes: BTreeMap::new(),
             new_founders: Vec::new(),
-            nodes: vec![Seen::default(); nodes],
+            nodes: vec![AppliedIndex::default(); nodes],
         }
     }
 
     /// Records a node's applied index at startup.
     pub fn recovered(&mut self, node: usize, applied: Index) {
-        self.nodes[node] = Seen {
+        self.nodes[node] = AppliedIndex {
             before: applied.0,
             now: applied.0,
         };

@@ -14,19 +14,22 @@ pub fn damage_is_found_in_time(
     node: usize,
     for_us: u64,
     scrub_s: u64,
-    flaw: impl FnOnce() -> Option<String>,
+    corrupt_range: impl FnOnce() -> Option<String>,
 ) -> Result<(), Violation> {
     match (for_us > scrub_s * 1_000_000 + SLACK_US)
-        .then(flaw)
+        .then(corrupt_range)
         .flatten()
     {
-        Some(flaw) => wrong(format!("node {} does not find that {flaw}", number(node))),
+        Some(corrupt_range) => wrong(format!(
+            "node {} does not find that {corrupt_range}",
+            number(node)
+        )),
         None => Ok(()),
     }
 }
 
 /// Checks that a starting node knows as many corrupt ranges as it had recorded.
-pub fn damage_is_remembered(node: usize, noted: usize, known: usize) -> Result<(), Violation> {
+pub fn corruption_is_remembered(node: usize, noted: usize, known: usize) -> Result<(), Violation> {
     match noted == known {
         true => Ok(()),
         false => wrong(format!(
@@ -42,30 +45,30 @@ fn wrong(text: String) -> Result<(), Violation> {
 
 /// Tracks what a node has yet to persist in its notes for its next startup.
 #[derive(Debug, Default)]
-pub struct Unnoted {
+pub struct UnsavedNotes {
     /// The scrub progress at the last check, and whether the node knew of corruption.
     last: Option<((u64, u64), bool)>,
     /// The tick by which the node must write its notes.
     due: Option<u64>,
 }
 
-impl Unnoted {
+impl UnsavedNotes {
     /// The deadlines for persisting new corruption and the scrub position.
-    const DAMAGE_TICKS: u64 = 3_000 / TICK_MS;
+    const CORRUPTION_TICKS: u64 = 3_000 / TICK_MS;
     const SCRUB_TICKS: u64 = 65_000 / TICK_MS;
 
     /// Records that the node wrote its notes.
     pub fn noted(&mut self) {
-        *self = Unnoted::default();
+        *self = UnsavedNotes::default();
     }
 
     /// Checks a node's status at `tick`. The deadline applies only while the disk has no other work
     /// (`is_free`).
     pub fn watch(&mut self, tick: u64, status: &Status, is_free: bool) -> Result<(), Violation> {
-        let (scrub, has_damage) = (&status.disk.scrub, !status.disk.damage.is_empty());
-        let now = ((scrub.passes, scrub.percent), has_damage);
+        let (scrub, has_corruption) = (&status.disk.scrub, !status.disk.corruption.is_empty());
+        let now = ((scrub.passes, scrub.percent), has_corruption);
         let ticks = match self.last.replace(now) {
-            Some((_, false)) if has_damage => Some(Self::DAMAGE_TICKS),
+            Some((_, false)) if has_corruption => Some(Self::CORRUPTION_TICKS),
             Some((place, _)) if place < now.0 => Some(Self::SCRUB_TICKS),
             Some(_) | None => None,
         };

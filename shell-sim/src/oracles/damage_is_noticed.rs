@@ -3,8 +3,10 @@
 use super::{Violation, number};
 
 /// Fails if a node starts although the data that it read contains `flaw`.
-pub fn damage_is_noticed(node: usize, flaw: Option<String>) -> Result<(), Violation> {
-    let Some(flaw) = flaw else { return Ok(()) };
-    let text = format!("node {} starts in spite of {flaw}", number(node));
+pub fn damage_is_noticed(node: usize, corrupt_range: Option<String>) -> Result<(), Violation> {
+    let Some(corrupt_range) = corrupt_range else {
+        return Ok(());
+    };
+    let text = format!("node {} starts in spite of {corrupt_range}", number(node));
     Err(Violation::new("damage_is_noticed", text))
 }

@@ -18,7 +18,7 @@ pub struct ServedFiles {
     /// treated as a new source.
     pub(super) was_refused: bool,
     /// Whether the refused source has been configured again.
-    pub(super) is_named_again: bool,
+    pub(super) is_reconfigured: bool,
     all: Vec<ServedFile>,
     /// The number of files that a source rewrote under their old names.
     pub replaced: u64,
@@ -73,12 +73,12 @@ impl ServedFiles {
     /// Whether both the file with this ordinal and the last file came from this source.
     pub fn are_of(&self, source: &Source, ordinal: u64) -> bool {
         let file = self.by_ordinal(ordinal);
-        file.is_some_and(|file| file.source == source.number) && self.ends_in_one_of(source)
+        file.is_some_and(|file| file.source == source.number) && self.last_is_from(source)
     }
 
     /// Whether the last file came from this source, and the source is not being treated as new.
-    fn ends_in_one_of(&self, source: &Source) -> bool {
-        let last = self.all.last().filter(|_| !self.is_named_again);
+    fn last_is_from(&self, source: &Source) -> bool {
+        let last = self.all.last().filter(|_| !self.is_reconfigured);
         last.is_some_and(|file| file.source == source.number)
     }
 
@@ -88,24 +88,24 @@ impl ServedFiles {
         let mut files = source.files().iter().enumerate().rev();
         let first = files.find(|(_, file)| executed.contains_set(&file.previous));
         let last = self.all.last();
-        let last = last.and_then(|last| source.file_named(&raised_back(&last.name, last.raise)));
+        let last = last.and_then(|last| source.file_named(&original_name(&last.name, last.raise)));
         match first {
             // Its files are new to the store.
-            _ if !self.ends_in_one_of(source) => false,
+            _ if !self.last_is_from(source) => false,
             // A file that the store does not have reveals a loss only through PREVIOUS_GTIDS,
             // regardless of its name.
-            Some((at, file)) if Some(at) > last || !self.goes_on_in(source) => {
+            Some((at, file)) if Some(at) > last || !self.continues_in(source) => {
                 let own = executed.of_uuid(source.uuid());
                 !own.minus(&file.previous).is_empty()
             }
-            Some(_) | None => !self.goes_on_in(source),
+            Some(_) | None => !self.continues_in(source),
         }
     }
 
     /// Whether the last file still exists on this source, judging by its header.
-    fn goes_on_in(&self, source: &Source) -> bool {
+    fn continues_in(&self, source: &Source) -> bool {
         let last = self.all.last();
-        last.is_some_and(|file| file.source == source.number && file.is_as_in(source))
+        last.is_some_and(|file| file.source == source.number && file.matches_source(source))
     }
 
     /// Checks an applied chunk from this source.
@@ -127,7 +127,7 @@ impl ServedFiles {
                 chunk.file, chunk.file_ordinal, source.number
             ));
         };
-        if !file.is_as_in(source) {
+        if !file.matches_source(source) {
             return Err(format!(
                 "{} goes on with a file that has another head",
                 file.name
@@ -173,13 +173,13 @@ impl ServedFiles {
         }
         let last = self.all.last();
         let of_source = last.filter(|file| file.source == source.number);
-        let own = raised_back(&chunk.file, chunk.raise);
+        let own = original_name(&chunk.file, chunk.raise);
         let Some(at) = source.file_named(&own) else {
             return Err(format!("the source has no file {own} ({})", chunk.file));
         };
         let behind = last.map_or(0, |file| number(&file.name).expect("a number"));
         let is_new = std::mem::take(&mut self.was_refused);
-        self.is_named_again = false;
+        self.is_reconfigured = false;
         let (now, kept) = (
             number(&own).expect("a number"),
             of_source.filter(|_| !is_new).map_or(0, |file| file.raise),
@@ -194,7 +194,7 @@ impl ServedFiles {
                 chunk.file, chunk.raise
             ));
         }
-        let of_last = of_source.map(|last| raised_back(&last.name, last.raise));
+        let of_last = of_source.map(|last| original_name(&last.name, last.raise));
         self.replaced += u64::from(of_last.is_some_and(|last| own <= last));
         let (format, previous) = source.file_header(at);
         self.all.push(ServedFile {
@@ -214,8 +214,8 @@ impl ServedFiles {
 impl ServedFile {
     /// Whether this file matches the source's, as far as a resuming client can tell. Ignores
     /// whether it is the first file after a server start.
-    fn is_as_in(&self, source: &Source) -> bool {
-        let at = source.file_named(&raised_back(&self.name, self.raise));
+    fn matches_source(&self, source: &Source) -> bool {
+        let at = source.file_named(&original_name(&self.name, self.raise));
         at.is_some_and(|at| {
             let (format, previous) = source.file_header(at);
             let is_format =
@@ -226,7 +226,7 @@ impl ServedFile {
 }
 
 /// Returns the source's own name for a file whose number was raised by `by`.
-fn raised_back(name: &str, by: u64) -> String {
+fn original_name(name: &str, by: u64) -> String {
     let (base, digits) = name.rsplit_once('.').unwrap_or((name, "0"));
     let number = digits.parse::<u64>().unwrap_or(0).saturating_sub(by);
     format!("{base}.{number:06}")

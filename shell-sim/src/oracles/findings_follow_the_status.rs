@@ -1,17 +1,17 @@
 //! Checks that alerts match the status. A node checks its health once a second and raises an alert
 //! exactly for conditions seen in three consecutive checks (docs/internals/health.md).
 
-use kingbus_core::api::finding::Kind;
+use kingbus_core::api::alert::Kind;
 use kingbus_core::api::status::Status;
 
 use super::Violation;
 
 /// The number of consecutive failed checks that raises an alert.
-const LOOKS: u32 = 3;
+const CONSECUTIVE_CHECKS: u32 = 3;
 
 /// The state of one alert condition according to a status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Sign {
+enum Condition {
     /// The condition is present, and the alert must contain this text.
     Wrong(String),
     Right,
@@ -21,9 +21,9 @@ enum Sign {
 
 /// The results of one node's recent health checks.
 #[derive(Debug, Default)]
-pub struct Looks {
+pub struct HealthChecks {
     /// The conditions immediately before the tick of a health check.
-    before: Vec<(Kind, Sign)>,
+    before: Vec<(Kind, Condition)>,
     /// The second of the last health check.
     second: u64,
     /// For each alert kind, the number of consecutive failed checks and the number of checks since
@@ -31,10 +31,10 @@ pub struct Looks {
     counts: [(u32, u32); Kind::ALL.len()],
 }
 
-impl Looks {
+impl HealthChecks {
     /// Records the status before a health check.
     pub fn before(&mut self, status: &Status, is_unarchived: bool) {
-        self.before = signs(status, is_unarchived);
+        self.before = conditions(status, is_unarchived);
     }
 
     /// Checks the status after the health check at `second` seconds of uptime.
@@ -45,25 +45,31 @@ impl Looks {
         is_unarchived: bool,
     ) -> Result<(), Violation> {
         if std::mem::replace(&mut self.second, second) + 1 != second {
-            self.counts.fill((0, LOOKS));
+            self.counts.fill((0, CONSECUTIVE_CHECKS));
         }
-        let now = signs(status, is_unarchived);
+        let now = conditions(status, is_unarchived);
         for (((kind, sign), (_, before)), counts) in
             now.iter().zip(&self.before).zip(&mut self.counts)
         {
-            let sign = if sign == before { sign } else { &Sign::Unknown };
-            *counts = match sign {
-                Sign::Wrong(_) => (counts.0 + 1, counts.1 + 1),
-                Sign::Right => (0, 0),
-                Sign::Unknown => (0, counts.1 + 1),
+            let sign = if sign == before {
+                sign
+            } else {
+                &Condition::Unknown
             };
-            let mut said = status.findings.iter().filter(|one| one.name == kind.name());
+            *counts = match sign {
+                Condition::Wrong(_) => (counts.0 + 1, counts.1 + 1),
+                Condition::Right => (0, 0),
+                Condition::Unknown => (0, counts.1 + 1),
+            };
+            let mut said = status.alerts.iter().filter(|one| one.name == kind.name());
             let is_true = match sign {
-                Sign::Wrong(words) if counts.0 >= LOOKS => said.any(|one| {
+                Condition::Wrong(words) if counts.0 >= CONSECUTIVE_CHECKS => said.any(|one| {
                     one.node.is_none_or(|node| node == status.node) && one.text.contains(words)
                 }),
                 // Cluster-wide alerts may have come from another node.
-                _ => counts.1 >= LOOKS || said.all(|one| one.node != Some(status.node)),
+                _ => {
+                    counts.1 >= CONSECUTIVE_CHECKS || said.all(|one| one.node != Some(status.node))
+                }
             };
             if !is_true {
                 let text = format!("{kind:?} is {sign:?}, {counts:?} times, in {status:?}");
@@ -74,10 +80,11 @@ impl Looks {
     }
 }
 
-fn signs(status: &Status, is_unarchived: bool) -> Vec<(Kind, Sign)> {
+fn conditions(status: &Status, is_unarchived: bool) -> Vec<(Kind, Condition)> {
     let (disk, source) = (&status.disk, &status.source);
-    let with =
-        |words: Option<&str>| words.map_or(Sign::Right, |words| Sign::Wrong(words.to_owned()));
+    let with = |words: Option<&str>| {
+        words.map_or(Condition::Right, |words| Condition::Wrong(words.to_owned()))
+    };
     let when = |is: bool| with(is.then_some(""));
     let takes_part = !matches!(&*status.role, "damaged" | "outside");
     let has_binlog = takes_part && status.leader.is_some() && source.version.is_some();
@@ -85,10 +92,10 @@ fn signs(status: &Status, is_unarchived: bool) -> Vec<(Kind, Sign)> {
     // term.
     let of_leader = |is: bool| match status.role == "leader" && status.applied == status.last {
         true => when(is),
-        false => Sign::Unknown,
+        false => Condition::Unknown,
     };
-    let damage = |is_lost: bool| {
-        let mut all = disk.damage.iter().filter(|one| one.lost == is_lost);
+    let corruption = |is_lost: bool| {
+        let mut all = disk.corruption.iter().filter(|one| one.lost == is_lost);
         match (all.next().filter(|_| disk.state != "damaged"), all.next()) {
             (Some(one), None) => with(Some(&format!("{:.100}", one.gtids.to_string()))),
             (first, _) => when(first.is_some()),
@@ -96,19 +103,19 @@ fn signs(status: &Status, is_unarchived: bool) -> Vec<(Kind, Sign)> {
     };
     let is_lost = matches!(&*source.state, "failed" | "connecting");
     vec![
-        (Kind::DiskDamaged, when(disk.state == "damaged")),
+        (Kind::DiskCorrupt, when(disk.state == "damaged")),
         (Kind::DiskFull, when(disk.state == "full")),
         (Kind::DiskNearlyFull, when(disk.state == "nearly full")),
-        (Kind::DataDamaged, damage(false)),
-        (Kind::DataLost, damage(true)),
-        (Kind::Outside, when(status.role == "outside")),
+        (Kind::DataCorrupt, corruption(false)),
+        (Kind::DataLost, corruption(true)),
+        (Kind::NotAMember, when(status.role == "outside")),
         (Kind::NoLeader, when(takes_part && status.leader.is_none())),
         (
             Kind::NotServing,
             with(status.not_serving_because.as_deref().filter(|_| has_binlog)),
         ),
-        (Kind::Stranger, with(status.stranger.as_deref())),
-        (Kind::Impostor, with(status.impostor.as_deref())),
+        (Kind::ClusterMismatch, with(status.stranger.as_deref())),
+        (Kind::IdentityMismatch, with(status.impostor.as_deref())),
         (Kind::NoSource, of_leader(source.state == "none")),
         (Kind::SourcePaused, of_leader(source.state == "paused")),
         (Kind::SourceRefused, of_leader(is_lost && source.refused)),

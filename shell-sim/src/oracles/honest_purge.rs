@@ -26,7 +26,7 @@ pub(super) fn honest_purge(node: usize, missing: &GtidSet, text: &str) -> Result
 
 /// Checks the error for a replica that `has` GTIDs with the source's UUID that the source does not
 /// have. The store, which has committed `stored`, must not have them either.
-pub(super) fn honestly_ahead(
+pub(super) fn check_errant_refusal(
     node: usize,
     has: &GtidSet,
     stored: &GtidSet,
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_named_as_far_as_there_is_room() {
+    fn missing_gtids_are_listed_up_to_the_length_limit() {
         let missing: GtidSet = "a7a7a7a7-a7a7-a7a7-a7a7-a7a7a7a7a7a7:1-34"
             .parse()
             .expect("a set");

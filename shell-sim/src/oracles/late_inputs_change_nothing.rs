@@ -20,7 +20,7 @@ pub fn is_ignored(
 }
 
 /// Checks that a new action does not reuse the ID of an outstanding one.
-pub fn order_is_told_apart(node: usize, order: u64, is_new: bool) -> Result<(), Violation> {
+pub fn check_action_id_unique(node: usize, order: u64, is_new: bool) -> Result<(), Violation> {
     match is_new {
         true => Ok(()),
         false => wrong(node, format!("waits for two orders of number {order}")),

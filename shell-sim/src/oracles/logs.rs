@@ -36,7 +36,7 @@ pub(super) struct Log {
     pending: VecDeque<(u64, Vec<Record>)>,
     /// Records that appear to have been lost in crashes. They may still be on disk after the end of
     /// the log, and become valid again if exactly the same preceding bytes are rewritten.
-    ghosts: Vec<Record>,
+    stale_records: Vec<Record>,
     /// Index and term of overwritten entries.
     replaced: BTreeSet<(u64, u64)>,
     /// Index and term of entries that were durable on a disk that was wiped.
@@ -76,7 +76,7 @@ impl Log {
     /// Returns the unsynced records that may appear after a crash, including those lost earlier.
     pub(super) fn unsynced(&self) -> impl Iterator<Item = &Record> {
         let pending = self.pending.iter().flat_map(|(_, records)| records);
-        pending.chain(&self.ghosts)
+        pending.chain(&self.stale_records)
     }
 
     /// Whether an entry at `index` is written and not durable.
@@ -166,7 +166,7 @@ impl Logs {
         let begins = |record: &Record| matches!(record, Record::Begins { .. });
         let mut pending = log.pending.iter().flat_map(|(_, records)| records);
         self.interrupted += u64::from(pending.any(begins));
-        log.ghosts
+        log.stale_records
             .extend(log.pending.drain(..).flat_map(|(_, records)| records));
         (log.written, log.durable) = (found.clone(), found);
     }

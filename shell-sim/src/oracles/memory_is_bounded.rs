@@ -8,7 +8,7 @@ use super::{Violation, number};
 
 /// Checks that a node's queues and buffers are within their limits.
 pub fn memory_is_bounded(node: usize, bounds: &[Bound]) -> Result<(), Violation> {
-    let Some(Bound { name, used, limit }) = bounds.iter().find(|bound| bound.is_passed()) else {
+    let Some(Bound { name, used, limit }) = bounds.iter().find(|bound| bound.is_exceeded()) else {
         return Ok(());
     };
     wrong(format!(

@@ -82,21 +82,22 @@ mod young_binlog_stays;
 
 use std::fmt;
 
-pub use self::a_consumer_gets_every_row::Consumed;
-pub use self::a_crash_is_not_damage::{a_crash_is_not_damage, a_sound_disk_is_trusted};
+pub use self::a_consumer_gets_every_row::ConsumerProgress;
+pub use self::a_crash_is_not_damage::{a_crash_is_not_damage, check_intact_disk_accepted};
 pub use self::a_damaged_node_is_silent::a_damaged_node_is_silent;
 pub use self::a_damaged_node_says_so::a_damaged_node_says_so;
 pub use self::a_dump_ends_once::a_dump_ends_once;
-pub use self::a_leader_hands_over_to_another::hands_over_to_another;
-pub use self::a_majority_is_available::Calm;
-pub use self::a_node_serves_only_while_current::serves_while_current;
+pub use self::a_leader_hands_over_to_another::check_leadership_transferred;
+pub use self::a_majority_is_available::QuorumAvailability;
+pub use self::a_node_serves_only_while_current::check_serves_while_fresh;
 pub use self::a_refused_source_is_reported::{
-    IS_ITS_OWN, LACKS, PURGED, Told, a_refusal_stays, a_refused_source_is_reported,
+    PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment,
+    a_refused_source_is_reported, check_refusal_persists,
 };
 pub use self::a_silent_node_is_found::a_silent_node_is_found;
 pub use self::a_sound_cluster_is_steady::Steady;
-pub use self::a_stuck_leader_hands_over::{Backlog, hands_over_when_stuck};
-pub use self::a_successor_has_everything::{a_left_source_is_left, a_successor_has_everything};
+pub use self::a_stuck_leader_hands_over::{Backlog, check_stuck_leader_transfers};
+pub use self::a_successor_has_everything::{a_successor_has_everything, check_old_source_not_used};
 pub use self::a_survivor_begins_anew::a_survivor_begins_anew;
 pub use self::a_voter_has_checked_its_log::a_voter_has_checked_its_log;
 pub use self::acknowledgements_are_said::acknowledgements_are_said;
@@ -105,18 +106,20 @@ pub use self::an_idle_node_rests::{has_settled, holds_nothing, uses_no_disk};
 pub use self::checkpoints_read_back::checkpoints_read_back;
 pub use self::clients_are_understood::clients_are_understood;
 pub use self::configurations::{Configurations, text as members_text};
-pub use self::damage_is_found_in_time::{Unnoted, damage_is_found_in_time, damage_is_remembered};
+pub use self::damage_is_found_in_time::{
+    UnsavedNotes, corruption_is_remembered, damage_is_found_in_time,
+};
 pub use self::damage_is_noticed::damage_is_noticed;
 pub use self::election_safety::ElectionSafety;
 pub use self::file_names_never_go_back::{ServedFile, ServedFiles};
-pub use self::findings_follow_the_status::Looks;
+pub use self::findings_follow_the_status::HealthChecks;
 pub use self::frames_read_back::frames_read_back;
 pub use self::heartbeats_go_on::heartbeats_go_on;
-pub use self::late_inputs_change_nothing::{is_ignored, order_is_told_apart};
+pub use self::late_inputs_change_nothing::{check_action_id_unique, is_ignored};
 pub use self::learners_are_paced::Paced;
 pub use self::logs::Logs;
 pub use self::memory_is_bounded::{credit_is_kept, memory_is_bounded};
-pub use self::no_gap_no_repeat::{Have, ReplicaStream};
+pub use self::no_gap_no_repeat::{ReplicaProgress, ReplicaStream};
 pub use self::no_silent_merge::no_silent_merge;
 pub use self::nobody_meets_what_it_cannot_read::{
     cannot_read, may_run, nobody_is_sent_what_it_cannot_read,
@@ -127,7 +130,7 @@ pub use self::one_history::OneHistory;
 pub use self::one_vote_a_term::OneVoteATerm;
 pub use self::only_an_empty_node_is_renumbered::only_an_empty_node_is_renumbered;
 pub use self::only_what_a_connection_brought_is_acknowledged::only_what_a_connection_brought_is_acknowledged;
-pub use self::only_what_is_due_is_purged::{PurgeWishes, is_beyond_limits};
+pub use self::only_what_is_due_is_purged::{PurgeRequests, is_beyond_limits};
 pub use self::only_what_nobody_has_is_lost::only_what_nobody_has_is_lost;
 pub use self::only_who_leads_follows::only_who_leads_follows;
 pub use self::places_are_true::{
@@ -136,11 +139,11 @@ pub use self::places_are_true::{
 pub use self::purged_is_a_function_of_the_log::Purges;
 pub use self::repairs_are_paced::repairs_are_paced;
 pub use self::requests_are_answered::Requests;
-pub use self::settings_are_a_function_of_the_log::{Commands, Set};
+pub use self::settings_are_a_function_of_the_log::{Commands, OperatorSettings};
 pub use self::state_machine_safety::StateMachineSafety;
-pub use self::the_shell_is_told::Shell;
+pub use self::the_shell_is_told::ShellState;
 pub use self::the_source_is_understood::the_source_is_understood;
-pub use self::the_status_is_true::{Seen, the_status_is_true};
+pub use self::the_status_is_true::{Observed, the_status_is_true};
 pub use self::what_is_lacking_is_said::what_is_lacking_is_said;
 pub use self::writes_are_numbered_upwards::writes_are_numbered_upwards;
 pub use self::young_binlog_stays::young_binlog_stays;

@@ -26,7 +26,7 @@ impl Acknowledged {
         transaction: &Gtid,
         (history, logs, members): (&OneHistory, &Logs, &Configurations),
     ) -> Result<(), Violation> {
-        match history.place_of(transaction) {
+        match history.entry_of(transaction) {
             None => {
                 let copies = logs.durable_and_unapplied();
                 if copies.is_empty() {
@@ -39,7 +39,7 @@ impl Acknowledged {
             Some(Some(index)) => {
                 let term = logs.committed_term(index.0).expect("it was applied");
                 let copies = logs.durable_copies(index, term);
-                is_on_a_majority(transaction, index, &copies, members)
+                is_on_a_quorum(transaction, index, &copies, members)
             }
         }
     }
@@ -52,15 +52,15 @@ impl Acknowledged {
         members: &Configurations,
     ) -> Result<(), Violation> {
         for (transaction, copies) in &self.unapplied {
-            if history.place_of(transaction).is_some() {
+            if history.entry_of(transaction).is_some() {
                 let copies = copies.get(&(index.0, term)).map_or(&[][..], Vec::as_slice);
-                is_on_a_majority(transaction, index, copies, members)?;
+                is_on_a_quorum(transaction, index, copies, members)?;
             } else if copies.range((index.0 + 1, 0)..).next().is_none() {
                 return Err(wrong(transaction, "and not committed"));
             }
         }
         self.unapplied
-            .retain(|transaction, _| history.place_of(transaction).is_none());
+            .retain(|transaction, _| history.entry_of(transaction).is_none());
         Ok(())
     }
 
@@ -70,7 +70,7 @@ impl Acknowledged {
     }
 }
 
-fn is_on_a_majority(
+fn is_on_a_quorum(
     transaction: &Gtid,
     index: Index,
     copies: &[NodeId],

@@ -14,13 +14,13 @@ use super::{OneHistory, Violation};
 
 /// The transactions that a replica has.
 #[derive(Clone, Debug, Default)]
-pub struct Have {
+pub struct ReplicaProgress {
     /// Its executed GTID set.
     pub executed: GtidSet,
     next: usize,
 }
 
-impl Have {
+impl ReplicaProgress {
     /// Returns the index of the first stored transaction that the replica is missing.
     pub fn next(&mut self, history: &OneHistory) -> usize {
         let stored = history.transactions();
@@ -94,7 +94,7 @@ impl ReplicaStream {
         &mut self,
         piece: &[u8],
         history: &OneHistory,
-        have: &mut Have,
+        have: &mut ReplicaProgress,
         got: &mut dyn FnMut(usize),
     ) -> Result<(), Violation> {
         self.buffer.extend_from_slice(piece);
@@ -126,7 +126,7 @@ impl ReplicaStream {
         head: &Header,
         beat: &Heartbeat,
         history: &OneHistory,
-        have: &mut Have,
+        have: &mut ReplicaProgress,
     ) -> Result<(), Violation> {
         let told = self.next.as_ref().or(self.file.as_ref());
         if told != Some(&beat.file) {
@@ -163,7 +163,7 @@ impl ReplicaStream {
         head: &Header,
         event: &[u8],
         history: &OneHistory,
-        have: &mut Have,
+        have: &mut ReplicaProgress,
     ) -> Result<Option<usize>, Violation> {
         let artificial = head.flags & flags::ARTIFICIAL != 0;
         let beat = matches!(head.kind, kind::HEARTBEAT | kind::HEARTBEAT_V2);
@@ -217,7 +217,7 @@ impl ReplicaStream {
         match step {
             Step::Control => Ok(None),
             Step::Begin { gtid, .. } => self.begin(gtid, event, history, have).map(|()| None),
-            Step::Inside => self.go_on(event, history).map(|_| None),
+            Step::Inside => self.match_event(event, history).map(|_| None),
             Step::End => self.end(event, history).map(Some),
         }
     }
@@ -242,7 +242,7 @@ impl ReplicaStream {
         head: &Header,
         event: &[u8],
         history: &OneHistory,
-        have: &Have,
+        have: &ReplicaProgress,
     ) -> Result<(), Violation> {
         let name = self.file.as_deref().unwrap_or_default();
         let Some(file) = history.files.named(name) else {
@@ -278,7 +278,7 @@ impl ReplicaStream {
         gtid: Gtid,
         event: &[u8],
         history: &OneHistory,
-        have: &mut Have,
+        have: &mut ReplicaProgress,
     ) -> Result<(), Violation> {
         if self.previous != self.file {
             return wrong(format!("{gtid} in a file without PREVIOUS_GTIDS"));
@@ -308,11 +308,11 @@ impl ReplicaStream {
             ));
         }
         self.open = Some((at, 0));
-        self.go_on(event, history).map(|_| ())
+        self.match_event(event, history).map(|_| ())
     }
 
     /// Compares the event with the stored one. Returns whether the transaction is complete.
-    fn go_on(&mut self, event: &[u8], history: &OneHistory) -> Result<bool, Violation> {
+    fn match_event(&mut self, event: &[u8], history: &OneHistory) -> Result<bool, Violation> {
         let Some((at, from)) = self.open else {
             return wrong("an event of a transaction that has not begun".to_owned());
         };
@@ -329,7 +329,7 @@ impl ReplicaStream {
     }
 
     fn end(&mut self, event: &[u8], history: &OneHistory) -> Result<usize, Violation> {
-        let complete = self.go_on(event, history)?;
+        let complete = self.match_event(event, history)?;
         let Some((at, _)) = self.open.take() else {
             return wrong("the end of a transaction that has not begun".to_owned());
         };

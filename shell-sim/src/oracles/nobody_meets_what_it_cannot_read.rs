@@ -10,11 +10,11 @@ use super::{Violation, number};
 /// Checks a message to a node whose binary supports versions up to `knows`.
 pub fn nobody_is_sent_what_it_cannot_read(
     node: usize,
-    knows: Version,
+    supported_version: Version,
     envelope: &Envelope,
 ) -> Result<(), Violation> {
     for entry in &envelope.message.entries {
-        if let Err(what @ Unreadable::Later(_)) = Meta::check(entry, knows) {
+        if let Err(what @ Unreadable::Later(_)) = Meta::check(entry, supported_version) {
             return cannot_read(node, &format!("is sent entry {}, {what}", entry.index));
         }
     }
@@ -27,10 +27,10 @@ pub fn nobody_is_sent_what_it_cannot_read(
 /// been raised.
 pub fn may_run(
     version: Version,
-    knows: Version,
+    supported_version: Version,
     mut others: impl Iterator<Item = Version>,
 ) -> bool {
-    version > knows || others.any(|other| other <= version)
+    version > supported_version || others.any(|other| other <= version)
 }
 
 /// Reports that a node encountered data from a later version.

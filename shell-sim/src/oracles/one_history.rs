@@ -17,12 +17,12 @@ use kingbus_core::binlog::event::{Checksum, GtidEvent, event_len};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::log::state::catalog::Command;
+use kingbus_core::log::state::failover_state::FailoverChange;
 use kingbus_core::log::state::index::{Content, Row};
-use kingbus_core::log::state::succession::SuccessionChange;
 use kingbus_core::protocol::accounts::AccountChange;
 
 use super::{ServedFiles, Violation};
-use crate::source::shapes::Recipe;
+use crate::source::transactions::Recipe;
 use crate::source::{Source, Sources, Transaction};
 
 /// The transactions in the store.
@@ -42,7 +42,7 @@ pub struct OneHistory {
     pub left: Option<Index>,
     /// The source histories that an operator configured explicitly, or whose divergence was
     /// undetectable.
-    vouched: BTreeSet<usize>,
+    accepted_histories: BTreeSet<usize>,
     /// The source history that the last chunk came from.
     last: Option<usize>,
     /// The entry from which the log records its last transaction, so that the source can be
@@ -151,7 +151,7 @@ impl OneHistory {
         if self.last != Some(history) {
             if !self.is_the_same(sources.history(history), sources)? {
                 // A divergence that is undetectable now is also undetectable on a later connection.
-                self.vouched.insert(history);
+                self.accepted_histories.insert(history);
             }
             self.last = Some(history);
         }
@@ -169,15 +169,15 @@ impl OneHistory {
                 self.executed.union(&lacking);
                 self.skipped.push((entry, lacking));
             }
-            Command::Succeed {
-                change: SuccessionChange::Switch(switch),
+            Command::ChangeFailover {
+                change: FailoverChange::Switch(switch),
                 ..
             } => self.left = switch.filter(|switch| switch.left).map(|_| entry),
             Command::SetSource { definition, .. } => {
                 self.left = None;
-                self.files.is_named_again = self.files.was_refused;
+                self.files.is_reconfigured = self.files.was_refused;
                 let number = definition.and_then(|source| source.host.parse().ok());
-                self.vouched
+                self.accepted_histories
                     .extend(number.and_then(|number| sources.of_number(number)));
             }
             Command::Refuse(_) => self.files.was_refused = true,
@@ -185,11 +185,11 @@ impl OneHistory {
             Command::Identify(_)
             | Command::Purge { .. }
             | Command::Follow { .. }
-            | Command::Succeed { .. }
+            | Command::ChangeFailover { .. }
             | Command::Consume { .. }
             | Command::Schemas { .. }
-            | Command::Keep { .. } => {}
-            Command::Speak(_) => {
+            | Command::SetRetention { .. } => {}
+            Command::SetClusterVersion(_) => {
                 self.knows_last.get_or_insert(entry);
             }
         }
@@ -204,22 +204,25 @@ impl OneHistory {
             let place = self.places.get(&is.gtid());
             place.is_some_and(|at| self.transactions[*at].recipe != is.recipe)
         };
-        let vouched = |gtid: Gtid| {
-            let mut histories = self.vouched.iter().map(|of| sources.history(*of));
+        let accepted_histories = |gtid: Gtid| {
+            let mut histories = self
+                .accepted_histories
+                .iter()
+                .map(|of| sources.history(*of));
             histories.any(|named| {
                 let mut had = named.transactions().iter();
                 had.any(|had| had.gtid() == gtid && differs(had))
             })
         };
         let mut all = source.transactions().iter();
-        let other = all.find(|is| differs(is) && !vouched(is.gtid()));
+        let other = all.find(|is| differs(is) && !accepted_histories(is.gtid()));
         let Some(other) = other else { return Ok(true) };
         let noted = self.knows_last.and_then(|from| {
             let last = self.transactions.last();
             last.filter(|last| last.index >= from)
         });
         // Nothing else distinguishes the two histories.
-        let shown = noted.is_some_and(|last| self.is_shown_by(last, source))
+        let shown = noted.is_some_and(|last| self.must_prove(last, source))
             || self.files.shows_a_loss(source, &self.executed);
         if noted.is_none() || !shown {
             return Ok(false);
@@ -235,7 +238,7 @@ impl OneHistory {
     /// Whether the source must prove that it has `last`, the store's last transaction. A
     /// transaction that came through another server carries that server's commit time, which proves
     /// nothing.
-    fn is_shown_by(&self, last: &Stored, source: &Source) -> bool {
+    fn must_prove(&self, last: &Stored, source: &Source) -> bool {
         let gtid = last.recipe.gtid;
         let is_own = gtid.tsid.uuid == source.uuid() && self.files.are_of(source, last.file);
         is_own && last.whole && !source.purged().contains(&gtid)
@@ -256,7 +259,7 @@ impl OneHistory {
     }
 
     /// Whether the cluster version is still 1.
-    pub fn speaks_first(&self) -> bool {
+    pub fn is_first_version(&self) -> bool {
         self.knows_last.is_none()
     }
 
@@ -373,7 +376,7 @@ impl OneHistory {
 
     /// Returns the entry that completes a transaction: `None` if it is not committed, `Some(None)`
     /// if the store never had it.
-    pub(super) fn place_of(&self, gtid: &Gtid) -> Option<Option<Index>> {
+    pub(super) fn entry_of(&self, gtid: &Gtid) -> Option<Option<Index>> {
         if self.never_had().contains(gtid) {
             return Some(None);
         }

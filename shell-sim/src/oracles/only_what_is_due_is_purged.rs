@@ -3,22 +3,22 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::binlog::event::Header;
 use kingbus_core::log::state::base::Base;
 use kingbus_core::node::port::AdminInput;
 
-use super::{Oracles, ServedFile, Set, Violation};
+use super::{OperatorSettings, Oracles, ServedFile, Violation};
 
 /// The purges that operators have requested so far.
 #[derive(Debug, Default)]
-pub struct PurgeWishes {
+pub struct PurgeRequests {
     files: BTreeSet<String>,
     /// The latest requested cutoff, in seconds since the Unix epoch.
     unix_s: u64,
 }
 
-impl PurgeWishes {
+impl PurgeRequests {
     /// Records a request to a node.
     pub fn asked(&mut self, request: &AdminInput) {
         match request {
@@ -55,7 +55,7 @@ pub fn is_beyond_limits(base: &Base, configured: Limits, all: &Oracles) -> Resul
 }
 
 /// Returns the settings that the leader may have used, given that it had the first retained file.
-fn known<'a>(base: &Base, all: &'a Oracles) -> impl Iterator<Item = &'a Set> {
+fn known<'a>(base: &Base, all: &'a Oracles) -> impl Iterator<Item = &'a OperatorSettings> {
     let later = all.commands.since(base.first()).iter();
     let first = all.commands.behind(base.first());
     [first].into_iter().chain(later.map(|(.., set)| set))

@@ -1,7 +1,7 @@
 //! Promise 8: checks that a node declares data lost only if no copy exists, because error 1236
 //! stops a replica permanently.
 
-use kingbus_core::api::status::DamageStatus;
+use kingbus_core::api::status::CorruptionStatus;
 
 use super::{Violation, number};
 
@@ -9,14 +9,14 @@ use super::{Violation, number};
 /// throughout.
 pub fn only_what_nobody_has_is_lost(
     node: usize,
-    damage: &DamageStatus,
+    corruption: &CorruptionStatus,
     witness: Option<String>,
 ) -> Result<(), Violation> {
-    let Some(witness) = witness.filter(|_| damage.lost) else {
+    let Some(witness) = witness.filter(|_| corruption.lost) else {
         return Ok(());
     };
     let text = format!(
-        "node {} calls lost what {witness} has: {damage}",
+        "node {} calls lost what {witness} has: {corruption}",
         number(node)
     );
     Err(Violation::new("only_what_nobody_has_is_lost", text))

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kingbus_core::base::types::SegmentId;
 use kingbus_core::base::version::Version;
 use kingbus_core::log::state::base::Base;
-use kingbus_core::log::{Beginning, Kind, RecordHeader, Recovered};
+use kingbus_core::log::{Kind, LogStart, RecordHeader, Recovered};
 
 /// A record that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Record {
                     term: header.term.0,
                     vote: header.index.0,
                 }),
-                Kind::Beginning => begins(header.segment, body),
+                Kind::LogStart => begins(header.segment, body),
                 Kind::Seal | Kind::Padding => None,
             });
         records.collect()
@@ -57,7 +57,7 @@ impl Record {
 
 /// Only a snapshot names its own segment as the first of the log.
 fn begins(segment: SegmentId, body: &[u8]) -> Option<Record> {
-    let beginning = Beginning::decode(body, Version::LAST);
+    let beginning = LogStart::decode(body, Version::LAST);
     let beginning = beginning.expect("a node reads what it writes");
     let base = beginning.base.filter(|_| beginning.first == segment)?;
     Some(Record::Begins {
@@ -66,11 +66,11 @@ fn begins(segment: SegmentId, body: &[u8]) -> Option<Record> {
     })
 }
 
-/// Returns the base from the first `Beginning` record among these.
+/// Returns the base from the first `LogStart` record among these.
 pub(super) fn base_in(written: &[(RecordHeader, Bytes)]) -> Option<Base> {
-    let begins = |(header, _): &&(RecordHeader, Bytes)| header.kind == Kind::Beginning;
+    let begins = |(header, _): &&(RecordHeader, Bytes)| header.kind == Kind::LogStart;
     let (_, body) = written.iter().find(begins)?;
-    Beginning::decode(body, Version::LAST).ok()?.base
+    LogStart::decode(body, Version::LAST).ok()?.base
 }
 
 /// Returns the terms of a recovered log. Entries before its first one get the committed terms.

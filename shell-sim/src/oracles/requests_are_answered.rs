@@ -4,7 +4,7 @@
 use kingbus_core::base::types::{Index, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members, Role};
 use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::succession::SuccessionChange;
+use kingbus_core::log::state::failover_state::FailoverChange;
 use kingbus_core::node::config::REQUEST_MS_MAX;
 use kingbus_core::node::port::AdminInput;
 
@@ -35,7 +35,7 @@ impl Requests {
             AdminInput::Status { .. }
             | AdminInput::Configured { .. }
             | AdminInput::Archive { .. }
-            | AdminInput::Spares { .. } => return,
+            | AdminInput::RepairCopies { .. } => return,
             AdminInput::Files { token, .. }
             | AdminInput::Purge { token, .. }
             | AdminInput::PurgeBefore { token, .. } => (token, None),
@@ -44,9 +44,9 @@ impl Requests {
             | AdminInput::ChangeAccount { token, .. }
             | AdminInput::Find { token, .. }
             | AdminInput::ChangeMembers { token, .. }
-            | AdminInput::HandOver { token }
+            | AdminInput::TransferLeadership { token }
             | AdminInput::StepDown { token }
-            | AdminInput::ChangeSuccession { token, .. }
+            | AdminInput::ChangeFailover { token, .. }
             | AdminInput::Consume { token, .. }
             | AdminInput::SwitchSource { token, .. }
             | AdminInput::SetLimits { token, .. }
@@ -123,7 +123,7 @@ impl Open {
             AdminInput::SetSource { .. }
             | AdminInput::Follow { .. }
             | AdminInput::ChangeAccount { .. }
-            | AdminInput::ChangeSuccession { .. }
+            | AdminInput::ChangeFailover { .. }
             | AdminInput::Consume { .. }
             | AdminInput::SwitchSource { .. }
             | AdminInput::SetLimits { .. }
@@ -138,18 +138,19 @@ impl Open {
         since.any(|(entry, command, _)| match (&self.request, command) {
             (AdminInput::SetSource { .. }, Command::SetSource { .. }) => true,
             (AdminInput::Follow { follow, .. }, Command::Follow { follow: is, .. }) => follow == is,
-            (AdminInput::SetLimits { limits, .. }, Command::Keep { limits: is, .. }) => {
+            (AdminInput::SetLimits { limits, .. }, Command::SetRetention { limits: is, .. }) => {
                 limits == is
             }
             (AdminInput::SetSchemas { new, .. }, Command::Schemas { new: is, .. }) => new == is,
             (AdminInput::Consume { change, .. }, Command::Consume { change: is, .. }) => {
                 change == is
             }
-            (AdminInput::ChangeSuccession { change, .. }, Command::Succeed { change: is, .. }) => {
-                change == is
-            }
-            (AdminInput::SwitchSource { to, .. }, Command::Succeed { change, .. }) => {
-                matches!(change, SuccessionChange::Switch(Some(switch))
+            (
+                AdminInput::ChangeFailover { change, .. },
+                Command::ChangeFailover { change: is, .. },
+            ) => change == is,
+            (AdminInput::SwitchSource { to, .. }, Command::ChangeFailover { change, .. }) => {
+                matches!(change, FailoverChange::Switch(Some(switch))
                     if to.as_ref().is_none_or(|to| *to == switch.to))
             }
             (AdminInput::ChangeAccount { change, .. }, Command::Account { change: is, .. }) => {

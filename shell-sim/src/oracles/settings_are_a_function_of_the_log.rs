@@ -3,26 +3,26 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
 use kingbus_core::log::state::catalog::Command;
 use kingbus_core::log::state::consumers::{Consumer, ConsumerChange};
+use kingbus_core::log::state::failover_state::{FailoverChange, Policy};
 use kingbus_core::log::state::schemas::Schemas;
-use kingbus_core::log::state::succession::{Policy, SuccessionChange};
 
 use super::Violation;
 
 /// The commands in the log, each with its entry and the resulting settings.
 #[derive(Debug, Default)]
 pub struct Commands {
-    all: Vec<(Index, Command, Set)>,
-    at_first: Set,
+    all: Vec<(Index, Command, OperatorSettings)>,
+    at_first: OperatorSettings,
 }
 
 /// The settings that operators have made.
 #[derive(Clone, Debug, Default)]
-pub struct Set {
+pub struct OperatorSettings {
     source: Option<String>,
     /// Whether replication from the source is paused.
     pub paused: bool,
@@ -34,7 +34,7 @@ pub struct Set {
     pub schemas: Option<(Index, Index)>,
 }
 
-impl Set {
+impl OperatorSettings {
     /// Whether a consumer needs anything before entry `first`.
     pub fn holds(&self, first: Index) -> bool {
         self.consumers.values().any(|one| one.entry < first)
@@ -47,9 +47,9 @@ impl Set {
                 self.paused = false;
             }
             Command::Follow { follow, .. } => self.paused = !follow,
-            Command::Keep { limits, .. } => self.limits = *limits,
-            Command::Succeed {
-                change: SuccessionChange::Policy(policy),
+            Command::SetRetention { limits, .. } => self.limits = *limits,
+            Command::ChangeFailover {
+                change: FailoverChange::Policy(policy),
                 ..
             } => self.policy = *policy,
             Command::Consume { change, .. } => {
@@ -79,7 +79,7 @@ impl Commands {
     }
 
     /// Returns the settings after an entry.
-    pub fn behind(&self, entry: Index) -> &Set {
+    pub fn behind(&self, entry: Index) -> &OperatorSettings {
         let count = self.all.partition_point(|(at, ..)| *at <= entry);
         self.all[..count]
             .last()
@@ -87,7 +87,7 @@ impl Commands {
     }
 
     /// Returns the commands after an entry, each with its entry and the resulting settings.
-    pub fn since(&self, entry: Index) -> &[(Index, Command, Set)] {
+    pub fn since(&self, entry: Index) -> &[(Index, Command, OperatorSettings)] {
         &self.all[self.all.partition_point(|(at, ..)| *at <= entry)..]
     }
 
@@ -99,7 +99,7 @@ impl Commands {
         let last = status.scn.number();
         let due = set.consumers.values();
         let due = due.map(|one| (&one.name, one.scn, last.saturating_sub(one.scn.number())));
-        let policy = source.succession.as_ref().map(|said| Policy {
+        let policy = source.failover_state.as_ref().map(|said| Policy {
             after_ms: said.after_ms,
             promotes: said.promotes,
         });

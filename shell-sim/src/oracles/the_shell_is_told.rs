@@ -7,21 +7,21 @@ use std::sync::Arc;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
 use kingbus_core::log::members::Members;
-use kingbus_core::protocol::accounts::{AccountChange, Rights, What};
+use kingbus_core::protocol::accounts::{AccountChange, AccountOperation, Privileges};
 use kingbus_core::server::StoredAccounts;
 
 use super::Violation;
 
 /// The state that a node has passed to its shell since it started.
 #[derive(Debug, Default)]
-pub struct Shell {
+pub struct ShellState {
     pub members: Members,
     /// The cluster version.
-    pub speaks: u8,
+    pub cluster_version: u8,
     pub accounts: Arc<StoredAccounts>,
 }
 
-impl Shell {
+impl ShellState {
     /// Compares this state with the node's status and with the account `changes` in the log.
     pub fn is_told(
         &self,
@@ -44,7 +44,7 @@ impl Shell {
             .iter()
             .map(|(name, account)| (name, bits(account.rights)))
             .eq(due);
-        if told.eq(members) && self.speaks == status.speaks && has_accounts {
+        if told.eq(members) && self.cluster_version == status.cluster_version && has_accounts {
             return Ok(());
         }
         let text = format!(
@@ -63,9 +63,11 @@ pub(super) fn is_possible(
 ) -> bool {
     let is_there = accounts(changes, Index(entry.0 - 1)).contains_key(&change.name);
     match change.what {
-        What::Create { unless_there, .. } => unless_there || !is_there,
-        What::Drop { if_there } => if_there || is_there,
-        What::Alter { .. } | What::Grant(_) | What::Revoke(_) => is_there,
+        AccountOperation::Create { unless_there, .. } => unless_there || !is_there,
+        AccountOperation::Drop { if_there } => if_there || is_there,
+        AccountOperation::Alter { .. }
+        | AccountOperation::Grant(_)
+        | AccountOperation::Revoke(_) => is_there,
     }
 }
 
@@ -75,17 +77,17 @@ fn accounts(changes: &[(Index, AccountChange)], applied: Index) -> BTreeMap<&Str
     for (_, AccountChange { name, what }) in changes.iter().filter(|(entry, _)| *entry <= applied) {
         let had = all.remove(name);
         let has = match what {
-            What::Create { .. } => had.or(Some(0)),
-            What::Alter { .. } => had,
-            What::Grant(rights) => had.map(|had| had | bits(*rights)),
-            What::Revoke(rights) => had.map(|had| had & !bits(*rights)),
-            What::Drop { .. } => None,
+            AccountOperation::Create { .. } => had.or(Some(0)),
+            AccountOperation::Alter { .. } => had,
+            AccountOperation::Grant(rights) => had.map(|had| had | bits(*rights)),
+            AccountOperation::Revoke(rights) => had.map(|had| had & !bits(*rights)),
+            AccountOperation::Drop { .. } => None,
         };
         all.extend(has.map(|has| (name, has)));
     }
     all
 }
 
-fn bits(rights: Rights) -> u8 {
+fn bits(rights: Privileges) -> u8 {
     u8::from(rights.replicate) | u8::from(rights.monitor) << 1 | u8::from(rights.admin) << 2
 }

@@ -8,7 +8,7 @@ use super::{Oracles, Violation};
 use crate::source::Link;
 
 /// The simulator's own observations of a node.
-pub struct Seen<'a> {
+pub struct Observed<'a> {
     /// Whether the node has instructed its shell to serve.
     pub serves: bool,
     /// Whether the node was notified that its disk is full.
@@ -22,7 +22,7 @@ pub struct Seen<'a> {
 /// Checks a node's status.
 pub fn the_status_is_true(
     status: &Status,
-    seen: &Seen<'_>,
+    seen: &Observed<'_>,
     all: &Oracles,
 ) -> Result<(), Violation> {
     let parts = [
@@ -51,11 +51,11 @@ fn log_is_true(status: &Status, all: &Oracles) -> bool {
         && status.commit <= status.last
         && status.leader.zip(elected).is_none_or(is_elected)
         && (status.role == "outside" || leads == (status.role == "leader"))
-        && status.source.succession.is_some() == leads
+        && status.source.failover_state.is_some() == leads
         && status.members.iter().any(|member| member.lacks.is_some()) == leads
 }
 
-fn source_is_true(status: &Status, seen: &Seen<'_>) -> bool {
+fn source_is_true(status: &Status, seen: &Observed<'_>) -> bool {
     let (source, leads) = (&status.source, status.leader == Some(status.node));
     let quiet = seen.last_commit.map(|(us, ticks)| (us, ticks * TICK_MS));
     let is_so = match seen.link {
@@ -88,7 +88,11 @@ fn reports_are_true(status: &Status, all: &Oracles) -> bool {
                     && (own.serving, &own.disk) == (status.serving, &status.disk.state)
                     && own.transactions == status.executed.count()
                     && own.source.as_ref()
-                        == status.source.succession.as_ref().and(Some(&status.source))
+                        == status
+                            .source
+                            .failover_state
+                            .as_ref()
+                            .and(Some(&status.source))
                     && own.replicas.len() == status.replicas.len()
                     && one.silent_ms == 0
             }
@@ -97,10 +101,10 @@ fn reports_are_true(status: &Status, all: &Oracles) -> bool {
         })
 }
 
-fn node_is_true(status: &Status, seen: &Seen<'_>) -> bool {
+fn node_is_true(status: &Status, seen: &Observed<'_>) -> bool {
     let state = &*status.disk.state;
     status.serving == seen.serves
-        && status.findings.is_sorted_by_key(|finding| finding.urgency)
+        && status.alerts.is_sorted_by_key(|alert| alert.severity)
         && status.not_serving_because.is_none() == seen.serves
         && (state == "damaged" || (state == "full") == seen.is_full)
         && (state == "ok" || status.disk.error.is_some())

@@ -10,7 +10,7 @@ use super::{Hardware, Schedule, Target, What};
 
 impl What {
     /// Returns the node that loses durable data through this fault.
-    pub fn damages(&self) -> Option<Target> {
+    pub fn corruptions(&self) -> Option<Target> {
         let What::Hardware(hardware) = self else {
             return None;
         };
@@ -32,7 +32,7 @@ impl Schedule {
     /// Returns how many nodes may be corrupted: fewer than half of the voters. Returns 0 if the
     /// schedule forces a new cluster, or combines membership changes with a wiped disk, which
     /// cannot be repaired.
-    pub fn damaged_max(&self) -> usize {
+    pub fn corrupt_max(&self) -> usize {
         let has = |is: fn(&What) -> bool| self.faults.iter().any(|fault| is(&fault.what));
         let changes = has(|what| matches!(what, What::Members { .. }));
         let wipes = self.wipes() > 0;
@@ -54,8 +54,11 @@ impl Schedule {
 
     /// Returns how many nodes the faults may corrupt: each node targeted by ID, plus one for each
     /// fault that targets the current leader or a follower.
-    pub fn damaged(&self) -> usize {
-        let targets = self.faults.iter().filter_map(|fault| fault.what.damages());
+    pub fn corrupt(&self) -> usize {
+        let targets = self
+            .faults
+            .iter()
+            .filter_map(|fault| fault.what.corruptions());
         let (mut named, mut others) = (BTreeSet::new(), 0);
         for target in targets {
             match target {
@@ -69,18 +72,18 @@ impl Schedule {
     }
 
     /// Whether a quorum stays intact.
-    pub fn keeps_majority(&self) -> bool {
-        self.damaged() <= self.damaged_max()
+    pub fn keeps_quorum(&self) -> bool {
+        self.corrupt() <= self.corrupt_max()
     }
 
     /// Drops the faults that would corrupt too many nodes.
-    pub(super) fn keep_majority(&mut self) {
-        let most = self.damaged_max();
+    pub(super) fn keep_quorum(&mut self) {
+        let most = self.corrupt_max();
         let faults = std::mem::take(&mut self.faults);
         for fault in faults {
-            let damages = fault.what.damages().is_some();
+            let corruptions = fault.what.corruptions().is_some();
             self.faults.push(fault);
-            if damages && self.damaged() > most {
+            if corruptions && self.corrupt() > most {
                 self.faults.pop();
             }
         }
@@ -91,10 +94,10 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    fn damaged(faults: &str) -> (usize, bool) {
+    fn corrupt(faults: &str) -> (usize, bool) {
         let text = format!("nodes: 5\n{faults}");
         match Schedule::parse(&text) {
-            Ok(schedule) => (schedule.damaged(), true),
+            Ok(schedule) => (schedule.corrupt(), true),
             Err(error) => {
                 assert!(error.what.contains("at most 2 of 5"), "{error}");
                 (3, false)
@@ -103,18 +106,18 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_nodes_stays_undamaged() {
+    fn a_quorum_of_nodes_stays_uncorrupt() {
         let two =
             "at 1 corrupt node 2 bits 1\nat 2 lose-write node 2\nat 3 corrupt leader zeroed 1";
-        assert_eq!(damaged(two), (2, true));
+        assert_eq!(corrupt(two), (2, true));
         let three = format!("{two}\nat 4 misdirect-write node 7");
-        assert_eq!(damaged(&three), (2, true), "node 7 of 5 is node 2");
+        assert_eq!(corrupt(&three), (2, true), "node 7 of 5 is node 2");
         assert_eq!(
-            damaged(&format!("{two}\nat 4 lose-write node 4")),
+            corrupt(&format!("{two}\nat 4 lose-write node 4")),
             (3, false)
         );
         assert_eq!(
-            damaged(&format!("{two}\nat 4 lose-write leader")),
+            corrupt(&format!("{two}\nat 4 lose-write leader")),
             (3, false)
         );
     }

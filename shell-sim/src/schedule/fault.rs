@@ -205,7 +205,8 @@ pub enum What {
         target: Target,
     },
     /// An operator transfers leadership.
-    HandOver,
+    #[serde(rename = "HandOver")]
+    TransferLeadership,
     /// An operator performs a switchover to another source.
     SwitchSource,
     /// A replica's connection breaks.

@@ -20,7 +20,7 @@ pub enum Hardware {
         /// The affected node.
         target: Target,
         /// The kind of corruption.
-        harm: Harm,
+        harm: CorruptionKind,
         /// The number of bits or sectors.
         count: u64,
     },
@@ -31,7 +31,7 @@ pub enum Hardware {
         /// The structure to corrupt.
         structure: Structure,
         /// The kind of corruption.
-        harm: Harm,
+        harm: CorruptionKind,
     },
     /// A node's next `fdatasync` reports a lost sector as durable.
     LoseWrite {
@@ -78,7 +78,7 @@ pub enum Hardware {
 
 /// A kind of corruption of durable bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Harm {
+pub enum CorruptionKind {
     /// Bits are flipped.
     Bits,
     /// Sectors read as zeros.
@@ -91,11 +91,11 @@ pub enum Harm {
 
 /// An on-disk structure of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names of docs/internals/log.md")]
 pub enum Structure {
     SegmentHeader,
     HardState,
-    Beginning,
+    #[serde(rename = "Beginning")]
+    LogStart,
     EntryHeader,
     EntryBody,
     Padding,
@@ -109,7 +109,7 @@ impl Structure {
     pub const ALL: [(Structure, &str); 9] = [
         (Structure::SegmentHeader, "segment-header"),
         (Structure::HardState, "hard-state"),
-        (Structure::Beginning, "beginning"),
+        (Structure::LogStart, "beginning"),
         (Structure::EntryHeader, "entry-header"),
         (Structure::EntryBody, "entry-body"),
         (Structure::Padding, "padding"),
@@ -201,9 +201,11 @@ fn rot(words: &mut Words<'_>) -> Result<Hardware, String> {
     })
 }
 
-fn harm(words: &mut Words<'_>) -> Result<Harm, String> {
+fn harm(words: &mut Words<'_>) -> Result<CorruptionKind, String> {
     let word = words.word("what becomes of it")?;
-    let harm = Harm::ALL.into_iter().find(|harm| harm.to_string() == word);
+    let harm = CorruptionKind::ALL
+        .into_iter()
+        .find(|harm| harm.to_string() == word);
     harm.ok_or_else(|| format!("'{word}' is not bits, zeroed, misdirected or torn"))
 }
 
@@ -227,13 +229,13 @@ fn bad_reads(words: &mut Words<'_>) -> Result<Hardware, String> {
     Ok(Hardware::BadReads { target, how })
 }
 
-impl fmt::Display for Harm {
+impl fmt::Display for CorruptionKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Harm::Bits => "bits",
-            Harm::Zeroed => "zeroed",
-            Harm::Misdirected => "misdirected",
-            Harm::Torn => "torn",
+            CorruptionKind::Bits => "bits",
+            CorruptionKind::Zeroed => "zeroed",
+            CorruptionKind::Misdirected => "misdirected",
+            CorruptionKind::Torn => "torn",
         })
     }
 }
@@ -247,8 +249,13 @@ impl fmt::Display for BadReads {
     }
 }
 
-impl Harm {
-    pub const ALL: [Harm; 4] = [Harm::Bits, Harm::Zeroed, Harm::Misdirected, Harm::Torn];
+impl CorruptionKind {
+    pub const ALL: [CorruptionKind; 4] = [
+        CorruptionKind::Bits,
+        CorruptionKind::Zeroed,
+        CorruptionKind::Misdirected,
+        CorruptionKind::Torn,
+    ];
 }
 
 impl BadReads {

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_usual_or_generated_is_inside() {
+    fn default_and_generated_settings_are_in_range() {
         for schedule in (0..200).map(|seed| Schedule::generate(seed, None)) {
             for (name, value) in schedule.settings.list() {
                 assert_eq!(Settings::beyond(name, value), None);

@@ -11,9 +11,9 @@ mod generate;
 mod hardware;
 mod limits;
 mod members;
-mod near;
 mod node;
 mod settings;
+mod suggestions;
 mod text;
 mod upstream;
 
@@ -21,12 +21,12 @@ use serde::{Deserialize, Serialize};
 
 pub use armed::Armed;
 pub use fault::{Change, Fault, IndexLoss, Moment, Sides, Target, What};
-pub use hardware::{BadReads, Hardware, Harm, Structure};
+pub use hardware::{BadReads, CorruptionKind, Hardware, Structure};
 pub use limits::NODES_MAX;
 pub use members::address;
-pub use near::unknown;
 pub use node::CLUSTER;
 pub use settings::Settings;
+pub use suggestions::unknown;
 pub use text::TextError;
 pub use upstream::Upstream;
 

@@ -1,12 +1,12 @@
 //! Builds the configuration that a simulated node starts with.
 
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::members::Members;
 use kingbus_core::node::Config;
-use kingbus_core::node::config::{Conduct, SCRUB_S_DEFAULT};
+use kingbus_core::node::config::{NodeOptions, SCRUB_S_DEFAULT};
 
 use super::{BadReads, Hardware, Schedule, What};
 use crate::rng::Rng;
@@ -37,18 +37,18 @@ impl Schedule {
             checkpoint_bytes: settings.checkpoint_bytes,
             recent_rows_max: settings.recent_rows_max as usize,
             limits: self.limits(),
-            conduct: Conduct {
+            options: NodeOptions {
                 learner_bytes_s: settings.learner_kib_s << 10,
-                scrub_s: if self.faults.iter().any(|fault| spoils(&fault.what)) {
+                scrub_s: if self.faults.iter().any(|fault| corrupts_data(&fault.what)) {
                     settings.scrub_s
                 } else {
                     SCRUB_S_DEFAULT
                 },
                 rejoins: settings.rejoins > 0,
                 rejoin_step: self.rejoin_step(),
-                ..Conduct::default()
+                ..NodeOptions::default()
             },
-            knows: Version::LAST,
+            supported_version: Version::LAST,
         }
     }
 
@@ -62,7 +62,7 @@ impl Schedule {
     }
 }
 
-fn spoils(what: &What) -> bool {
+fn corrupts_data(what: &What) -> bool {
     matches!(
         what,
         What::Hardware(

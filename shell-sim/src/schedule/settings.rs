@@ -40,7 +40,7 @@ settings! {
     /// The number of nodes that start as learners, numbered after the voters.
     learners = 0,
     /// The number of nodes that start outside the cluster, numbered after the learners.
-    spares = 0,
+    repair_copies = 0,
     /// The catch-up rate limit for lagging learners, in KiB per second.
     learner_kib_s = 100 << 10,
     /// The number of nodes, counting from the first, that start with the previous binary.
@@ -190,7 +190,7 @@ settings! {
 
 impl Settings {
     /// Returns the highest version supported by the binary that node `number` starts with.
-    pub fn knows_first(&self, number: u64) -> Version {
+    pub fn initial_version(&self, number: u64) -> Version {
         match number <= self.older {
             true => Version::FIRST,
             false => Version::LAST,

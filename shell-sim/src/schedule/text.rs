@@ -16,7 +16,7 @@ use std::fmt;
 use std::str::SplitWhitespace;
 
 use super::limits::NODES_MAX;
-use super::near::unknown;
+use super::suggestions::unknown;
 use super::{
     Change, Fault, Hardware, IndexLoss, Moment, Schedule, Settings, Sides, Target, Upstream, What,
 };
@@ -105,7 +105,7 @@ impl fmt::Display for What {
                 Ok(())
             }
             What::Purge { keep } => write!(f, "purge keep {keep}"),
-            What::HandOver => write!(f, "hand-over"),
+            What::TransferLeadership => write!(f, "hand-over"),
             What::Recover { target } => write!(f, "recover {target}"),
             What::SwitchSource => write!(f, "switch-source"),
             What::ReplicaCut { replica, moment } => write!(f, "replica-cut {replica} {moment}"),
@@ -181,7 +181,7 @@ impl Schedule {
         };
         for (number, line) in text.lines().enumerate() {
             schedule
-                .line(without_remark(line))
+                .line(strip_comment(line))
                 .map_err(|what| TextError {
                     line: number + 1,
                     what,
@@ -194,17 +194,17 @@ impl Schedule {
                     .any(|name| line.starts_with(&format!("set {name} ")))
             };
             let lines = text.lines().enumerate();
-            let line = lines.filter(|(_, line)| sets(without_remark(line))).last();
+            let line = lines.filter(|(_, line)| sets(strip_comment(line))).last();
             let line = line.map_or(0, |(at, _)| at + 1);
             return Err(TextError { line, what });
         }
         schedule.faults.sort_by_key(|fault| fault.at_ms);
-        if !schedule.keeps_majority() {
-            let (damaged, nodes) = (schedule.damaged(), schedule.nodes);
-            let most = schedule.damaged_max();
+        if !schedule.keeps_quorum() {
+            let (corrupt, nodes) = (schedule.corrupt(), schedule.nodes);
+            let most = schedule.corrupt_max();
             return Err(TextError {
                 line: text.lines().count(),
-                what: format!("{damaged} nodes may be damaged; at most {most} of {nodes} may"),
+                what: format!("{corrupt} nodes may be damaged; at most {most} of {nodes} may"),
             });
         }
         Ok(schedule)
@@ -267,7 +267,7 @@ impl Schedule {
     }
 }
 
-fn without_remark(line: &str) -> &str {
+fn strip_comment(line: &str) -> &str {
     line.split('#').next().unwrap_or_default().trim()
 }
 
@@ -376,7 +376,7 @@ impl<'a> Words<'a> {
             "members" => What::Members {
                 changes: self.changes()?,
             },
-            "hand-over" => What::HandOver,
+            "hand-over" => What::TransferLeadership,
             "recover" => What::Recover {
                 target: self.target()?,
             },
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn remarks_and_empty_lines_are_passed_over() {
+    fn comments_and_empty_lines_are_skipped() {
         let schedule = Schedule::parse("# a remark\n\ntitle: x # y\nseed: 4\n").unwrap();
         assert_eq!((schedule.title.as_str(), schedule.seed), ("x", 4));
     }

@@ -8,7 +8,7 @@ pub const FIRST_SECOND: u32 = 1_700_000_000;
 
 /// The server properties that determine how events are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hand {
+pub struct EventContext {
     pub server_id: u32,
     /// Whether events have checksums.
     pub checksum: bool,
@@ -21,10 +21,10 @@ pub struct Hand {
     pub second: u32,
 }
 
-impl Hand {
+impl EventContext {
     /// Returns the properties of a new server.
-    pub fn new(server_id: u32) -> Hand {
-        Hand {
+    pub fn new(server_id: u32) -> EventContext {
+        EventContext {
             server_id,
             checksum: true,
             patch: 4,
@@ -51,19 +51,19 @@ const FIXED_LENGTHS: [u8; 42] = [
 /// Appends an event that starts at file position `start`.
 pub(super) fn put(
     out: &mut Vec<u8>,
-    hand: Hand,
+    context: EventContext,
     kind: u8,
     start: u64,
     head_flags: u16,
     body: &[u8],
 ) {
     // A format description always has a checksum.
-    let checksum = hand.checksum || kind == kind::FORMAT_DESCRIPTION;
+    let checksum = context.checksum || kind == kind::FORMAT_DESCRIPTION;
     let len = HEADER_LEN + body.len() + if checksum { CHECKSUM_LEN } else { 0 };
     let head = Header {
-        timestamp: hand.second,
+        timestamp: context.second,
         kind,
-        server_id: hand.server_id,
+        server_id: context.server_id,
         len: len as u32,
         next_position: (start + len as u64) as u32,
         flags: head_flags,
@@ -77,29 +77,29 @@ pub(super) fn put(
     }
 }
 
-fn event(hand: Hand, kind: u8, start: u64, head_flags: u16, body: &[u8]) -> Vec<u8> {
+fn event(context: EventContext, kind: u8, start: u64, head_flags: u16, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    put(&mut out, hand, kind, start, head_flags, body);
+    put(&mut out, context, kind, start, head_flags, body);
     out
 }
 
 /// Builds the FORMAT_DESCRIPTION at the start of a file. `created` is the server's start time, or
 /// 0.
-pub fn format_description(hand: Hand, created: u32) -> Vec<u8> {
+pub fn format_description(context: EventContext, created: u32) -> Vec<u8> {
     let mut body = vec![4, 0];
-    body.extend_from_slice(hand.version().as_bytes());
+    body.extend_from_slice(context.version().as_bytes());
     body.resize(2 + 50, 0);
     body.extend_from_slice(&created.to_le_bytes());
     body.push(HEADER_LEN as u8);
     body.extend_from_slice(&FIXED_LENGTHS);
-    body.push(u8::from(hand.checksum));
-    event(hand, kind::FORMAT_DESCRIPTION, 4, 0, &body)
+    body.push(u8::from(context.checksum));
+    event(context, kind::FORMAT_DESCRIPTION, 4, 0, &body)
 }
 
 /// PREVIOUS_GTIDS.
-pub fn previous_gtids(hand: Hand, start: u64, executed: &GtidSet) -> Vec<u8> {
+pub fn previous_gtids(context: EventContext, start: u64, executed: &GtidSet) -> Vec<u8> {
     event(
-        hand,
+        context,
         kind::PREVIOUS_GTIDS,
         start,
         flags::IGNORABLE,
@@ -108,15 +108,15 @@ pub fn previous_gtids(hand: Hand, start: u64, executed: &GtidSet) -> Vec<u8> {
 }
 
 /// The ROTATE at the end of a file.
-pub fn rotate(hand: Hand, start: u64, next: &str) -> Vec<u8> {
+pub fn rotate(context: EventContext, start: u64, next: &str) -> Vec<u8> {
     let mut body = 4u64.to_le_bytes().to_vec();
     body.extend_from_slice(next.as_bytes());
-    event(hand, kind::ROTATE, start, 0, &body)
+    event(context, kind::ROTATE, start, 0, &body)
 }
 
 /// STOP: the server was shut down.
-pub fn stop(hand: Hand, start: u64) -> Vec<u8> {
-    event(hand, kind::STOP, start, 0, &[])
+pub fn stop(context: EventContext, start: u64) -> Vec<u8> {
+    event(context, kind::STOP, start, 0, &[])
 }
 
 pub(super) fn query(statement: &[u8]) -> Vec<u8> {
@@ -135,9 +135,9 @@ mod tests {
     #[test]
     fn the_format_description_is_one() {
         for checksum in [Checksum::Crc32, Checksum::None] {
-            let mut hand = Hand::new(1);
-            hand.checksum = checksum == Checksum::Crc32;
-            let event = format_description(hand, 5);
+            let mut context = EventContext::new(1);
+            context.checksum = checksum == Checksum::Crc32;
+            let event = format_description(context, 5);
             let format = FormatDescription::parse(&event).unwrap();
             assert!(checksum_ok(&event));
             assert_eq!((format.created, format.checksum), (5, checksum));

@@ -4,25 +4,25 @@
 //! with a new binlog file. Histories that diverge, through a lost tail or a promoted replica, are
 //! derived in a separate submodule.
 
-mod descent;
+mod divergence;
 pub mod events;
 mod link;
 mod semi_sync;
-pub mod shapes;
 mod sources;
 mod stream;
+pub mod transactions;
 mod wire;
 
 use bytes::Bytes;
 use kingbus_core::api::facts::{SourceFacts, SourceVariables};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
-use self::events::Hand;
+use self::events::EventContext;
 pub use self::link::Link;
 use self::semi_sync::SemiSync;
-use self::shapes::{Recipe, Shape};
 pub use self::sources::{STANDBY, Sources};
 pub use self::stream::{Piece, Stream};
+use self::transactions::{Recipe, TransactionKind};
 pub use self::wire::Wire;
 use crate::rng::Rng;
 use crate::schedule::Settings;
@@ -44,7 +44,7 @@ pub fn loaded(number: u64, gtids: u64) -> GtidSet {
 pub struct Source {
     /// Its one-based number, which determines its address, server ID and UUID.
     pub number: u64,
-    hand: Hand,
+    context: EventContext,
     variables: SourceVariables,
     /// Number of its first binlog file.
     first_number: u64,
@@ -132,7 +132,7 @@ impl Source {
         for _ in 0..world.history {
             source.commit(world, None);
         }
-        source.semi_sync.all_are_told(&source.transactions);
+        source.semi_sync.acknowledge_all(&source.transactions);
         source
     }
 
@@ -141,7 +141,7 @@ impl Source {
         Source {
             number,
             variables: SourceVariables::new(variable.into_iter().collect()),
-            hand: Hand::new(number as u32),
+            context: EventContext::new(number as u32),
             first_number: 1,
             files: Vec::new(),
             files_from: 0,
@@ -166,7 +166,7 @@ impl Source {
 
     /// Returns the index of this source history.
     pub fn life(&self) -> u64 {
-        self.hand.life
+        self.context.life
     }
 
     /// Returns all transactions in commit order.
@@ -200,9 +200,13 @@ impl Source {
     }
 
     /// `VERSION()` and `@@binlog_checksum`.
-    pub fn describes_itself(&self) -> (String, &'static str) {
-        let checksum = if self.hand.checksum { "CRC32" } else { "NONE" };
-        (self.hand.version(), checksum)
+    pub fn version_and_checksum(&self) -> (String, &'static str) {
+        let checksum = if self.context.checksum {
+            "CRC32"
+        } else {
+            "NONE"
+        };
+        (self.context.version(), checksum)
     }
 
     /// Returns the zero-based index of the latest file with this name.
@@ -245,14 +249,14 @@ impl Source {
 
     /// Returns the facts that it reports to a connecting node.
     pub fn facts(&self) -> SourceFacts {
-        let (version, checksum) = self.describes_itself();
+        let (version, checksum) = self.version_and_checksum();
         let in_files = self.executed.minus(&self.given);
         let (mut executed, owned) = self.semi_sync.executed_and_owned(&in_files);
         executed.union(&self.given);
         SourceFacts {
             version,
             encrypted: false,
-            server_id: self.hand.server_id,
+            server_id: self.context.server_id,
             server_uuid: self.uuid(),
             binlog_checksum: checksum.to_owned(),
             executed,
@@ -291,7 +295,7 @@ impl Source {
 
     /// Checks the semi-sync timeout. Returns whether it expires now.
     pub fn gives_up_waiting(&mut self, now_us: u64) -> bool {
-        let gives_up = self.semi_sync.look_at_the_clock(&self.transactions, now_us);
+        let gives_up = self.semi_sync.check_timeout(&self.transactions, now_us);
         self.new_file_if_due();
         gives_up
     }
@@ -310,19 +314,23 @@ impl Source {
         let tagged = rng.chance(world.tagged_ppm);
         let huge = rng.chance(world.huge_ppm);
         let rare = self.shapes.chance(world.rare_ppm);
-        let rarest = *self.shapes.pick(&Shape::RARE);
+        let rarest = *self.shapes.pick(&TransactionKind::RARE);
         let (len, event_len, shape) = match len {
-            Some(len) => (len, 300_000, Shape::Rows),
+            Some(len) => (len, 300_000, TransactionKind::Rows),
             None if huge => {
                 let event_len = *rng.pick(&[150_000, 400_000, 1_500_000]);
-                let shape = if rare { Shape::Payload } else { Shape::Rows };
+                let shape = if rare {
+                    TransactionKind::Payload
+                } else {
+                    TransactionKind::Rows
+                };
                 (rng.range(1_100_000, 2_500_000) as usize, event_len, shape)
             }
             None => {
                 let shape = match rng.chance(world.ddl_ppm) {
                     _ if rare => rarest,
-                    true => *rng.pick(&[Shape::Definition, Shape::Statement]),
-                    false => Shape::Rows,
+                    true => *rng.pick(&[TransactionKind::Definition, TransactionKind::Statement]),
+                    false => TransactionKind::Rows,
                 };
                 let len = rng.range(1, world.transaction_bytes_max) as usize;
                 (len, rng.range(100, 20_000) as usize, shape)
@@ -342,8 +350,8 @@ impl Source {
             shape,
             len,
             event_len,
-            server_id: self.hand.server_id,
-            life: self.hand.life,
+            server_id: self.context.server_id,
+            life: self.context.life,
         });
         if self.rng.chance(world.rotate_ppm) {
             self.rotate();
@@ -386,7 +394,7 @@ impl Source {
         let ordinal = self.transactions.len();
         let file = self.files.len() - 1;
         let start = self.files[file].len;
-        let made = shapes::transaction(recipe, self.hand, start);
+        let made = transactions::transaction(recipe, self.context, start);
         self.files[file].len += made.bytes.len() as u64;
         self.files[file].items.push(Item::Transaction(ordinal));
         self.executed.add(recipe.gtid);
@@ -423,32 +431,32 @@ impl Source {
         };
         let next = self.next_name();
         let start = self.file().len;
-        self.control(events::rotate(self.hand, start, &next));
+        self.control(events::rotate(self.context, start, &next));
         match why {
             NewFile::Usual => {}
-            NewFile::OtherChecksum => self.hand.checksum = !self.hand.checksum,
+            NewFile::OtherChecksum => self.context.checksum = !self.context.checksum,
         }
         self.begin_file(false);
     }
 
     /// Advances the clock so that later files have a different creation time.
     pub fn pass_a_second(&mut self) {
-        self.hand.second += 1;
+        self.context.second += 1;
     }
 
     /// Makes the server run a later version after its next restart.
     pub fn upgrade(&mut self) {
-        self.hand.patch += 1;
+        self.context.patch += 1;
     }
 
     /// Restarts after a crash, or after a clean shutdown, which writes a STOP event.
     pub fn restart(&mut self) {
         if self.rng.chance(300_000) {
             // Use the file's checksum setting, which may predate a change that was lost.
-            let mut hand = self.hand;
-            hand.checksum = self.file().checksum;
+            let mut context = self.context;
+            context.checksum = self.file().checksum;
             let start = self.file().len;
-            self.control(events::stop(hand, start));
+            self.control(events::stop(context, start));
         }
         self.up = true;
         // Crash recovery commits the transactions that were waiting in the binlog.
@@ -478,17 +486,17 @@ impl Source {
     fn begin_file(&mut self, started: bool) {
         let file = File {
             name: self.next_name(),
-            checksum: self.hand.checksum,
+            checksum: self.context.checksum,
             items: Vec::new(),
             previous: self.executed.minus(&self.given),
             len: 4,
         };
         self.files.push(file);
-        let created = if started { self.hand.second } else { 0 };
-        self.control(events::format_description(self.hand, created));
+        let created = if started { self.context.second } else { 0 };
+        self.control(events::format_description(self.context, created));
         let start = self.file().len;
         let previous = self.file().previous.clone();
-        self.control(events::previous_gtids(self.hand, start, &previous));
+        self.control(events::previous_gtids(self.context, start, &previous));
     }
 
     fn next_name(&self) -> String {

@@ -20,7 +20,7 @@ pub struct SemiSync {
     /// All transactions before this one have been reported to their clients as committed.
     told: usize,
     /// The GTIDs of those transactions.
-    told_set: GtidSet,
+    committed_set: GtidSet,
     /// The source has fallen back to asynchronous replication until a replica catches up.
     pub given_up: bool,
     /// When the oldest waiting transaction started to wait.
@@ -35,7 +35,7 @@ impl SemiSync {
             timeout_us: world.ack_timeout_ms * 1_000,
             acknowledged: 0,
             told: 0,
-            told_set: GtidSet::new(),
+            committed_set: GtidSet::new(),
             given_up: false,
             waits_since_us: None,
         }
@@ -71,16 +71,16 @@ impl SemiSync {
         if self.after_commit {
             return (all.clone(), GtidSet::new());
         }
-        let owned = all.minus(&self.told_set);
+        let owned = all.minus(&self.committed_set);
         (all.minus(&owned), owned)
     }
 
     /// Marks all transactions so far as acknowledged and committed. Used for initial history and
     /// replicated transactions.
-    pub fn all_are_told(&mut self, all: &[Transaction]) {
+    pub fn acknowledge_all(&mut self, all: &[Transaction]) {
         self.given_up = false;
         self.acknowledged = all.len();
-        self.told_set = GtidSet::new();
+        self.committed_set = GtidSet::new();
         self.told = 0;
         self.tell(all, all.len());
     }
@@ -106,7 +106,7 @@ impl SemiSync {
     }
 
     /// Checks the timeout. Returns whether the source falls back to asynchronous replication now.
-    pub fn look_at_the_clock(&mut self, all: &[Transaction], now_us: u64) -> bool {
+    pub fn check_timeout(&mut self, all: &[Transaction], now_us: u64) -> bool {
         if !self.waits() || self.timeout_us == 0 || self.told == all.len() {
             self.waits_since_us = None;
             return false;
@@ -131,13 +131,13 @@ impl SemiSync {
     pub fn lost(&mut self, all: &[Transaction]) {
         self.acknowledged = self.acknowledged.min(all.len());
         self.told = 0;
-        self.told_set = GtidSet::new();
+        self.committed_set = GtidSet::new();
         self.tell(all, all.len());
     }
 
     fn tell(&mut self, all: &[Transaction], before: usize) {
         for transaction in &all[self.told.min(before)..before] {
-            self.told_set.add(transaction.gtid());
+            self.committed_set.add(transaction.gtid());
         }
         self.told = self.told.max(before);
     }

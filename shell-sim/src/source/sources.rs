@@ -6,8 +6,8 @@
 use kingbus_core::binlog::gtid::GtidSet;
 
 use super::Source;
-use super::descent::Inheritance;
-use super::shapes::Recipe;
+use super::divergence::PromotionState;
+use super::transactions::Recipe;
 use crate::oracles::OneHistory;
 use crate::schedule::Settings;
 
@@ -56,13 +56,13 @@ impl Sources {
         let standby = &mut self.histories[at];
         standby.catch_up(recipes.into_iter());
         standby.set_purged(&history.never_had());
-        standby.semi_sync.all_are_told(&standby.transactions);
+        standby.semi_sync.acknowledge_all(&standby.transactions);
     }
 
     /// Sets the wall clock of all servers. Clocks never go backwards.
-    pub fn clocks_say(&mut self, unix_s: u32) {
+    pub fn set_clocks(&mut self, unix_s: u32) {
         for source in &mut self.histories {
-            source.hand.second = source.hand.second.max(unix_s);
+            source.context.second = source.context.second.max(unix_s);
         }
     }
 
@@ -111,7 +111,7 @@ impl Sources {
     /// Promotes a replica of the primary.
     pub fn promote(&mut self, world: &Settings, lag: usize, errant: usize) {
         let (number, life) = (self.now.len() as u64 + 1, self.histories.len() as u64);
-        let inherits = Inheritance { lag, errant };
+        let inherits = PromotionState { lag, errant };
         let source = self
             .primary()
             .replica(self.seed, (number, life), world, inherits);
@@ -139,7 +139,7 @@ impl Sources {
 
     /// Returns how many of the primary's last transactions a promoted or restarted source may be
     /// missing: all except those that the store will never have.
-    pub fn beyond_floor(&self, purged: &GtidSet, begin_after: u64) -> usize {
+    pub fn losable_transactions(&self, purged: &GtidSet, begin_after: u64) -> usize {
         let mut never = self.history(0).prefix(begin_after as usize);
         never.union(purged);
         let source = self.primary();
@@ -170,7 +170,7 @@ impl Sources {
     /// purged.
     pub fn cannot_be_followed(&self, history: &OneHistory) -> bool {
         let source = self.primary();
-        let purged = match history.speaks_first() {
+        let purged = match history.is_first_version() {
             true => source.purged().clone(),
             false => source.purged_from_files(),
         };

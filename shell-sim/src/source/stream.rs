@@ -49,8 +49,8 @@ impl Stream {
             event: 0,
             made: VecDeque::new(),
             skipped: false,
-            asked: source.hand.checksum,
-            checksum: source.hand.checksum,
+            asked: source.context.checksum,
+            checksum: source.context.checksum,
         };
         stream.announce(source);
         let resumes = !stream.executed.is_empty();
@@ -133,7 +133,13 @@ impl Stream {
     pub fn alive(&self, source: &Source) -> Bytes {
         let name = &source.files[self.file].name;
         let checksum = self.asked && self.checksum;
-        make_heartbeat_v2(source.hand.server_id, name, self.position(source), checksum).into()
+        make_heartbeat_v2(
+            source.context.server_id,
+            name,
+            self.position(source),
+            checksum,
+        )
+        .into()
     }
 
     fn transaction(&mut self, source: &Source, ordinal: usize) -> Piece {
@@ -162,7 +168,7 @@ impl Stream {
     fn announce(&mut self, source: &Source) {
         let file = &source.files[self.file];
         let checksum = self.asked && self.checksum;
-        let rotate = make_rotate(source.hand.server_id, &file.name, 4, checksum);
+        let rotate = make_rotate(source.context.server_id, &file.name, 4, checksum);
         self.made.push_back(rotate.into());
         self.checksum = file.checksum;
     }
@@ -180,7 +186,7 @@ impl Stream {
             self.position(source)
         };
         let checksum = self.asked && self.checksum;
-        Some(make_heartbeat_v2(source.hand.server_id, &file.name, position, checksum).into())
+        Some(make_heartbeat_v2(source.context.server_id, &file.name, position, checksum).into())
     }
 
     /// Returns the start position of the current item.

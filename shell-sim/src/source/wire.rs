@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::protocol::auth::Password;
-use kingbus_core::protocol::compression::{Method, Wanted};
+use kingbus_core::protocol::compression::{CompressionSettings, Method};
 use kingbus_core::protocol::encryption::{PublicKey, SslMode};
 use kingbus_core::source::{Input, Output, Session, Settings};
 
@@ -20,7 +20,7 @@ use crate::rng::Rng;
 use crate::schedule::CLUSTER;
 
 /// The combined socket buffer size of both ends.
-const UNDER_WAY_BYTES_MAX: usize = 64 << 10;
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
 
 /// Both ends of a source connection.
 pub struct Wire {
@@ -31,7 +31,7 @@ pub struct Wire {
     pub(super) stream: Option<Stream>,
     /// Bytes that the source has sent and the node has not read. They are lost if the connection
     /// breaks.
-    under_way: BytesMut,
+    in_flight: BytesMut,
     now_ms: u64,
     sent_ms: u64,
     /// Pending outputs from the session to its node.
@@ -64,7 +64,7 @@ impl Wire {
             packets: Packets::default(),
             encrypted: false,
             stream: None,
-            under_way: BytesMut::new(),
+            in_flight: BytesMut::new(),
             now_ms: 0,
             sent_ms: 0,
             outputs: VecDeque::new(),
@@ -106,17 +106,17 @@ impl Wire {
     }
 
     /// Whether bytes from the source are still in flight.
-    pub fn is_under_way(&self) -> bool {
-        !self.under_way.is_empty()
+    pub fn has_bytes_in_flight(&self) -> bool {
+        !self.in_flight.is_empty()
     }
 
     /// Lets the source send up to `events_max` events, then lets the node read once.
     pub fn pump(&mut self, source: &Source, events_max: u64) -> Result<Pumped, String> {
         let mut pumped = Pumped::default();
-        let (mut payloads, mut bytes) = (Vec::new(), self.under_way.len());
+        let (mut payloads, mut bytes) = (Vec::new(), self.in_flight.len());
         let is_silent = (1..=self.now_ms - self.sent_ms).contains(&self.server.heartbeat_ms());
         while let Some(stream) = &mut self.stream
-            && bytes < UNDER_WAY_BYTES_MAX
+            && bytes < IN_FLIGHT_BYTES_MAX
             && (payloads.len() as u64) < events_max
         {
             let (event, asks) = match stream.next(source) {
@@ -163,7 +163,7 @@ impl Wire {
 
     fn send(&mut self, payloads: &[Vec<u8>]) {
         if !payloads.is_empty() {
-            self.under_way
+            self.in_flight
                 .extend_from_slice(&self.packets.write(payloads));
             self.sent_ms = self.now_ms;
         }
@@ -171,21 +171,21 @@ impl Wire {
 
     /// Performs one read on the node's socket. Returns whether it received anything.
     fn deliver(&mut self, source: &Source) -> Result<bool, String> {
-        if !self.is_under_way() || !self.session.wants_input() {
+        if !self.has_bytes_in_flight() || !self.session.wants_input() {
             return Ok(false);
         }
         let mut len = read_len(
             &mut self.rng,
-            self.under_way.len().min(4 * UNDER_WAY_BYTES_MAX),
+            self.in_flight.len().min(4 * IN_FLIGHT_BYTES_MAX),
         );
         match self.session.memory() {
             Some(mut memory) => {
                 len = len.min(memory.remaining_mut());
-                memory.put_slice(&self.under_way[..len]);
+                memory.put_slice(&self.in_flight[..len]);
             }
-            None => self.session.buffer().put_slice(&self.under_way[..len]),
+            None => self.session.buffer().put_slice(&self.in_flight[..len]),
         }
-        self.under_way.advance(len);
+        self.in_flight.advance(len);
         self.tell(Input::Received, source).map(|()| true)
     }
 }
@@ -207,7 +207,7 @@ fn settings(method: Option<Method>) -> Settings {
         heartbeat_ms: 250,
         timeout_ms: 1_500,
         semi_sync: true,
-        compression: Wanted::of_settings(algorithm, Some(1)).expect("MySQL has these"),
+        compression: CompressionSettings::of_settings(algorithm, Some(1)).expect("MySQL has these"),
         ssl_mode: SslMode::Preferred,
         public_key: PublicKey::None,
         random: [0; 32],

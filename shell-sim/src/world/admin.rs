@@ -2,28 +2,28 @@
 //! pausing, limits, consumers, the schema history, purges and searches by time, and failover
 //! candidates.
 
-use kingbus_core::api::limits::Limits;
-use kingbus_core::api::search::Sought;
+use kingbus_core::api::retention::Limits;
+use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, TICK_MS};
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
+use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Server};
 use kingbus_core::log::state::schemas::NewSchemas;
-use kingbus_core::log::state::succession::{Candidate, Server, SuccessionChange};
 use kingbus_core::node::port::{AdminEffect, AdminInput, Input};
 
 use super::{Event, World};
 use crate::operator::{ADMIN_TOKENS, server};
-use crate::oracles::{Violation, found_by_time_is_true, hands_over_to_another};
+use crate::oracles::{Violation, check_leadership_transferred, found_by_time_is_true};
 use crate::rng::Rng;
 use crate::source::STANDBY;
 
 /// The tokens of the status requests immediately before and after a node's health check.
-pub(super) const BEFORE_LOOK: u64 = ADMIN_TOKENS;
-pub(super) const AFTER_LOOK: u64 = ADMIN_TOKENS + 1;
+pub(super) const BEFORE_HEALTH_CHECK: u64 = ADMIN_TOKENS;
+pub(super) const AFTER_HEALTH_CHECK: u64 = ADMIN_TOKENS + 1;
 
 /// The interval between a node's health checks.
-const LOOK_TICKS: u64 = 1_000 / TICK_MS;
+const HEALTH_CHECK_TICKS: u64 = 1_000 / TICK_MS;
 
 /// The share of status polls that are followed by a request.
 const ASKS_PPM: u64 = 200_000;
@@ -40,7 +40,7 @@ pub(super) struct Admin {
 impl Admin {
     pub(super) fn new(seed: u64) -> Admin {
         Admin {
-            token: AFTER_LOOK,
+            token: AFTER_HEALTH_CHECK,
             rng: Rng::new(seed, "admin", 0),
         }
     }
@@ -49,14 +49,14 @@ impl Admin {
 impl World {
     /// May send a request to the node that reported this status. After the fault phase, resumes
     /// whatever was paused.
-    pub(super) fn admin_looks(&mut self, node: usize, life: u64, status: &Status) {
+    pub(super) fn admin_on_status(&mut self, node: usize, life: u64, status: &Status) {
         if self.schedule.settings.admin == 0 {
             return;
         }
         self.admin.token += 1;
         let (token, is_healed) = (self.admin.token, self.healed_us.is_some());
-        let mends = is_healed || self.admin.rng.chance(ASKS_PPM);
-        let request = if mends && status.role == "leader" && status.source.state == "paused" {
+        let repairs = is_healed || self.admin.rng.chance(ASKS_PPM);
+        let request = if repairs && status.role == "leader" && status.source.state == "paused" {
             self.probes.hit("source_resumed");
             let follow = true;
             AdminInput::Follow { token, follow }
@@ -92,7 +92,7 @@ impl World {
                     name,
                     scn: Scn::new(0, history.purged().count() + at + 1),
                     entry: stored.index,
-                    said_s: unix_s,
+                    reported_unix_s: unix_s,
                 });
                 AdminInput::Consume { token, change }
             }
@@ -130,15 +130,15 @@ impl World {
                 trouble: rng.chance(700_000).then(|| "no bucket".to_owned()),
             },
             (12, _) if rng.chance(300_000) => AdminInput::StepDown { token },
-            (13 | 14, _) => AdminInput::ChangeSuccession {
+            (13 | 14, _) => AdminInput::ChangeFailover {
                 token,
                 change: match rng.chance(600_000) {
-                    true => SuccessionChange::Add(Box::new(Candidate {
+                    true => FailoverChange::Add(Box::new(Candidate {
                         definition: server(NOBODY.to_string(), settings),
                         priority: 0,
                         named_by: None,
                     })),
-                    false => SuccessionChange::Remove(named(NOBODY)),
+                    false => FailoverChange::Remove(named(NOBODY)),
                 },
             },
             (15, _) => AdminInput::SwitchSource {
@@ -150,7 +150,7 @@ impl World {
             },
             (16..=21, Some(stored)) => AdminInput::Find {
                 token,
-                sought: Sought::Time(stored.committed_us() + rng.below(3) - 1),
+                search_key: SearchKey::Time(stored.committed_us() + rng.below(3) - 1),
             },
             _ => AdminInput::Schemas { token },
         }
@@ -167,7 +167,7 @@ impl World {
         match (request, answer) {
             (
                 AdminInput::Find {
-                    sought: Sought::Time(us),
+                    search_key: SearchKey::Time(us),
                     ..
                 },
                 AdminEffect::Found { found, .. },
@@ -180,7 +180,7 @@ impl World {
                 oracles.commands.schemas(schemas, applied, first)
             }
             (AdminInput::StepDown { .. }, AdminEffect::Done { .. }) => {
-                hands_over_to_another(node, &oracles.elections)
+                check_leadership_transferred(node, &oracles.elections)
             }
             _ => Ok(()),
         }
@@ -188,29 +188,37 @@ impl World {
 
     /// Ticks a node's clock. If the tick triggers a health check, compares the resulting alerts
     /// with the status.
-    pub(super) fn tick_and_look(&mut self, node: usize, life: u64) -> Result<(), Violation> {
-        let looks = (self.hosts[node].process.ticks + 1).is_multiple_of(LOOK_TICKS);
+    pub(super) fn tick_and_check_health(
+        &mut self,
+        node: usize,
+        life: u64,
+    ) -> Result<(), Violation> {
+        let looks = (self.hosts[node].process.ticks + 1).is_multiple_of(HEALTH_CHECK_TICKS);
         if self.schedule.settings.admin == 0 || !looks {
             return self.input(node, life, Input::Tick);
         }
         let status = |token| Input::Admin(AdminInput::Status { token });
-        [status(BEFORE_LOOK), Input::Tick, status(AFTER_LOOK)]
-            .into_iter()
-            .try_for_each(|input| self.input(node, life, input))
+        [
+            status(BEFORE_HEALTH_CHECK),
+            Input::Tick,
+            status(AFTER_HEALTH_CHECK),
+        ]
+        .into_iter()
+        .try_for_each(|input| self.input(node, life, input))
     }
 
-    pub(super) fn node_looks(
+    pub(super) fn on_health_check_status(
         &mut self,
         node: usize,
         token: u64,
         status: &Status,
     ) -> Result<(), Violation> {
         let process = &mut self.hosts[node].process;
-        if token == BEFORE_LOOK {
+        if token == BEFORE_HEALTH_CHECK {
             process.looks.before(status, process.is_unarchived);
             return Ok(());
         }
-        let second = process.ticks / LOOK_TICKS;
+        let second = process.ticks / HEALTH_CHECK_TICKS;
         process.looks.after(second, status, process.is_unarchived)
     }
 }

@@ -3,7 +3,7 @@
 
 use kingbus_core::base::checksum::crc32c;
 use kingbus_core::base::types::Index;
-use kingbus_core::log::Spare;
+use kingbus_core::log::RepairCopy;
 use kingbus_core::log::state::index::Row;
 use kingbus_core::node::port::{AdminInput, Input};
 
@@ -20,21 +20,21 @@ impl World {
     /// Answers a node's request for the bodies of these entries.
     pub(super) fn archive_asked(&mut self, node: usize, life: u64, first: Index, rows: &[Row]) {
         self.probes.hit("archive_asked");
-        let (mut spares, mut us) = (Some(Vec::new()), 0);
+        let (mut repair_copies, mut us) = (Some(Vec::new()), 0);
         if self.schedule.settings.archive > 0 {
             let disk = &self.hosts[node].disk;
             let has =
                 |row: &&Row| row.chunk().is_some() && !disk.segments.is_deleted(row.span.segment);
-            let spare = |row: &Row| {
+            let repair_copy = |row: &Row| {
                 let body = disk.row_body(row);
-                Spare {
+                RepairCopy {
                     index: row.index,
                     term: row.term,
                     crc: crc32c(&body),
                     body,
                 }
             };
-            let mut found: Vec<Spare> = rows.iter().filter(has).map(spare).collect();
+            let mut found: Vec<RepairCopy> = rows.iter().filter(has).map(repair_copy).collect();
             let rng = &mut Rng::new(self.schedule.seed, "archive", self.now_us);
             let is_unwell = self.healed_us.is_none();
             if let Some(right) = found.first().filter(|_| is_unwell && rng.chance(WRONG_PPM)) {
@@ -42,7 +42,7 @@ impl World {
                 let crc = crc32c(&body);
                 found.insert(
                     0,
-                    Spare {
+                    RepairCopy {
                         crc,
                         body,
                         ..*right
@@ -50,12 +50,17 @@ impl World {
                 );
             }
             us = rng.below(if is_unwell { ANSWER_US_MAX } else { 1_000 });
-            spares = Some(found).filter(|_| !is_unwell || !rng.chance(AWAY_PPM));
-            self.probes.hit_if(spares.is_none(), "archive_away");
-            let gives = spares.as_ref().is_some_and(|spares| !spares.is_empty());
+            repair_copies = Some(found).filter(|_| !is_unwell || !rng.chance(AWAY_PPM));
+            self.probes.hit_if(repair_copies.is_none(), "archive_away");
+            let gives = repair_copies
+                .as_ref()
+                .is_some_and(|repair_copies| !repair_copies.is_empty());
             self.probes.hit_if(gives, "archive_gave_a_copy");
         }
-        let input = Box::new(Input::Admin(AdminInput::Spares { first, spares }));
+        let input = Box::new(Input::Admin(AdminInput::RepairCopies {
+            first,
+            repair_copies,
+        }));
         self.after(us, Event::Input { node, life, input });
     }
 

@@ -2,29 +2,29 @@
 //! killed.
 
 use bytes::Bytes;
-use kingbus_core::api::search::{FoundTransaction, Sought};
+use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::ReplicaId;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::node::port::{AdminInput, Input, ReplicaEffect, ReplicaInput};
-use kingbus_core::rows::place::{self, NoPlace};
-use kingbus_core::rows::{Changes, Wanted};
+use kingbus_core::rows::resume::{self, ResumeError};
+use kingbus_core::rows::{Changes, StreamOptions};
 
 use super::{Event, World};
 use crate::operator::FIND_TOKENS;
-use crate::oracles::{Consumed, Violation};
+use crate::oracles::{ConsumerProgress, Violation};
 use crate::rng::Rng;
 
 /// The share of stream pieces after which the consumer is killed.
 const KILLED_PPM: u64 = 30_000;
 
 /// The consumer disconnects from a node that sends nothing for this long.
-const PATIENCE_US: u64 = 3_000_000;
+const TIMEOUT_US: u64 = 3_000_000;
 
 /// The state of the simulated consumer.
 pub(super) struct Consumer {
-    has: Consumed,
+    has: ConsumerProgress,
     /// The token of its last request, used for both the search and the dump.
     asked: u64,
     request: Option<Request>,
@@ -44,7 +44,7 @@ struct Request {
 impl Consumer {
     pub(super) fn new(seed: u64) -> Consumer {
         Consumer {
-            has: Consumed::default(),
+            has: ConsumerProgress::default(),
             asked: FIND_TOKENS,
             request: None,
             reloads: false,
@@ -55,35 +55,35 @@ impl Consumer {
 
 impl World {
     /// May connect the consumer to the node that reported this status, if it has no stream.
-    pub(super) fn consumer_looks(&mut self, node: usize, life: u64, status: &Status) {
+    pub(super) fn consumer_on_status(&mut self, node: usize, life: u64, status: &Status) {
         if self.schedule.settings.consumer == 0 {
             return;
         }
         let is_dead = |at: &Request| {
-            !self.hosts[at.node].is(at.life) || at.heard_us + PATIENCE_US < self.now_us
+            !self.hosts[at.node].is(at.life) || at.heard_us + TIMEOUT_US < self.now_us
         };
         if self.consumer.request.as_ref().is_some_and(is_dead) {
-            self.consumer_leaves();
+            self.consumer_disconnects();
         }
         let consumer = &mut self.consumer;
         if consumer.request.is_some() || !status.serving || consumer.rng.chance(500_000) {
             return;
         }
         if std::mem::take(&mut consumer.reloads) {
-            consumer.has = Consumed::behind(status.scn);
+            consumer.has = ConsumerProgress::behind(status.scn);
         }
-        let executed = match place::behind(status, consumer.has.scn) {
+        let executed = match resume::behind(status, consumer.has.scn) {
             Ok(executed) => executed,
-            Err(NoPlace::Purged(_)) => {
-                consumer.has = Consumed::behind(Scn(status.first_scn.0 - 1));
+            Err(ResumeError::Purged(_)) => {
+                consumer.has = ConsumerProgress::behind(Scn(status.first_scn.0 - 1));
                 Some(status.purged.clone())
             }
-            Err(NoPlace::Ahead(_) | NoPlace::Diverged(_)) => return,
+            Err(ResumeError::Ahead(_) | ResumeError::Diverged(_)) => return,
         };
         consumer.asked += 1;
-        let changes = Changes::new(Wanted {
+        let changes = Changes::new(StreamOptions {
             tolerant: true,
-            ..Wanted::default()
+            ..StreamOptions::default()
         });
         consumer.request = Some(Request {
             node,
@@ -95,12 +95,12 @@ impl World {
         if let Some(executed) = executed {
             return self.consumer_dumps(executed);
         }
-        let sought = match consumer.has.last(&self.oracles.history) {
-            Some(last) if consumer.rng.chance(300_000) => Sought::Gtid(last.recipe.gtid),
-            Some(_) | None => Sought::Scn(consumer.has.scn),
+        let search_key = match consumer.has.last(&self.oracles.history) {
+            Some(last) if consumer.rng.chance(300_000) => SearchKey::Gtid(last.recipe.gtid),
+            Some(_) | None => SearchKey::Scn(consumer.has.scn),
         };
         let token = consumer.asked;
-        self.consumer_says(Input::Admin(AdminInput::Find { token, sought }));
+        self.consumer_sends(Input::Admin(AdminInput::Find { token, search_key }));
     }
 
     /// Handles the reply to a search. `None` means that it was refused.
@@ -116,12 +116,12 @@ impl World {
         found
             .iter()
             .try_for_each(|found| has.found(found, &self.oracles.history))?;
-        match found.and_then(|found| place::behind_found(has.scn, found).ok()) {
+        match found.and_then(|found| resume::executed_through_found(has.scn, found).ok()) {
             Some(executed) => {
                 self.probes.hit("consumer_resumed");
                 self.consumer_dumps(executed);
             }
-            None => self.consumer_leaves(),
+            None => self.consumer_disconnects(),
         }
         Ok(())
     }
@@ -132,9 +132,9 @@ impl World {
         }
         let (replica, request) = (
             ReplicaId(self.consumer.asked),
-            place::request("consumer", executed, false),
+            resume::request("consumer", executed, false),
         );
-        self.consumer_says(Input::Replica(ReplicaInput::Dump { replica, request }));
+        self.consumer_sends(Input::Replica(ReplicaInput::Dump { replica, request }));
     }
 
     /// Handles an effect for one of the consumer's dumps.
@@ -151,17 +151,17 @@ impl World {
         match effect {
             ReplicaEffect::Send { head, body, .. } => match self.read_slice(node, life, body) {
                 Some(body) => self.consumer_reads([head, body])?,
-                None => self.consumer_leaves(),
+                None => self.consumer_disconnects(),
             },
             ReplicaEffect::Refuse { text, .. } if text.contains("no copy is left") => {
-                self.consumer_leaves()
+                self.consumer_disconnects()
             }
             ReplicaEffect::Refuse { text, .. } => {
                 self.oracles.refuses(node, &request.executed, &text)?;
                 self.consumer.reloads = true;
-                self.consumer_leaves();
+                self.consumer_disconnects();
             }
-            ReplicaEffect::Eof { .. } | ReplicaEffect::Close { .. } => self.consumer_leaves(),
+            ReplicaEffect::Eof { .. } | ReplicaEffect::Close { .. } => self.consumer_disconnects(),
         }
         Ok(())
     }
@@ -192,20 +192,20 @@ impl World {
             (pieces[0].len() + pieces[1].len()) as u64,
         );
         match dies {
-            true => self.consumer_leaves(),
-            false => self.consumer_says(Input::Replica(ReplicaInput::Drained { replica, bytes })),
+            true => self.consumer_disconnects(),
+            false => self.consumer_sends(Input::Replica(ReplicaInput::Drained { replica, bytes })),
         }
         Ok(())
     }
 
-    fn consumer_leaves(&mut self) {
+    fn consumer_disconnects(&mut self) {
         let replica = ReplicaId(self.consumer.asked);
-        self.consumer_says(Input::Replica(ReplicaInput::Closed { replica }));
+        self.consumer_sends(Input::Replica(ReplicaInput::Closed { replica }));
         self.consumer.request = None;
-        self.consumer.has = Consumed::behind(self.consumer.has.scn);
+        self.consumer.has = ConsumerProgress::behind(self.consumer.has.scn);
     }
 
-    fn consumer_says(&mut self, input: Input) {
+    fn consumer_sends(&mut self, input: Input) {
         if let Some(Request { node, life, .. }) = self.consumer.request {
             let input = Box::new(input);
             self.after(
@@ -216,7 +216,7 @@ impl World {
     }
 
     /// Describes what the consumer is still missing, if anything.
-    pub(super) fn consumer_lacks(&self) -> Option<String> {
+    pub(super) fn consumer_lag(&self) -> Option<String> {
         let history = &self.oracles.history;
         let (has, all) = (
             self.consumer.has.scn.number(),

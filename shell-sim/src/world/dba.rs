@@ -7,8 +7,8 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Coordinate, Index, ReplicaId};
 use kingbus_core::binlog::event::event_len;
 use kingbus_core::node::port::{AdminEffect, AdminInput, Input, ReplicaEffect, ReplicaInput};
-use kingbus_core::protocol::accounts::{Rights, What};
-use kingbus_core::server::{self as replica, FileSize, Output, Question, Told};
+use kingbus_core::protocol::accounts::{AccountOperation, Privileges};
+use kingbus_core::server::{self, FileSize, NodeReply, NodeRequest, Output};
 
 use super::{Event, World};
 use crate::mysql::client::{Client, OPERATOR, Reply, UNIX_TIME};
@@ -20,17 +20,17 @@ use crate::oracles::{
 use crate::rng::Rng;
 
 /// The DBA disconnects from a node that does not answer for this long.
-const PATIENCE_US: u64 = 3_000_000;
+const TIMEOUT_US: u64 = 3_000_000;
 
 /// An account statement, with a predicate for the change that it should parse to.
-type Spoken = (&'static str, fn(&What) -> bool);
-const ABOUT_ACCOUNTS: [Spoken; 5] = [
+type AccountStatement = (&'static str, fn(&AccountOperation) -> bool);
+const ACCOUNT_STATEMENTS: [AccountStatement; 5] = [
     (
         "CREATE USER 'app'@'%' IDENTIFIED WITH mysql_native_password BY 'it''s'",
         |what| {
             matches!(
                 what,
-                What::Create {
+                AccountOperation::Create {
                     unless_there: false,
                     ..
                 }
@@ -39,22 +39,22 @@ const ABOUT_ACCOUNTS: [Spoken; 5] = [
     ),
     (
         "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO app",
-        |what| *what == What::Grant(Rights::OF_REPLICA),
+        |what| *what == AccountOperation::Grant(Privileges::OF_REPLICA),
     ),
     ("REVOKE ALL ON *.* FROM `app`", |what| {
-        *what == What::Revoke(Rights::ALL)
+        *what == AccountOperation::Revoke(Privileges::ALL)
     }),
     ("ALTER USER app DISCARD OLD PASSWORD", |what| {
         matches!(
             what,
-            What::Alter {
+            AccountOperation::Alter {
                 discard_old: true,
                 ..
             }
         )
     }),
     ("drop user /* for good */ if exists app;", |what| {
-        *what == What::Drop { if_there: true }
+        *what == AccountOperation::Drop { if_there: true }
     }),
 ];
 
@@ -62,12 +62,12 @@ const ABOUT_ACCOUNTS: [Spoken; 5] = [
 pub(super) struct Dba {
     /// The token of the last request.
     token: u64,
-    visit: Option<Visit>,
+    visit: Option<DbaSession>,
     rng: Rng,
 }
 
 /// A DBA connection and its outstanding request.
-struct Visit {
+struct DbaSession {
     node: usize,
     life: u64,
     since_us: u64,
@@ -90,12 +90,12 @@ impl Dba {
     }
 }
 
-impl Visit {
+impl DbaSession {
     /// Passes the node's reply to the session and checks that the client receives rows containing
     /// `due`.
-    fn ends(mut self, told: Told, due: Vec<Vec<String>>) -> Result<(), String> {
-        let is_refused = matches!(told, Told::Refused(..));
-        let bytes = self.client.tell(replica::Input::Told {
+    fn ends(mut self, told: NodeReply, due: Vec<Vec<String>>) -> Result<(), String> {
+        let is_refused = matches!(told, NodeReply::Refused(..));
+        let bytes = self.client.tell(server::Input::NodeReply {
             told,
             unix_time: UNIX_TIME,
         });
@@ -119,7 +119,7 @@ impl Visit {
 
 impl World {
     /// May connect the DBA to the node that reported this status.
-    pub(super) fn dba_looks(
+    pub(super) fn dba_on_status(
         &mut self,
         node: usize,
         life: u64,
@@ -129,9 +129,9 @@ impl World {
             .dba
             .visit
             .as_ref()
-            .is_some_and(|visit| visit.since_us + PATIENCE_US < self.now_us)
+            .is_some_and(|visit| visit.since_us + TIMEOUT_US < self.now_us)
         {
-            self.dba_leaves();
+            self.dba_disconnects();
         }
         let is_free =
             self.schedule.settings.dba > 0 && self.healed_us.is_none() && self.dba.visit.is_none();
@@ -149,7 +149,7 @@ impl World {
         }
         let client = self.dba_logs_in(node).map_err(clients_are_understood)?;
         let (at, since_us) = (self.dba.rng.below(stored as u64) as usize, self.now_us);
-        let visit = Visit {
+        let visit = DbaSession {
             node,
             life,
             since_us,
@@ -181,13 +181,13 @@ impl World {
         }
     }
 
-    fn dba_asks(&mut self, mut visit: Visit, status: &Status) -> Result<(), String> {
+    fn dba_asks(&mut self, mut visit: DbaSession, status: &Status) -> Result<(), String> {
         let (history, rng, token) = (&self.oracles.history, &mut self.dba.rng, self.dba.token);
         let gtid = history.transactions()[visit.at].recipe.gtid;
-        let (about_account, is_meant) = *rng.pick(&ABOUT_ACCOUNTS);
-        let (about_status, due) = about_status(status, rng);
+        let (about_account, is_meant) = *rng.pick(&ACCOUNT_STATEMENTS);
+        let (status_statement, due) = status_statement(status, rng);
         let text = match rng.below(9) {
-            0 => about_status,
+            0 => status_statement,
             1 | 2 => "SHOW BINARY LOGS".to_owned(),
             3 => format!("SHOW BINLOG TRANSACTION '{gtid}'"),
             4 => format!(
@@ -199,15 +199,17 @@ impl World {
         };
         visit.client.query(&text);
         let input = match visit.client.wanted.pop_front() {
-            Some(Output::Ask(Question::Status)) => {
-                return visit.ends(Told::Status(Box::new(status.clone())), vec![due]);
+            Some(Output::Ask(NodeRequest::Status)) => {
+                return visit.ends(NodeReply::Status(Box::new(status.clone())), vec![due]);
             }
-            Some(Output::Ask(Question::Files)) => AdminInput::Files {
+            Some(Output::Ask(NodeRequest::Files)) => AdminInput::Files {
                 token,
                 from: Index(0),
             },
-            Some(Output::Ask(Question::Find(sought))) => AdminInput::Find { token, sought },
-            Some(Output::Ask(Question::ChangeAccount(change))) if is_meant(&change.what) => {
+            Some(Output::Ask(NodeRequest::Find(search_key))) => {
+                AdminInput::Find { token, search_key }
+            }
+            Some(Output::Ask(NodeRequest::ChangeAccount(change))) if is_meant(&change.what) => {
                 AdminInput::ChangeAccount { token, change }
             }
             other => {
@@ -218,13 +220,13 @@ impl World {
             }
         };
         self.dba.visit = Some(visit);
-        self.dba_says(Input::Admin(input));
+        self.dba_sends(Input::Admin(input));
         Ok(())
     }
 
     /// Requests a dump from the start of one of the transaction's events, or from one byte after
     /// it.
-    fn dba_dumps(&mut self, mut visit: Visit) -> Result<(), String> {
+    fn dba_dumps(&mut self, mut visit: DbaSession) -> Result<(), String> {
         let (history, rng) = (&self.oracles.history, &mut self.dba.rng);
         let stored = &history.transactions()[visit.at];
         let mut due = stored.bytes.clone();
@@ -252,7 +254,7 @@ impl World {
             false,
         )?;
         self.dba.visit = Some(visit);
-        self.dba_says(Input::Replica(ReplicaInput::Dump {
+        self.dba_sends(Input::Replica(ReplicaInput::Dump {
             replica: ReplicaId(self.dba.token),
             request,
         }));
@@ -284,7 +286,7 @@ impl World {
                     name: one.file.name,
                     bytes: one.bytes,
                 });
-                (Told::Files(sizes.collect()), due)
+                (NodeReply::Files(sizes.collect()), due)
             }
             AdminEffect::Found { found, .. } => {
                 found_is_true(&found, visit.at, history)?;
@@ -293,10 +295,10 @@ impl World {
                     found.file.clone(),
                     found.position.to_string(),
                 ];
-                (Told::Found(found), vec![due])
+                (NodeReply::Found(found), vec![due])
             }
-            AdminEffect::Refused { text, .. } => (Told::Refused(0, text), Vec::new()),
-            _ => (Told::Done, Vec::new()),
+            AdminEffect::Refused { text, .. } => (NodeReply::Refused(0, text), Vec::new()),
+            _ => (NodeReply::Done, Vec::new()),
         };
         visit.ends(told, due).map_err(clients_are_understood)
     }
@@ -332,21 +334,21 @@ impl World {
         }
         self.dba.visit = Some(visit);
         match drained {
-            Some(bytes) => self.dba_says(Input::Replica(ReplicaInput::Drained { replica, bytes })),
-            None => self.dba_leaves(),
+            Some(bytes) => self.dba_sends(Input::Replica(ReplicaInput::Drained { replica, bytes })),
+            None => self.dba_disconnects(),
         }
         Ok(())
     }
 
-    fn dba_leaves(&mut self) {
-        self.dba_says(Input::Replica(ReplicaInput::Closed {
+    fn dba_disconnects(&mut self) {
+        self.dba_sends(Input::Replica(ReplicaInput::Closed {
             replica: ReplicaId(self.dba.token),
         }));
         self.dba.visit = None;
     }
 
-    fn dba_says(&mut self, input: Input) {
-        if let Some(Visit { node, life, .. }) = self.dba.visit {
+    fn dba_sends(&mut self, input: Input) {
+        if let Some(DbaSession { node, life, .. }) = self.dba.visit {
             self.after(
                 1,
                 Event::Input {
@@ -361,7 +363,7 @@ impl World {
 
 /// Picks a statement that is answered from the status. Returns it with the expected values of its
 /// single row.
-fn about_status(status: &Status, rng: &mut Rng) -> (String, Vec<String>) {
+fn status_statement(status: &Status, rng: &mut Rng) -> (String, Vec<String>) {
     let (executed, purged, binlog) = (&status.executed, &status.purged, &status.binlog);
     match rng.below(3) {
         0 => (

@@ -43,14 +43,14 @@ impl World {
                 }
             }
             Effect::Disk(effect) => {
-                self.disturbs_rest(node, &effect)?;
+                self.check_idle_disk_use(node, &effect)?;
                 self.disk_effect(node, life, effect)
             }
             Effect::Admin(effect) => self.admin_effect(node, life, effect),
             Effect::Serving(serving) => {
                 let yes = matches!(serving, Serving::Yes { .. });
                 if yes {
-                    self.damaged_is_silent(node, "serves")?;
+                    self.corrupt_is_silent(node, "serves")?;
                 }
                 if let Serving::Yes {
                     version,
@@ -76,8 +76,8 @@ impl World {
                 self.hosts[node].shell.members = members;
                 Ok(())
             }
-            Effect::Speaks(version) => {
-                self.hosts[node].shell.speaks = version.0;
+            Effect::ClusterVersion(version) => {
+                self.hosts[node].shell.cluster_version = version.0;
                 Ok(())
             }
             Effect::Accounts(all) => {
@@ -100,7 +100,7 @@ impl World {
             | AdminEffect::Found { token, .. }
             | AdminEffect::Schemas { token, .. } => Some((*token, None)),
             AdminEffect::Status { .. }
-            | AdminEffect::Want { .. }
+            | AdminEffect::RequestRepairCopies { .. }
             | AdminEffect::Renumber { .. } => None,
         };
         if let Some((token, refused)) = answer {
@@ -114,7 +114,7 @@ impl World {
             AdminEffect::Status {
                 token: token @ ADMIN_TOKENS..,
                 status,
-            } => self.node_looks(node, token, &status),
+            } => self.on_health_check_status(node, token, &status),
             AdminEffect::Status { status, .. } => self.status(node, life, &status),
             AdminEffect::Files { token, .. }
             | AdminEffect::Found {
@@ -129,7 +129,7 @@ impl World {
                 token: token @ DBA_TOKENS..,
             } => self.dba_answered(token, effect),
             AdminEffect::Found { token, found } => self.consumer_found(token, Some(*found)),
-            AdminEffect::Want { first, rows, .. } => {
+            AdminEffect::RequestRepairCopies { first, rows, .. } => {
                 self.archive_asked(node, life, first, &rows);
                 Ok(())
             }
@@ -155,7 +155,7 @@ impl World {
                 body,
                 ..
             } => {
-                self.damaged_is_silent(node, "sends to a replica")?;
+                self.corrupt_is_silent(node, "sends to a replica")?;
                 match self.read_slice(node, life, body) {
                     Some(body) => self.send_to_replica(node, replica, head, body),
                     None => self.end_replica(node, replica, "unreadable"),
@@ -216,7 +216,7 @@ impl World {
                 sync,
             } => self.write(node, (seq, segment, offset, parts, sync)),
             DiskEffect::Index(ops) => self.index(node, ops),
-            DiskEffect::Chore(given) => self.chore(node, life, *given),
+            DiskEffect::Job(given) => self.job(node, life, *given),
             DiskEffect::Forget { before } => self.segments_forgotten(node, before),
             question @ (DiskEffect::ReadRows { .. }
             | DiskEffect::ReadCheckpoint { .. }
@@ -251,13 +251,13 @@ impl World {
             let host = &mut self.hosts[node];
             // A shell answers in order, so a failure never overtakes the notification that the
             // index was rebuilt.
-            if host.upkeep.busy != Some(life) && host.disk.index_fails() {
+            if host.maintenance.busy != Some(life) && host.disk.index_fails() {
                 self.probes.hit("index_given_up");
                 let failed = DiskInput::IndexFailed("it cannot be read".to_owned());
                 return self.input(node, life, Input::Disk(failed));
             }
             // Neither does a reply from the new index. The node retries once it has been notified.
-            if host.disk.index_gone || host.process.is_reindexed {
+            if host.disk.index_failed || host.process.is_reindexed {
                 return Ok(());
             }
         }
@@ -329,7 +329,7 @@ impl World {
         self.probes.hit_if(full, "write_waits_for_space");
         self.log_written(node, seq, (segment, offset, len))?;
         self.begin_sync(node);
-        self.strike_syncing(node);
+        self.trigger_crash_while_syncing(node);
         Ok(())
     }
 
@@ -420,7 +420,7 @@ impl World {
         self.probes.hit_if(across, "transaction_across_segments");
         if goes_on {
             self.probes.hit("part_applied");
-            self.strike_inside(node);
+            self.trigger_crash_mid_transaction(node);
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use kingbus_core::base::types::{Epoch, ReplicaId, Span};
 use kingbus_core::log::Done;
-use kingbus_core::node::port::{DiskEffect, Input, Order, SourceInput};
+use kingbus_core::node::port::{Action, DiskEffect, Input, SourceInput};
 
 /// A simulation event. Node indexes are zero-based. `life` is the node's incarnation; events for an
 /// earlier one are dropped.
@@ -38,7 +38,7 @@ pub enum Event {
         done: Box<Done>,
     },
     /// A node learns that a body cannot be read.
-    Harmed {
+    BodyUnreadable {
         node: usize,
         life: u64,
         span: Span,
@@ -68,12 +68,12 @@ pub enum Event {
         source: u64,
     },
     /// A server receives a failover action from a node.
-    Order {
+    Action {
         node: usize,
         life: u64,
         number: u64,
         server: u64,
-        order: Order,
+        order: Action,
     },
     /// Events of the source arrive at a node.
     SourceRead {
@@ -114,7 +114,7 @@ pub enum Event {
         input: Box<SourceInput>,
     },
     /// The operator attempts a membership change.
-    Wish,
+    MemberChangeAttempt,
     /// A client of the source commits.
     Commit,
     /// The source restarts.
@@ -174,11 +174,11 @@ impl Event {
             | Event::Input { node, .. }
             | Event::Late { node, .. }
             | Event::Answer { node, .. }
-            | Event::Harmed { node, .. }
+            | Event::BodyUnreadable { node, .. }
             | Event::Done { node, .. }
             | Event::SourceLogin { node, .. }
             | Event::SourceLook { node, .. }
-            | Event::Order { node, .. }
+            | Event::Action { node, .. }
             | Event::SourceRead { node, .. }
             | Event::SourceLost { node, .. }
             | Event::SourceRefuses { node, .. }
@@ -196,7 +196,7 @@ impl Event {
             | Event::ReplicaBytes { .. }
             | Event::ReplicaEnd { .. }
             | Event::Operator
-            | Event::Wish
+            | Event::MemberChangeAttempt
             | Event::Watch
             | Event::Fault(_)
             | Event::FaultOver { .. }

@@ -4,7 +4,7 @@ use kingbus_core::base::version::Version;
 use kingbus_core::node::port::Input;
 
 use super::{Event, World};
-use crate::oracles::{Calm, Violation};
+use crate::oracles::{QuorumAvailability, Violation};
 use crate::schedule::{Fault, IndexLoss, Moment, Sides, Target, What};
 use crate::trace::Note;
 
@@ -32,7 +32,7 @@ impl World {
         let text = self.schedule.faults[number].to_string();
         self.note(Note::Fault(text));
         self.disturbed_us = self.now_us;
-        self.calm = Calm::default();
+        self.calm = QuorumAvailability::default();
         let lasts_us = for_ms * 1_000;
         match what {
             What::Crash { target, moment, .. } => {
@@ -73,7 +73,7 @@ impl World {
             What::Program { target, version } => {
                 let (node, version) = (self.resolve(target), Version(version as u8));
                 if self.may_run(node, version) {
-                    self.exchange_program(number, node, version)?;
+                    self.replace_binary(number, node, version)?;
                 }
             }
             What::FullDisk { target } => {
@@ -95,7 +95,7 @@ impl World {
             What::SourceCut { .. } => (0..self.hosts.len()).for_each(|node| self.break_link(node)),
             What::SourceWall { target } => {
                 let node = self.resolve(target);
-                self.hosts[node].walled = true;
+                self.hosts[node].source_unreachable = true;
                 self.break_link(node);
                 self.over(lasts_us, number, node, 0);
             }
@@ -112,11 +112,11 @@ impl World {
                     self.commit_now(Some(bytes as usize));
                 }
             }
-            What::SetSource => self.name_source_again(),
+            What::SetSource => self.mark_source_unconfigured(),
             What::Upstream(upstream) => self.upstream(upstream, lasts_us)?,
-            What::Members { changes } => self.wish(&changes),
+            What::Members { changes } => self.queue_member_change(&changes),
             What::Purge { keep } => self.ask_purge(keep)?,
-            What::HandOver => self.ask_hand_over()?,
+            What::TransferLeadership => self.request_leadership_transfer()?,
             What::Recover { target } => self.recover(self.resolve(target))?,
             What::SwitchSource => self.ask_switch()?,
             What::ReplicaCut { replica, moment } => self.cut_replica(replica, moment)?,
@@ -158,10 +158,10 @@ impl World {
         match what {
             What::Pause { .. } => self.resume(node),
             What::Isolate { sides, .. } => self.isolate(node, sides, false),
-            What::Cut { .. } => self.network.mend((node, peer)),
+            What::Cut { .. } => self.network.repair((node, peer)),
             What::SlowDisk { .. } => self.hosts[node].disk.slow_us = 0,
             What::FullDisk { .. } => self.disk_full(node, false)?,
-            What::SourceWall { .. } => self.hosts[node].walled = false,
+            What::SourceWall { .. } => self.hosts[node].source_unreachable = false,
             What::ReplicaSlow { replica, .. } => {
                 if let Some(model) = self.replica_mut(replica) {
                     model.slow_us = 0;
@@ -180,7 +180,7 @@ impl World {
             | What::Members { .. }
             | What::ReplicaLost { .. }
             | What::Purge { .. }
-            | What::HandOver
+            | What::TransferLeadership
             | What::Recover { .. }
             | What::SwitchSource
             | What::ReplicaFresh { .. }
@@ -208,7 +208,7 @@ impl World {
     }
 
     /// Triggers a crash that is armed for an `fdatasync` in progress.
-    pub(super) fn strike_syncing(&mut self, node: usize) {
+    pub(super) fn trigger_crash_while_syncing(&mut self, node: usize) {
         if self.hosts[node].armed.is_empty() || !self.hosts[node].disk.is_syncing() {
             return;
         }
@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Triggers a crash that is armed for a partially applied transaction.
-    pub(super) fn strike_inside(&mut self, node: usize) {
+    pub(super) fn trigger_crash_mid_transaction(&mut self, node: usize) {
         if let Some(fault) = self.take_armed(node, Moment::Inside) {
             self.probes.hit("crash_inside_a_transaction");
             let life = self.hosts[node].life;
@@ -230,7 +230,7 @@ impl World {
     }
 
     /// Triggers an armed cut of the source connection in the middle of a transaction.
-    pub(super) fn strike_source_inside(&mut self, node: usize) {
+    pub(super) fn trigger_source_cut(&mut self, node: usize) {
         if std::mem::take(&mut self.armed_source) {
             self.probes.hit("source_cut_inside_a_transaction");
             self.break_link(node);
@@ -271,7 +271,7 @@ impl World {
         for ends in sides.links(node, self.hosts.len()) {
             match begins {
                 true => self.network.cut(ends),
-                false => self.network.mend(ends),
+                false => self.network.repair(ends),
             }
         }
     }
@@ -294,7 +294,7 @@ impl World {
             self.probes
                 .hit_if(!host.parked.is_empty(), "woken_with_a_backlog");
             host.heard_us = self.now_us;
-            let (life, input) = (host.life, Box::new(Input::Woken));
+            let (life, input) = (host.life, Box::new(Input::Resumed));
             host.parked.push_front(Event::Input { node, life, input });
             for event in std::mem::take(&mut host.parked) {
                 self.after(0, event);
@@ -338,7 +338,7 @@ impl World {
         self.disturbed_us = self.now_us;
         let host = &mut self.hosts[node];
         host.node = None;
-        host.damaged = false;
+        host.corrupt = false;
         host.given_up = false;
         host.part_in = None;
         host.leads = false;
@@ -376,13 +376,13 @@ impl World {
         probes.hit_if(leads, "leader_crashed");
         probes.hit_if(owes, "leader_died_owing_acknowledgements");
         probes.hit_if(soon, "crash_soon_after_a_start");
-        let unborn = host.disk.segments.is_unborn();
+        let unborn = host.disk.segments.has_no_durable_segment();
         probes.hit_if(unborn, "crash_before_the_first_segment_was_durable");
         probes.hit_if(host.disk.full, "crash_with_a_full_disk");
         probes.hit_if(host.paused > 0, "crash_while_paused");
         probes.hit_if(running == 1, "nobody_runs");
-        let majority = self.schedule.nodes as usize / 2 + 1;
-        probes.hit_if(running == majority, "majority_lost");
+        let quorum = self.schedule.nodes as usize / 2 + 1;
+        probes.hit_if(running == quorum, "majority_lost");
     }
 
     /// Ends all faults and starts everything. The cluster must then converge in time.
@@ -403,7 +403,7 @@ impl World {
             host.stopped = 0;
             host.heard_us = self.now_us;
             host.disk.slow_us = 0;
-            host.walled = false;
+            host.source_unreachable = false;
             host.disk.healed = true;
             host.paused = host.paused.min(1);
             self.resume(node);

@@ -44,7 +44,9 @@ impl World {
                 let node = self.resolve(target);
                 let host = &mut self.hosts[node];
                 let done = host.disk.rot(&mut rng, structure, harm);
-                host.upkeep.noted.take_if(|_| structure == Structure::Notes);
+                host.maintenance
+                    .noted
+                    .take_if(|_| structure == Structure::Notes);
                 self.probes.hit_if(done, cell(structure, harm));
             }
             Hardware::Wipe { target } => {
@@ -66,7 +68,7 @@ impl World {
             Hardware::Disconnect { from, to, moment } => {
                 let ends = (self.resolve(from), self.resolve(to));
                 if ends.0 != ends.1 && moment == Moment::Inside {
-                    self.network.kill_inside(ends, lasts_us);
+                    self.network.kill_mid_frame(ends, lasts_us);
                 } else if ends.0 != ends.1 {
                     self.probes.hit("connection_died");
                     self.network.kill(self.now_us, ends, lasts_us);

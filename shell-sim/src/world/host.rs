@@ -10,10 +10,12 @@ use kingbus_core::node::port::SourceInput;
 
 use super::TICK_US;
 use super::event::Event;
-use super::upkeep::Upkeep;
+use super::maintenance::Maintenance;
 use crate::disk::Disk;
 use crate::mysql::client::Client;
-use crate::oracles::{Backlog, Looks, Paced, Requests, Shell, Told, Unnoted};
+use crate::oracles::{
+    Backlog, HealthChecks, Paced, Requests, ShellState, SourceAssessment, UnsavedNotes,
+};
 use crate::rng::Rng;
 use crate::schedule::{Armed, Settings};
 use crate::source::Link;
@@ -28,12 +30,12 @@ pub struct Host {
     /// The incarnation: the number of times the node has started.
     pub life: u64,
     /// The highest version that its binary supports.
-    pub knows: Version,
+    pub supported_version: Version,
     pub disk: Disk,
     /// It was notified that its disk is corrupt, or detected that at startup.
-    pub damaged: bool,
+    pub corrupt: bool,
     /// Scrub and repair state.
-    pub upkeep: Upkeep,
+    pub maintenance: Maintenance,
     /// Whether its disk was wiped.
     pub wiped: bool,
     /// The node does not start, because another node forced a new cluster without it or because its
@@ -42,7 +44,7 @@ pub struct Host {
     /// What it sent to lagging learners in its last term as leader.
     pub paced: Paced,
     /// Whether it is partitioned from the source.
-    pub walled: bool,
+    pub source_unreachable: bool,
     /// It reports that its disk was wiped, and does not participate.
     pub given_up: bool,
     /// The number of active faults that pause it.
@@ -56,7 +58,7 @@ pub struct Host {
     /// The server version and checksum algorithm that it reports to replicas.
     pub greeting: Option<(String, String)>,
     /// The other state that it has passed to its shell.
-    pub shell: Shell,
+    pub shell: ShellState,
     /// Inputs and obligations since its last startup.
     pub process: Process,
     /// Whether it serves replicas.
@@ -68,7 +70,7 @@ pub struct Host {
     /// It reported that it will not replicate until an operator configures a source.
     pub refused: bool,
     /// What the source reported on connect, if an oracle still has to check the node's reaction.
-    pub told: Option<Told>,
+    pub told: Option<SourceAssessment>,
     /// Whether a `SourceRead` is pending.
     pub reading: bool,
     /// Replicas that dump from it.
@@ -86,7 +88,7 @@ pub struct Host {
     /// The applied index that it last reported.
     pub applied: u64,
     /// The cluster version that it reports.
-    pub speaks: u8,
+    pub cluster_version: u8,
     /// The segment of the last applied chunk, if its transaction is incomplete.
     pub part_in: Option<SegmentId>,
     /// Whether it reports being the leader.
@@ -96,14 +98,14 @@ pub struct Host {
     /// When its last `fdatasync` started.
     pub syncing_us: u64,
     /// The time since which it has been running with a working clock.
-    pub well_us: Option<u64>,
+    pub healthy_us: Option<u64>,
     /// The time since which it has been down.
     pub silent_us: Option<u64>,
     /// For each member, the time since which this node has known it and expected its health
     /// reports.
     pub known_us: BTreeMap<u64, u64>,
     /// Its active alerts, except those that stay raised for a long time.
-    pub findings: Vec<String>,
+    pub alerts: Vec<String>,
     /// When it last started.
     pub started_us: u64,
     /// Length of a tick of its clock.
@@ -143,9 +145,9 @@ pub struct Process {
     /// Inputs of its last connection to the source.
     pub of_source: Vec<SourceInput>,
     /// The results of its health checks.
-    pub looks: Looks,
+    pub looks: HealthChecks,
     /// What it has yet to persist in its notes.
-    pub unnoted: Unnoted,
+    pub unsaved_notes: UnsavedNotes,
 }
 
 impl Host {
@@ -156,21 +158,21 @@ impl Host {
         Host {
             node: None,
             life: 0,
-            knows: world.knows_first(number),
+            supported_version: world.initial_version(number),
             disk: Disk::new(seed, number),
-            damaged: false,
-            upkeep: Upkeep::default(),
+            corrupt: false,
+            maintenance: Maintenance::default(),
             wiped: false,
             is_absent: false,
             paced: Paced::default(),
             given_up: false,
             paused: 0,
-            walled: false,
+            source_unreachable: false,
             stopped: 0,
             parked: VecDeque::new(),
             heard_us: 0,
             greeting: None,
-            shell: Shell::default(),
+            shell: ShellState::default(),
             process: Process::default(),
             serves: false,
             link: None,
@@ -185,15 +187,15 @@ impl Host {
             armed: Armed::default(),
             executed: GtidSet::new(),
             applied: 0,
-            speaks: 0,
+            cluster_version: 0,
             part_in: None,
             leads: false,
             confirmed_us: None,
             syncing_us: 0,
-            well_us: None,
+            healthy_us: None,
             silent_us: None,
             known_us: BTreeMap::new(),
-            findings: Vec::new(),
+            alerts: Vec::new(),
             started_us: 0,
             tick_us: clock.range(TICK_US - drift_us, TICK_US + drift_us),
             rng: Rng::new(seed, "host", number),
@@ -201,13 +203,13 @@ impl Host {
     }
 
     /// Whether it is running with a healthy clock and disk.
-    pub fn is_well(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         let writes = self.disk.stuck == 0 && !self.disk.full && self.disk.slow_us < SLOW_US_MAX;
         let runs = self.node.is_some() && self.paused == 0 && self.stopped == 0;
-        runs && !self.damaged
+        runs && !self.corrupt
             && !self.wiped
-            && !self.disk.index_gone
-            && !self.upkeep.is_helpless
+            && !self.disk.index_failed
+            && !self.maintenance.is_unrepairable
             && writes
     }
 

@@ -15,7 +15,7 @@ const PAUSE_US: u64 = 200_000;
 
 impl World {
     /// Queues a membership change.
-    pub(super) fn wish(&mut self, changes: &[(Change, Target)]) {
+    pub(super) fn queue_member_change(&mut self, changes: &[(Change, Target)]) {
         let resolved = changes.iter().map(|(change, target)| {
             let node = self.resolve(*target);
             (*change, node)
@@ -24,25 +24,26 @@ impl World {
         if resolved.iter().any(|(_, node)| self.hosts[*node].is_absent) {
             return;
         }
-        self.wishes.wish(resolved.into_iter());
+        self.member_changes
+            .queue_member_change(resolved.into_iter());
         self.try_soon(1);
     }
 
     fn try_soon(&mut self, us: u64) {
-        if !self.wish_planned {
-            self.wish_planned = true;
-            self.after(us, Event::Wish);
+        if !self.member_change_scheduled {
+            self.member_change_scheduled = true;
+            self.after(us, Event::MemberChangeAttempt);
         }
     }
 
-    pub(super) fn try_wish(&mut self) -> Result<(), Violation> {
-        self.wish_planned = false;
-        if self.wishes.is_empty() {
+    pub(super) fn try_member_change(&mut self) -> Result<(), Violation> {
+        self.member_change_scheduled = false;
+        if self.member_changes.is_empty() {
             return Ok(());
         }
         self.try_soon(PAUSE_US);
         let runs = |node: usize, life| self.hosts[node].is(life);
-        let Some(ask) = self.wishes.next(runs) else {
+        let Some(ask) = self.member_changes.next(runs) else {
             return Ok(());
         };
         let node = self.oracles.elections.leader().unwrap_or(0);
@@ -50,17 +51,17 @@ impl World {
         if !self.hosts[node].is(life) || self.hosts[node].paused > 0 {
             return Ok(());
         }
-        self.wishes.asked(node, life);
+        self.member_changes.asked(node, life);
         self.input(node, life, Input::Admin(ask))
     }
 
     /// Handles the reply to a membership change.
-    pub(super) fn wish_answered(&mut self, node: usize, token: u64, done: bool) {
+    pub(super) fn member_change_answered(&mut self, node: usize, token: u64, done: bool) {
         self.note(Note::Operator {
             node: node as u64 + 1,
             done,
         });
-        let waited = self.wishes.answered(token, done);
+        let waited = self.member_changes.answered(token, done);
         self.probes
             .hit_if(waited && !done, "change_of_members_refused");
     }

@@ -3,22 +3,21 @@
 
 mod admin;
 mod archive;
-mod calm;
 mod consumer;
-mod damage;
+mod corruption;
 mod dba;
-mod drill;
 mod effects;
 mod event;
 mod faults;
-mod handover;
 mod hardware;
 mod host;
-mod late;
+mod idle;
+mod late_inputs;
+mod leadership_transfer;
+mod maintenance;
 mod members;
 mod operator;
 mod peers;
-mod programs;
 mod purge;
 mod recorded;
 mod recover;
@@ -29,7 +28,8 @@ mod source_wire;
 mod sources;
 mod standby;
 mod start;
-mod upkeep;
+mod startup_corruption;
+mod upgrades;
 mod upstream;
 mod wipe;
 
@@ -41,14 +41,17 @@ use kingbus_core::node::port::{AdminInput, DiskInput, Input, PeerInput, SourceIn
 use self::admin::Admin;
 use self::consumer::Consumer;
 use self::dba::Dba;
-use self::event::{Event, Timed};
+use self::event::Event;
+use self::event::Timed;
 use self::host::Host;
-use self::peers::commit_told;
+use self::peers::announced_commit;
 use self::recorded::Recorded;
+use crate::model_bugs::ModelBug;
 use crate::network::Network;
-use crate::operator::{Naming, Wishes};
-use crate::oracles::{Calm, Oracles, PurgeWishes, Steady, Violation, memory_is_bounded};
-use crate::plant::Plant;
+use crate::operator::{PendingMemberChanges, SourceSetup};
+use crate::oracles::{
+    Oracles, PurgeRequests, QuorumAvailability, Steady, Violation, memory_is_bounded,
+};
 use crate::probe::Probes;
 use crate::replica::Replica;
 use crate::rng::Rng;
@@ -65,7 +68,7 @@ const BOUNDS_STEPS: u64 = 16;
 /// The complete state of a run.
 pub struct World {
     schedule: Schedule,
-    plant: Option<Plant>,
+    plant: Option<ModelBug>,
     now_us: u64,
     sequence: u64,
     heap: BinaryHeap<Timed>,
@@ -77,21 +80,21 @@ pub struct World {
     consumer: Consumer,
     dba: Dba,
     admin: Admin,
-    purge_wishes: PurgeWishes,
+    purge_requests: PurgeRequests,
     /// The number of inputs delivered after their connection had closed.
     late_inputs: u64,
     /// Recordings of the nodes' inputs, if enabled.
     recorded: Option<Recorded>,
-    naming: Naming,
+    source_setup: SourceSetup,
     /// The source was configured more than once.
-    named_again: bool,
+    source_reconfigured: bool,
     /// The number of standby configuration requests that succeeded.
-    standby_named: u64,
+    standby_requests_done: u64,
     /// Whether the cluster-wide retention period has been set.
-    age_agreed: bool,
-    wishes: Wishes,
+    retention_period_set: bool,
+    member_changes: PendingMemberChanges,
     /// Whether the next membership change attempt is scheduled.
-    wish_planned: bool,
+    member_change_scheduled: bool,
     /// The term and leader when the last joint configuration was entered.
     joint_of: Option<(u64, usize)>,
     /// Cut the source connection as soon as it is in the middle of a transaction.
@@ -109,9 +112,9 @@ pub struct World {
     /// When a fault last started or ended, or a node started or stopped.
     disturbed_us: u64,
     complete: bool,
-    calm: Calm,
+    calm: QuorumAvailability,
     steady: Steady,
-    rest: Option<calm::Rest>,
+    rest: Option<idle::IdlePhase>,
     /// The number of events processed.
     pub steps: u64,
     /// The zero-based index of the node that is being stepped or polled. After a panic it
@@ -136,7 +139,7 @@ pub enum Progress {
 
 impl World {
     /// Creates the initial state for a schedule.
-    pub fn new(schedule: Schedule, plant: Option<Plant>, trace: Trace) -> World {
+    pub fn new(schedule: Schedule, plant: Option<ModelBug>, trace: Trace) -> World {
         let (seed, nodes) = (schedule.seed, schedule.numbers());
         let world = &schedule.settings;
         let sources = Sources::new(seed, world);
@@ -160,12 +163,12 @@ impl World {
             replicas,
             recorded: None,
             consumer: Consumer::new(seed),
-            naming: Naming::default(),
-            named_again: false,
-            standby_named: 0,
-            age_agreed: false,
-            wishes: Wishes::default(),
-            wish_planned: false,
+            source_setup: SourceSetup::default(),
+            source_reconfigured: false,
+            standby_requests_done: 0,
+            retention_period_set: false,
+            member_changes: PendingMemberChanges::default(),
+            member_change_scheduled: false,
             joint_of: None,
             armed_source: false,
             armed_replicas: BTreeSet::new(),
@@ -176,11 +179,11 @@ impl World {
             advanced_us: 0,
             disturbed_us: 0,
             complete: false,
-            calm: Calm::default(),
+            calm: QuorumAvailability::default(),
             steady: Steady::new(world.steady > 0),
             dba: Dba::new(seed),
             admin: Admin::new(seed),
-            purge_wishes: PurgeWishes::default(),
+            purge_requests: PurgeRequests::default(),
             late_inputs: 0,
             rest: None,
             steps: 0,
@@ -288,13 +291,13 @@ impl World {
                 life,
                 question,
             } => self.answer(node, life, question),
-            Event::Harmed {
+            Event::BodyUnreadable {
                 node,
                 life,
                 span,
                 text,
-            } => self.harmed(node, life, span, text),
-            Event::Done { node, life, done } => self.chore_done(node, life, *done),
+            } => self.body_unreadable(node, life, span, text),
+            Event::Done { node, life, done } => self.job_done(node, life, *done),
             Event::Restart { node, life } => self.restart(node, life),
             Event::Crash { node, life, fault } => self.crash_planned(node, life, fault),
             Event::Start { node } => self.start(node),
@@ -305,13 +308,13 @@ impl World {
                 epoch,
                 source,
             } => self.source_look(node, life, epoch, source),
-            Event::Order {
+            Event::Action {
                 node,
                 life,
                 number,
                 server,
                 order,
-            } => self.server_ordered(node, life, number, (server, order)),
+            } => self.action_arrives(node, life, number, (server, order)),
             Event::SourceRead { node, life, epoch } => self.source_read(node, life, epoch),
             Event::SourceAck {
                 over: Some(link), ..
@@ -354,7 +357,7 @@ impl World {
             } => self.drained(node, life, id, bytes),
             Event::ReplicaGone { node, life, id } => self.replica_gone(node, life, id),
             Event::Operator => self.operate(),
-            Event::Wish => self.try_wish(),
+            Event::MemberChangeAttempt => self.try_member_change(),
             Event::Watch => self.watch(),
             Event::Fault(number) => self.fault(number),
             Event::FaultOver { fault, node, peer } => self.fault_over(fault, node, peer),
@@ -371,7 +374,7 @@ impl World {
                 return Ok(());
             }
         }
-        self.tick_and_look(node, life)
+        self.tick_and_check_health(node, life)
     }
 
     fn synced(&mut self, node: usize, life: u64) -> Result<(), Violation> {
@@ -417,7 +420,7 @@ impl World {
         self.observe(node, &input);
         let ticks = matches!(input, Input::Tick);
         let running = self.hosts[node].node.as_mut().expect("it runs");
-        let (told, before) = (commit_told(&input), running.commit());
+        let (told, before) = (announced_commit(&input), running.commit());
         self.acting = Some(node);
         running.step(input);
         self.acting = None;
@@ -442,16 +445,16 @@ impl World {
         match input {
             Input::Tick => {
                 host.process.ticks += 1;
-                if let Some((_, ticks)) = &mut host.upkeep.heartbeat {
+                if let Some((_, ticks)) = &mut host.maintenance.heartbeat {
                     *ticks += 1;
                 }
                 host.paced.tick(self.schedule.settings.learner_kib_s << 10);
             }
-            Input::Peer(_) if peers::confirms_lead(input) => {
+            Input::Peer(_) if peers::confirms_leadership(input) => {
                 host.confirmed_us.get_or_insert(self.now_us);
             }
             Input::Disk(DiskInput::Full(is)) => host.process.is_full = *is,
-            Input::Source(SourceInput::Obeyed { number, .. }) => {
+            Input::Source(SourceInput::Executed { number, .. }) => {
                 host.process.orders.remove(number);
             }
             Input::Source(input) => self.keep_for_later(node, input),
@@ -463,7 +466,7 @@ impl World {
                 host.process
                     .requests
                     .asked(request, host.process.ticks, applied);
-                self.purge_wishes.asked(request);
+                self.purge_requests.asked(request);
             }
             _ => {}
         }

@@ -1,48 +1,51 @@
 //! Simulates the operator who configures the source, and polls and checks every node's status.
 
-use kingbus_core::api::finding::{FindingStatus, Kind};
+use kingbus_core::api::alert::{AlertStatus, Kind};
 use kingbus_core::api::status::Status;
 use kingbus_core::node::port::{AdminInput, DiskInput, Input};
 
 use super::host::Process;
 use super::{Event, Progress, WATCH_US, World};
-use crate::lacks::{Said, lacks};
-use crate::operator::{Asked, STATUS_TOKEN};
+use crate::convergence::{NodeReport, lacks};
+use crate::operator::{RequestKind, STATUS_TOKEN};
 use crate::oracles::{
-    Seen, Violation, a_silent_node_is_found, has_settled, serves_while_current, the_status_is_true,
+    Observed, Violation, a_silent_node_is_found, check_serves_while_fresh, has_settled,
+    the_status_is_true,
 };
 use crate::trace::Note;
 
 /// The operator's retry interval.
-const PATIENCE_US: u64 = 1_000_000;
+const RETRY_US: u64 = 1_000_000;
 
 /// A node counts as lagging far behind when another has applied this many more entries.
 const FAR_BEHIND: u64 = 100;
 
 impl World {
     pub(super) fn operate(&mut self) -> Result<(), Violation> {
-        self.after(PATIENCE_US, Event::Operator);
+        self.after(RETRY_US, Event::Operator);
         if self.rest.is_some() {
             return Ok(());
         }
-        self.name_standby()?;
-        self.set_age()?;
-        if self.naming.is_done() {
+        self.configure_standby()?;
+        self.set_retention_period()?;
+        if self.source_setup.is_done() {
             return Ok(());
         }
-        self.name_source()
+        self.configure_source()
     }
 
     /// Marks the source as needing to be configured again.
-    pub(super) fn name_source_again(&mut self) {
-        self.naming.again();
-        self.named_again = true;
+    pub(super) fn mark_source_unconfigured(&mut self) {
+        self.source_setup.again();
+        self.source_reconfigured = true;
     }
 
-    pub(super) fn name_source(&mut self) -> Result<(), Violation> {
+    pub(super) fn configure_source(&mut self) -> Result<(), Violation> {
         let (nodes, settings) = (self.schedule.nodes as usize, &self.schedule.settings);
         let history = &mut self.oracles.history;
-        let (node, ask) = self.naming.ask(nodes, settings, &self.sources, history);
+        let (node, ask) = self
+            .source_setup
+            .ask(nodes, settings, &self.sources, history);
         let node = self.runs_as(node);
         let life = self.hosts[node].life;
         if self.hosts[node].paused > 0 {
@@ -58,31 +61,33 @@ impl World {
         refused: Option<&str>,
     ) -> Result<(), Violation> {
         let done = refused.is_none();
-        match Asked::of(token) {
-            Asked::Purge => {
+        match RequestKind::of(token) {
+            RequestKind::Purge => {
                 self.purge_answered(node, refused);
                 return Ok(());
             }
-            Asked::HandOver => return self.hand_over_answered(node, done),
-            Asked::Succession => {
+            RequestKind::TransferLeadership => {
+                return self.leadership_transfer_answered(node, done);
+            }
+            RequestKind::FailoverState => {
                 self.standby_answered(token, done);
                 return Ok(());
             }
-            Asked::Retention => {
-                self.age_agreed |= done;
+            RequestKind::Retention => {
+                self.retention_period_set |= done;
                 return Ok(());
             }
-            Asked::Members => {
-                self.wish_answered(node, token, done);
+            RequestKind::Members => {
+                self.member_change_answered(node, token, done);
                 return Ok(());
             }
-            Asked::Find => return self.consumer_found(token, None),
-            Asked::Source => {}
+            RequestKind::Find => return self.consumer_found(token, None),
+            RequestKind::Source => {}
         }
         self.probes.hit_if(!done, "operator_refused");
-        let taken = self.naming.answered(token, done);
+        let taken = self.source_setup.answered(token, done);
         self.probes
-            .hit_if(taken && self.named_again, "source_named_again");
+            .hit_if(taken && self.source_reconfigured, "source_named_again");
         self.note(Note::Operator {
             node: node as u64 + 1,
             done,
@@ -104,23 +109,23 @@ impl World {
     pub(super) fn watch(&mut self) -> Result<(), Violation> {
         self.after(WATCH_US, Event::Watch);
         self.watch_hosts();
-        self.tell_time()?;
+        self.update_clocks()?;
         self.end_silent_replicas()?;
         self.watch_upstream();
         for node in 0..self.hosts.len() {
             if self.hosts[node].paused == 0 {
                 self.watch_session(node)?;
                 self.is_current(node)?;
-                self.stuck_hands_over(node)?;
+                self.check_stuck_leader(node)?;
                 let life = self.hosts[node].life;
                 let token = STATUS_TOKEN;
                 self.input(node, life, Input::Admin(AdminInput::Status { token }))?;
             }
         }
-        self.watch_majority()?;
+        self.watch_quorum()?;
         if self.healed_us.is_none() || self.lacks().is_some() {
             self.rest = None;
-        } else if self.has_rested()? {
+        } else if self.check_idle()? {
             self.complete = true;
             self.note(Note::Complete);
         }
@@ -137,7 +142,7 @@ impl World {
         if !host.serves || host.stopped > 0 || alone {
             return Ok(());
         }
-        serves_while_current(node, self.now_us, host.heard_us)
+        check_serves_while_fresh(node, self.now_us, host.heard_us)
     }
 
     pub(super) fn status(
@@ -148,19 +153,19 @@ impl World {
     ) -> Result<(), Violation> {
         self.oracles.status(node, life, status)?;
         self.notices_wipe(node, status);
-        self.says_damaged(node, status)?;
-        self.watch_upkeep(node, status)?;
-        self.says_what_is_acknowledged(node, life, status)?;
+        self.says_corrupt(node, status)?;
+        self.check_maintenance(node, status)?;
+        self.check_semi_sync_status(node, life, status)?;
         self.is_true(node, status)?;
-        self.admin_looks(node, life, status);
-        self.naming.look(status, &self.sources);
-        self.says_why(node, status)?;
+        self.admin_on_status(node, life, status);
+        self.source_setup.look(status, &self.sources);
+        self.check_source_error(node, status)?;
         self.probe_status(node, status);
-        self.consumer_looks(node, life, status);
+        self.consumer_on_status(node, life, status);
         self.hosts[node]
             .shell
             .is_told(status, &self.oracles.history.accounts)?;
-        self.dba_looks(node, life, status)?;
+        self.dba_on_status(node, life, status)?;
         if status.executed.count() > self.hosts[node].executed.count() {
             self.advanced_us = self.now_us;
         }
@@ -169,11 +174,11 @@ impl World {
         self.hosts[node].process.last = status.last;
         let replaced = self.oracles.history.files.replaced > 0;
         self.probes.hit_if(replaced, "file_replaced");
-        let raised = status.speaks > self.hosts[node].speaks.max(1);
+        let raised = status.cluster_version > self.hosts[node].cluster_version.max(1);
         self.probes.hit_if(raised, "version_raised");
-        self.hosts[node].speaks = status.speaks;
-        self.misses_the_silent(node, status)?;
-        self.steady.watch(self.now_us, &self.hosts[node].findings)?;
+        self.hosts[node].cluster_version = status.cluster_version;
+        self.check_unreachable_alerts(node, status)?;
+        self.steady.watch(self.now_us, &self.hosts[node].alerts)?;
         self.note(Note::Status {
             node: status.node,
             leader: status.role == "leader",
@@ -199,7 +204,7 @@ impl World {
             let is_due = !host.process.is_sealed && !self.has_limits();
             has_settled(status, is_due.then_some(host.process.commit_written))?;
         }
-        let seen = Seen {
+        let seen = Observed {
             serves: host.serves,
             is_full,
             link: host.link.as_ref(),
@@ -212,37 +217,38 @@ impl World {
     /// ignored because they persist in a healthy run: an identity mismatch stays raised for
     /// minutes, the replicas and a former source have errant GTIDs, not every binlog file can be
     /// purged, and only the next transaction shows that a source has resumed semi-sync.
-    fn misses_the_silent(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
-        let found = status.findings.iter();
+    fn check_unreachable_alerts(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
+        let found = status.alerts.iter();
         let lasting = [
-            Kind::Impostor,
-            Kind::ReplicaAhead,
-            Kind::PurgeHindered,
+            Kind::IdentityMismatch,
+            Kind::ErrantGtids,
+            Kind::PurgeBlocked,
             Kind::CandidateDiverged,
             Kind::SourceDoesNotWait,
         ]
         .map(Kind::name);
-        let found = found.filter(|finding| !lasting.contains(&&*finding.name));
-        self.hosts[node].findings = found.map(|finding| finding.text.clone()).collect();
-        let missed = |finding: &FindingStatus| finding.name == Kind::NodeUnreachable.name();
+        let found = found.filter(|alert| !lasting.contains(&&*alert.name));
+        self.hosts[node].alerts = found.map(|alert| alert.text.clone()).collect();
+        let missed = |alert: &AlertStatus| alert.name == Kind::NodeUnreachable.name();
         self.probes
-            .hit_if(status.findings.iter().any(missed), "silent_node_found");
+            .hit_if(status.alerts.iter().any(missed), "silent_node_found");
         let host = &mut self.hosts[node];
         // There are no health reports before version 2, and none are sent to a removed node.
-        let speaks = status.speaks >= 2 && status.role != "outside";
-        let is_known = |id: &u64| speaks && status.nodes.iter().any(|member| member.node == *id);
+        let cluster_version = status.cluster_version >= 2 && status.role != "outside";
+        let is_known =
+            |id: &u64| cluster_version && status.nodes.iter().any(|member| member.node == *id);
         host.known_us.retain(|id, _| is_known(id));
-        for member in status.nodes.iter().filter(|_| speaks) {
+        for member in status.nodes.iter().filter(|_| cluster_version) {
             host.known_us.entry(member.node).or_insert(self.now_us);
         }
         let host = &self.hosts[node];
-        let Some(well_us) = host.well_us else {
+        let Some(healthy_us) = host.healthy_us else {
             return Ok(());
         };
-        let well_us = well_us.max(host.started_us);
+        let healthy_us = healthy_us.max(host.started_us);
         let silent = host.known_us.iter().filter_map(|(id, known_us)| {
             let since_us = self.hosts[*id as usize - 1].silent_us?;
-            Some((*id, since_us.max(*known_us).max(well_us)))
+            Some((*id, since_us.max(*known_us).max(healthy_us)))
         });
         a_silent_node_is_found(status, self.now_us, silent)
     }
@@ -257,8 +263,8 @@ impl World {
                 true => None,
                 false => host.silent_us.or(Some(now_us)),
             };
-            host.well_us = match well {
-                true => host.well_us.or(Some(now_us)),
+            host.healthy_us = match well {
+                true => host.healthy_us.or(Some(now_us)),
                 false => None,
             };
         }
@@ -276,11 +282,11 @@ impl World {
         let furthest = self.hosts.iter().map(|host| host.applied).max();
         let behind = furthest.unwrap_or(0).saturating_sub(status.applied);
         let probes = &mut self.probes;
-        for finding in &status.findings {
+        for alert in &status.alerts {
             let name = Kind::ALL
                 .into_iter()
                 .map(Kind::name)
-                .find(|name| *name == finding.name);
+                .find(|name| *name == alert.name);
             name.into_iter().for_each(|name| probes.hit(name));
         }
         let is_lone = self.oracles.members.last().voters().count() == 1;
@@ -295,25 +301,31 @@ impl World {
 
     /// Describes the first thing that has not converged yet.
     pub fn lacks(&mut self) -> Option<String> {
-        let said = self.hosts.iter().map(|host| Said {
+        let said = self.hosts.iter().map(|host| NodeReport {
             executed: &host.executed,
             applied: host.applied,
             greeting: &host.greeting,
             given_up: host.given_up,
-            speaks: host.speaks,
-            findings: &host.findings,
+            cluster_version: host.cluster_version,
+            alerts: &host.alerts,
         });
         let replicas = self.replicas.iter_mut();
-        lacks(&self.sources, &self.oracles, &self.wishes, said, replicas)
-            .or_else(|| self.consumer_lacks())
-            .or_else(|| self.lacks_rejoin())
-            .or_else(|| self.lacks_repair())
-            .or_else(|| self.lacks_deletion())
-            .or_else(|| self.lacks_answer())
-            .or_else(|| self.lacks_near_leader())
+        lacks(
+            &self.sources,
+            &self.oracles,
+            &self.member_changes,
+            said,
+            replicas,
+        )
+        .or_else(|| self.consumer_lag())
+        .or_else(|| self.pending_rejoin())
+        .or_else(|| self.pending_repair())
+        .or_else(|| self.pending_deletion())
+        .or_else(|| self.pending_answer())
+        .or_else(|| self.pending_near_leader())
     }
 
-    fn lacks_answer(&self) -> Option<String> {
+    fn pending_answer(&self) -> Option<String> {
         let mut members = (0..self.hosts.len()).filter(|node| self.takes_part(*node));
         members.find_map(|node| {
             let request = self.hosts[node].process.requests.open()?;
@@ -321,7 +333,7 @@ impl World {
         })
     }
 
-    fn lacks_near_leader(&self) -> Option<String> {
+    fn pending_near_leader(&self) -> Option<String> {
         let near = self.schedule.settings.near.checked_sub(1)? as usize;
         (!self.is_leader(near)).then(|| "the node near the source does not lead".to_owned())
     }

@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use kingbus_core::base::types::{Index, NodeId};
 use kingbus_core::log::members::Role;
-use kingbus_core::node::config::PROMOTED_BEHIND_MAX;
-use kingbus_core::node::peer::{Envelope, NOTE, entry_span};
+use kingbus_core::node::config::PROMOTION_LAG_ENTRIES_MAX;
+use kingbus_core::node::peer::{ENVELOPE_ONLY, Envelope, entry_span};
 use kingbus_core::node::port::{Input, PeerInput};
 use raft::eraftpb::MessageType;
 
 use super::{Event, World};
 use crate::frames::{alter, frame_bytes, kind_name};
-use crate::network::Fate;
+use crate::model_bugs::ModelBug;
+use crate::network::Delivery;
 use crate::oracles::{Paced, Violation, frames_read_back, nobody_is_sent_what_it_cannot_read};
-use crate::plant::Plant;
 use crate::trace::Note;
 
 impl World {
@@ -22,8 +22,8 @@ impl World {
         life: u64,
         envelope: Envelope,
     ) -> Result<(), Violation> {
-        if !envelope.is_word() {
-            self.damaged_is_silent(node, "sends a message")?;
+        if !envelope.is_control_message() {
+            self.corrupt_is_silent(node, "sends a message")?;
         }
         let (from, to) = (node, envelope.to.0 as usize - 1);
         self.probe_emptied(node, &envelope.message);
@@ -39,7 +39,7 @@ impl World {
         match kind {
             MessageType::MsgAppend | MessageType::MsgHeartbeat => {
                 self.probe_leader(node, term);
-                self.hosts[node].upkeep.heartbeat = Some((term, 0));
+                self.hosts[node].maintenance.heartbeat = Some((term, 0));
                 let first = self.oracles.leads(node, term)?;
                 self.oracles
                     .leader_commits(node, envelope.leader_commit, term)?;
@@ -97,14 +97,14 @@ impl World {
             return Ok(());
         };
         let len = frame.len() as u64;
-        let waited = self.network.waits_to_die((from, to));
+        let waited = self.network.is_armed_to_break((from, to));
         let fate = self
             .network
             .send(self.now_us, (from, to), len, &self.schedule.settings);
-        let died = waited && !self.network.waits_to_die((from, to));
+        let died = waited && !self.network.is_armed_to_break((from, to));
         self.probes.hit_if(died, "connection_died_inside_a_frame");
         match fate {
-            Fate::Arrives(at, connection, again) => {
+            Delivery::Arrives(at, connection, again) => {
                 self.probes.hit_if(again.is_some(), "message_doubled");
                 if let Some(at) = again {
                     let frame = frame.clone();
@@ -130,7 +130,7 @@ impl World {
                     },
                 );
             }
-            Fate::Lost { noticed } => {
+            Delivery::Lost { noticed } => {
                 if let Note::Sent { lost, .. } = &mut note {
                     *lost = true;
                 }
@@ -155,7 +155,8 @@ impl World {
     /// Checks the rate limit on entries sent to a lagging learner.
     fn paces(&mut self, node: usize, envelope: &Envelope) -> Result<(), Violation> {
         let message = &envelope.message;
-        let lacks_much = message.index + PROMOTED_BEHIND_MAX < self.oracles.last_written(node);
+        let lacks_much =
+            message.index + PROMOTION_LAG_ENTRIES_MAX < self.oracles.last_written(node);
         if !lacks_much || message.msg_type != MessageType::MsgAppend || message.entries.is_empty() {
             return Ok(());
         }
@@ -190,7 +191,7 @@ impl World {
             self.read_body(node, life, span, "peer")
         };
         let mut bytes = frame_bytes(envelope, read)?;
-        if self.plant == Some(Plant::AlteredBytes) {
+        if self.plant == Some(ModelBug::AlteredBytes) {
             alter(&mut bytes, &mut self.hosts[node].rng);
         }
         Some(bytes.freeze())
@@ -224,7 +225,7 @@ impl World {
             crc,
         });
         let mut envelope = frames_read_back(Envelope::from_frame(frame, &[]))?;
-        nobody_is_sent_what_it_cannot_read(to, self.hosts[to].knows, &envelope)?;
+        nobody_is_sent_what_it_cannot_read(to, self.hosts[to].supported_version, &envelope)?;
         // Half of the duplicates claim to come from a different node.
         let nodes = self.hosts.len() as u64;
         if copy && crc % 2 == 1 && nodes > 2 {
@@ -239,22 +240,22 @@ impl World {
     }
 }
 
-/// Returns the commit index in this input if it is a message from a leader. A `NOTE` announces no
+/// Returns the commit index in this input if it is a message from a leader. A `ENVELOPE_ONLY` announces no
 /// commits.
-pub(super) fn commit_told(input: &Input) -> Option<Index> {
+pub(super) fn announced_commit(input: &Input) -> Option<Index> {
     let Input::Peer(PeerInput::Message(envelope)) = input else {
         return None;
     };
     let message = &envelope.message;
     let leads = matches!(
         message.msg_type,
-        MessageType::MsgAppend | MessageType::MsgHeartbeat | NOTE
+        MessageType::MsgAppend | MessageType::MsgHeartbeat | ENVELOPE_ONLY
     );
     leads.then_some(Index(message.commit))
 }
 
 /// Whether this input answers a leader's request to confirm its leadership.
-pub(super) fn confirms_lead(input: &Input) -> bool {
+pub(super) fn confirms_leadership(input: &Input) -> bool {
     let Input::Peer(PeerInput::Message(Envelope { message, .. })) = input else {
         return false;
     };

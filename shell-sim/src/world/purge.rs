@@ -24,7 +24,7 @@ impl World {
         };
         let other = (leader + keep as usize) % self.hosts.len();
         let host = &self.hosts[other];
-        let passes_on = host.is(host.life) && host.paused == 0 && host.speaks > 1;
+        let passes_on = host.is(host.life) && host.paused == 0 && host.cluster_version > 1;
         let node = if passes_on { other } else { leader };
         let life = self.hosts[node].life;
         if self.hosts[node].paused > 0 {
@@ -80,7 +80,7 @@ impl World {
         let first = self.oracles.history.files.by_ordinal(ordinal);
         let first = first.expect("it was applied");
         if by > 0 {
-            return self.purge_wishes.granted(first, base, &self.oracles);
+            return self.purge_requests.granted(first, base, &self.oracles);
         }
         is_beyond_limits(base, self.schedule.limits(), &self.oracles)?;
         let settings = &self.schedule.settings;
@@ -92,7 +92,7 @@ impl World {
     }
 
     /// Describes a member that has not deleted a fully purged segment, if there is one.
-    pub(super) fn lacks_deletion(&self) -> Option<String> {
+    pub(super) fn pending_deletion(&self) -> Option<String> {
         (0..self.hosts.len())
             .filter(|node| self.takes_part(*node))
             .find_map(|node| {

@@ -3,7 +3,7 @@
 
 use kingbus_core::base::types::DiskId;
 use kingbus_core::base::version::Version;
-use kingbus_core::node::go_on_alone;
+use kingbus_core::node::force_new_cluster;
 use kingbus_core::node::port::DiskEffect;
 
 use super::World;
@@ -27,25 +27,25 @@ impl World {
             self.take_down(node);
             self.hosts[node].disk.stop();
             self.end_replicas_of(node);
-            self.hosts[node].knows = Version::LAST;
+            self.hosts[node].supported_version = Version::LAST;
         }
         self.hosts[survivor].armed.clear();
         self.hosts[survivor].disk.bad_reads = None;
-        self.hosts[survivor].disk.segments.mend();
+        self.hosts[survivor].disk.segments.repair();
         let joint = self.oracles.members.last().is_joint();
         self.probes.hit_if(joint, "recovered_inside_a_change");
-        while !self.write_alone(survivor)? {
+        while !self.write_new_cluster(survivor)? {
             self.probes.hit("recovery_interrupted");
         }
         self.probes.hit("recovered");
-        self.wishes.forget();
+        self.member_changes.forget();
         for node in 0..nodes {
             let is_new = !self.oracles.was_member(node) && !self.hosts[node].is_absent;
             self.hosts[node].is_absent = node != survivor && !is_new;
             if is_new {
                 let target = Target::Node(node as u64 + 1);
-                self.wish(&[(Change::Add, target)]);
-                self.wish(&[(Change::Promote, target)]);
+                self.queue_member_change(&[(Change::Add, target)]);
+                self.queue_member_change(&[(Change::Promote, target)]);
             }
             self.start(node)?;
         }
@@ -53,17 +53,17 @@ impl World {
     }
 
     /// Runs the recovery once. Returns whether it completed.
-    fn write_alone(&mut self, node: usize) -> Result<bool, Violation> {
+    fn write_new_cluster(&mut self, node: usize) -> Result<bool, Violation> {
         let before = self.read_log(node)?.expect("its disk is sound");
         let host = &mut self.hosts[node];
         let founder = DiskId::of_random(host.rng.draw() as u32);
         let config = self.schedule.config(node, host.life);
-        let effects = go_on_alone(&config, &before, founder);
+        let effects = force_new_cluster(&config, &before, founder);
         self.oracles.members.may_found(founder);
         for effect in effects {
             let is_write = matches!(effect, DiskEffect::Write { .. });
             self.disk_effect(node, self.hosts[node].life, effect)?;
-            self.oracles.goes_on_alone(node);
+            self.oracles.forces_new_cluster(node);
             let host = &mut self.hosts[node];
             host.last_seq = 0;
             if is_write && host.rng.chance(INTERRUPTED_PPM) {

@@ -38,8 +38,9 @@ impl World {
 
     /// If rejoining is enabled, describes a node that has not rejoined or a voter count that
     /// differs from the initial one.
-    pub(super) fn lacks_rejoin(&self) -> Option<String> {
-        if self.hosts.len() as u64 == self.schedule.nodes || self.oracles.history.speaks_first() {
+    pub(super) fn pending_rejoin(&self) -> Option<String> {
+        if self.hosts.len() as u64 == self.schedule.nodes || self.oracles.history.is_first_version()
+        {
             return None;
         }
         let (members, founders) = (self.oracles.members.last(), self.schedule.members());

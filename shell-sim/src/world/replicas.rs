@@ -5,14 +5,14 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, ReplicaId};
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 use kingbus_core::node::port::{Input, ReplicaInput};
-use kingbus_core::server as replica;
+use kingbus_core::server;
 
 use super::{Event, World};
+use crate::model_bugs::ModelBug;
 use crate::oracles::{
     ReplicaStream, Violation, acknowledgements_are_said, clients_are_understood, credit_is_kept,
     what_is_lacking_is_said,
 };
-use crate::plant::Plant;
 use crate::replica::Conn;
 use crate::trace::Note;
 
@@ -58,7 +58,7 @@ impl World {
                 .then(|| Box::new(host.accept(model.rng.fork()))),
             is_unasked: false,
         });
-        let us = 3 * model.way_us(&self.schedule.settings);
+        let us = 3 * model.latency_us(&self.schedule.settings);
         self.after(us, Event::ReplicaDump { replica, conn });
         Ok(())
     }
@@ -124,9 +124,9 @@ impl World {
         let Some((replica, _)) = self.conn_of(node, id) else {
             return Ok(());
         };
-        let skip = self.plant == Some(Plant::SkippedTransaction)
+        let skip = self.plant == Some(ModelBug::SkippedTransaction)
             && self.replicas[replica].rng.chance(20_000);
-        let us = self.replicas[replica].way_us(&self.schedule.settings);
+        let us = self.replicas[replica].latency_us(&self.schedule.settings);
         let conn = self.replicas[replica].conn.as_mut().expect("it was there");
         let len = bytes.len() as u64;
         conn.outstanding += len;
@@ -181,7 +181,7 @@ impl World {
             && let Some(client) = &mut conn.client
         {
             let bytes = client
-                .tell(replica::Input::Refuse { code, state, text })
+                .tell(server::Input::Refuse { code, state, text })
                 .into();
             let (at, conn) = (conn.arrives_us, conn.number);
             self.at(
@@ -222,7 +222,7 @@ impl World {
     }
 
     /// Checks what a node's status reports about semi-sync replicas.
-    pub(super) fn says_what_is_acknowledged(
+    pub(super) fn check_semi_sync_status(
         &self,
         node: usize,
         life: u64,
@@ -272,7 +272,7 @@ impl World {
             });
         }
         if inside {
-            self.strike_replica_inside(replica)?;
+            self.trigger_replica_cut(replica)?;
         }
         Ok(())
     }
@@ -297,7 +297,7 @@ impl World {
         };
         let executed = &self.replicas[replica].have.executed;
         if text.starts_with("Replica has more GTIDs") {
-            self.oracles.refuses_what_is_ahead(node, executed, text)?;
+            self.oracles.refuses_errant_gtids(node, executed, text)?;
             self.probes
                 .hit("replica_refused_for_more_than_the_source_has");
             // Rebuild the replica.
@@ -336,14 +336,14 @@ impl World {
             .into_values()
             .collect();
         for replica in replicas {
-            let way_us = self.replicas[replica].way_us(&self.schedule.settings);
+            let latency_us = self.replicas[replica].latency_us(&self.schedule.settings);
             let conn = self.replicas[replica]
                 .conn
                 .as_ref()
                 .filter(|conn| conn.node == node);
             if let Some(conn) = conn.map(|conn| conn.number) {
                 self.after(
-                    way_us,
+                    latency_us,
                     Event::ReplicaEnd {
                         replica,
                         conn,
@@ -382,7 +382,7 @@ impl World {
             node: node as u64 + 1,
             why,
         });
-        let us = self.replicas[replica].way_us(&self.schedule.settings);
+        let us = self.replicas[replica].latency_us(&self.schedule.settings);
         self.after(us, Event::ReplicaGone { node, life, id });
         self.after(RETRY_US, Event::ReplicaConnect { replica });
         Ok(())
@@ -424,7 +424,7 @@ impl World {
     }
 
     /// Triggers a cut that is armed for the middle of a transaction.
-    fn strike_replica_inside(&mut self, replica: usize) -> Result<(), Violation> {
+    fn trigger_replica_cut(&mut self, replica: usize) -> Result<(), Violation> {
         if self.armed_replicas.remove(&replica) {
             let conn = self.replicas[replica]
                 .conn

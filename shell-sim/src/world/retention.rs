@@ -1,7 +1,7 @@
 //! Simulates time-based retention if the schedule enables it: the operator who sets the period, and
 //! the wall clocks.
 
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::node::port::{AdminInput, Input};
 
 use super::World;
@@ -18,10 +18,10 @@ const HELD_S: u64 = 2;
 
 impl World {
     /// Sets the retention period, retrying until the cluster has accepted it.
-    pub(super) fn set_age(&mut self) -> Result<(), Violation> {
+    pub(super) fn set_retention_period(&mut self) -> Result<(), Violation> {
         let seconds = self.schedule.settings.retain_s;
         let node = self.runs_as((self.now_us / 1_000_000 % self.schedule.nodes) as usize);
-        if seconds == 0 || self.age_agreed || self.hosts[node].paused > 0 {
+        if seconds == 0 || self.retention_period_set || self.hosts[node].paused > 0 {
             return Ok(());
         }
         let limits = Some(Limits {
@@ -37,12 +37,12 @@ impl World {
     }
 
     /// Updates the wall clocks of sources and nodes.
-    pub(super) fn tell_time(&mut self) -> Result<(), Violation> {
+    pub(super) fn update_clocks(&mut self) -> Result<(), Violation> {
         if self.schedule.settings.retain_s + self.schedule.settings.admin == 0 {
             return Ok(());
         }
         let unix_s = self.unix_s();
-        self.sources.clocks_say(unix_s as u32);
+        self.sources.set_clocks(unix_s as u32);
         for node in 0..self.hosts.len() {
             let is_wrong = self.schedule.settings.wrong_clock == node as u64 + 1;
             let ahead_s = if is_wrong { YEAR_S } else { 0 };

@@ -8,7 +8,7 @@ use crate::oracles::{Violation, the_source_is_understood};
 
 impl World {
     /// Feeds an input to a node's source session, if it has one.
-    pub(super) fn tell_session(
+    pub(super) fn step_session(
         &mut self,
         node: usize,
         input: source::Input,
@@ -37,11 +37,11 @@ impl World {
         wire.tick(WATCH_US / 1_000, self.sources.history(link.history))
             .map_err(the_source_is_understood)?;
         self.read_soon(node);
-        self.hear_session(node)
+        self.drain_session(node)
     }
 
     /// Delivers a session's outputs to its node.
-    pub(super) fn hear_session(&mut self, node: usize) -> Result<(), Violation> {
+    pub(super) fn drain_session(&mut self, node: usize) -> Result<(), Violation> {
         let life = self.hosts[node].life;
         while let Some(link) = &mut self.hosts[node].link
             && let Some(wire) = &mut link.wire

@@ -6,16 +6,16 @@ use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::port::{Input, SourceEffect, SourceInput, StoredFile};
-use kingbus_core::source::{self, Failure, Finding};
+use kingbus_core::source::{self, Failure, HistoryMismatch};
 
 use super::upstream::source_number;
 use super::{Event, World};
+use crate::model_bugs::ModelBug;
 use crate::oracles::{
-    PURGED, Violation, a_left_source_is_left, a_refusal_stays, no_silent_merge,
+    PURGED, Violation, check_old_source_not_used, check_refusal_persists, no_silent_merge,
     only_what_a_connection_brought_is_acknowledged, only_who_leads_follows,
     the_source_is_understood,
 };
-use crate::plant::Plant;
 use crate::source::{Link, Wire};
 use crate::trace::Note;
 
@@ -34,14 +34,15 @@ impl World {
     ) -> Result<(), Violation> {
         match effect {
             SourceEffect::Connect { epoch, definition } => {
-                a_refusal_stays(node, self.hosts[node].refused)?;
+                check_refusal_persists(node, self.hosts[node].refused)?;
                 let next = self.oracles.state.next(node);
                 let left = self.oracles.history.left.is_some_and(|at| at < next);
-                a_left_source_is_left(node, left)?;
+                check_old_source_not_used(node, left)?;
                 // No node can detect that it was paused immediately after the confirmation.
                 let knew_us = self.hosts[node].confirmed_us.unwrap_or(self.now_us);
                 let leads_us = knew_us.saturating_sub(self.led_since_us);
-                let wall = self.hosts.iter().any(|host| host.walled) && !self.hosts[node].walled;
+                let wall = self.hosts.iter().any(|host| host.source_unreachable)
+                    && !self.hosts[node].source_unreachable;
                 self.probes.hit_if(wall, "led_by_who_reaches_the_source");
                 // A sole voter becomes leader without sending any message.
                 if !self.oracles.members.is_alone(node) {
@@ -57,8 +58,8 @@ impl World {
                 doubtful,
                 stored,
             } => self.dump_source(node, epoch, (executed, doubtful), stored)?,
-            SourceEffect::Look { epoch, definition } => {
-                let us = 4 * self.source_way_us(node);
+            SourceEffect::Probe { epoch, definition } => {
+                let us = 4 * self.source_latency_us(node);
                 let source = source_number(&definition);
                 let look = Event::SourceLook {
                     node,
@@ -68,17 +69,17 @@ impl World {
                 };
                 self.after(us, look);
             }
-            SourceEffect::Order {
+            SourceEffect::Action {
                 number,
                 definition,
                 order,
-            } => self.order_server(node, life, number, (&definition, order))?,
+            } => self.send_action(node, life, number, (&definition, order))?,
             SourceEffect::Committed { epoch, seq } => {
                 let link = current(&mut self.hosts[node].link, epoch);
                 only_what_a_connection_brought_is_acknowledged(node, epoch, link.is_some())?;
                 if let Some(link) = link {
                     let before = link.committed(seq);
-                    self.tell_session(node, source::Input::Committed { seq })?;
+                    self.step_session(node, source::Input::Committed { seq })?;
                     self.acknowledge_soon(node, before, false);
                     self.read_soon(node);
                 }
@@ -112,7 +113,7 @@ impl World {
             node: node as u64 + 1,
             epoch: epoch.0,
         });
-        let us = 4 * self.source_way_us(node);
+        let us = 4 * self.source_latency_us(node);
         self.after(us, Event::SourceLogin { node, life, epoch });
     }
 
@@ -137,7 +138,7 @@ impl World {
         link.refused = refusal.is_some();
         if has_wire {
             let (executed, doubtful, stored) = (executed.clone(), doubtful.clone(), stored.clone());
-            self.tell_session(
+            self.step_session(
                 node,
                 source::Input::Dump {
                     executed,
@@ -152,7 +153,7 @@ impl World {
                 self.read_soon(node);
                 return Ok(());
             }
-            let us = self.source_way_us(node);
+            let us = self.source_latency_us(node);
             let event = Event::SourceRefuses {
                 node,
                 life,
@@ -181,7 +182,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn source_way_us(&mut self, node: usize) -> u64 {
+    pub(super) fn source_latency_us(&mut self, node: usize) -> u64 {
         let longest = self.schedule.settings.client_us_max.max(20);
         let near = self.schedule.settings.near;
         let is_far = near > 0 && near != node as u64 + 1;
@@ -199,7 +200,7 @@ impl World {
             return Ok(());
         };
         let history = self.sources.of_number(link.number);
-        let history = history.filter(|_| !host.walled);
+        let history = history.filter(|_| !host.source_unreachable);
         let Some(history) = history.filter(|history| self.sources.history(*history).up) else {
             self.probes.hit("source_not_there");
             return self.source_failed(node, life, epoch, "connection refused".into());
@@ -221,7 +222,7 @@ impl World {
         for set in [&facts.purged, &facts.executed] {
             self.oracles.history.may_begin_after(set.clone());
         }
-        self.source_told(node, &facts);
+        self.record_source_facts(node, &facts);
         self.input(
             node,
             life,
@@ -238,7 +239,7 @@ impl World {
         source: u64,
     ) -> Result<(), Violation> {
         let history = self.sources.of_number(source);
-        let history = history.filter(|_| !self.hosts[node].walled);
+        let history = history.filter(|_| !self.hosts[node].source_unreachable);
         let Some(history) = history.filter(|history| self.sources.history(*history).up) else {
             return Ok(());
         };
@@ -246,7 +247,7 @@ impl World {
         self.input(
             node,
             life,
-            Input::Source(SourceInput::Looked { epoch, facts }),
+            Input::Source(SourceInput::Probed { epoch, facts }),
         )
     }
 
@@ -258,7 +259,7 @@ impl World {
         };
         if !std::mem::replace(&mut host.reading, true) {
             let life = host.life;
-            let us = self.source_way_us(node);
+            let us = self.source_latency_us(node);
             self.after(us, Event::SourceRead { node, life, epoch });
         }
     }
@@ -291,7 +292,7 @@ impl World {
             self.read_soon(node);
         }
         if inside {
-            self.strike_source_inside(node);
+            self.trigger_source_cut(node);
         }
         if begins {
             // A source sends its file name immediately, whatever follows.
@@ -299,19 +300,19 @@ impl World {
             self.input(node, life, Input::Source(begun))?;
         }
         self.give_chunks(node, epoch)?;
-        self.hear_session(node)
+        self.drain_session(node)
     }
 
     /// Checks an error that a node detected in its source's stream.
     pub(super) fn stream_failed(&mut self, node: usize, failure: Failure) -> Result<(), Violation> {
         let link = self.hosts[node].link.as_ref().expect("it was read");
-        let (may, probe) = match &failure.finding {
-            Some(Finding::Lost(_)) => (
+        let (may, probe) = match &failure.alert {
+            Some(HistoryMismatch::Lost(_)) => (
                 self.sources.history(link.history).lost,
                 "lost_tail_noticed_in_the_file",
             ),
-            Some(Finding::NeverSent(_)) => (true, "gtids_never_sent"),
-            Some(Finding::LastIsGone) | None => {
+            Some(HistoryMismatch::NeverSent(_)) => (true, "gtids_never_sent"),
+            Some(HistoryMismatch::LastIsGone) | None => {
                 (failure.text.contains(PURGED), "missing_noticed_in_the_file")
             }
         };
@@ -327,7 +328,7 @@ impl World {
             let Some((seq, body)) = link.chunk() else {
                 break;
             };
-            if self.plant == Some(Plant::EarlyAcknowledgement) {
+            if self.plant == Some(ModelBug::EarlyAcknowledgement) {
                 let before = link.acknowledge(seq);
                 self.acknowledge_soon(node, before, false);
             }
@@ -395,7 +396,7 @@ impl World {
     pub(super) fn acknowledge_soon(&mut self, node: usize, before: Option<usize>, by_itself: bool) {
         if let Some((before, link)) = before.zip(self.hosts[node].link.as_ref()) {
             let (history, over) = (link.history, link.wire.as_ref().map(|_| (node, link.epoch)));
-            let us = self.source_way_us(node);
+            let us = self.source_latency_us(node);
             let event = Event::SourceAck {
                 history,
                 before,
@@ -468,7 +469,7 @@ impl World {
     /// Breaks a node's source connection. The node notices shortly afterwards or through its
     /// timeout.
     pub(super) fn break_link(&mut self, node: usize) {
-        let us = self.source_way_us(node);
+        let us = self.source_latency_us(node);
         let host = &mut self.hosts[node];
         let life = host.life;
         if let Some(link) = &mut host.link {
@@ -476,7 +477,10 @@ impl World {
             let owed = link.owes();
             self.probes
                 .hit_if(owed, "acknowledgement_lost_with_the_connection");
-            let is_cut = link.wire.as_ref().is_some_and(|wire| wire.is_under_way());
+            let is_cut = link
+                .wire
+                .as_ref()
+                .is_some_and(|wire| wire.has_bytes_in_flight());
             self.probes.hit_if(is_cut, "bytes_of_the_source_lost");
             let epoch = link.epoch;
             if link.wire.is_none() || !link.begun || host.rng.chance(700_000) {

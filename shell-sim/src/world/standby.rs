@@ -2,13 +2,13 @@
 //! executes the failover actions that nodes send to it and to the source.
 
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::log::state::succession::{Candidate, Policy, Server, SuccessionChange};
-use kingbus_core::node::port::{AdminInput, Input, Order, Outcome, SourceInput};
+use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
+use kingbus_core::node::port::{Action, AdminInput, Input, Outcome, SourceInput};
 
 use super::upstream::source_number;
 use super::{Event, World};
-use crate::operator::{SUCCESSION_TOKEN, server};
-use crate::oracles::{Violation, a_successor_has_everything, order_is_told_apart};
+use crate::operator::{FAILOVER_TOKEN, server};
+use crate::oracles::{Violation, a_successor_has_everything, check_action_id_unique};
 use crate::source::STANDBY;
 use crate::trace::Note;
 
@@ -23,14 +23,14 @@ const LATE_US_MAX: u64 = 4_000_000;
 
 impl World {
     /// Adds the standby as a candidate and sets the failover policy, retrying until both succeed.
-    pub(super) fn name_standby(&mut self) -> Result<(), Violation> {
+    pub(super) fn configure_standby(&mut self) -> Result<(), Violation> {
         let settings = &self.schedule.settings;
-        let done = self.standby_named;
-        if settings.standby == 0 || done > 1 || !self.naming.is_done() {
+        let done = self.standby_requests_done;
+        if settings.standby == 0 || done > 1 || !self.source_setup.is_done() {
             return Ok(());
         }
         let change = match done {
-            0 => SuccessionChange::Add(Box::new(Candidate {
+            0 => FailoverChange::Add(Box::new(Candidate {
                 definition: match settings.standby {
                     1 => server(STANDBY.to_string(), settings),
                     _ => server("_mysql._tcp.test".to_owned(), settings),
@@ -38,7 +38,7 @@ impl World {
                 priority: 1,
                 named_by: None,
             })),
-            _ => SuccessionChange::Policy(Policy {
+            _ => FailoverChange::Policy(Policy {
                 after_ms: Some(settings.failover_ms),
                 promotes: true,
             }),
@@ -47,8 +47,8 @@ impl World {
         if self.hosts[node].paused > 0 {
             return Ok(());
         }
-        let (life, token) = (self.hosts[node].life, SUCCESSION_TOKEN + done);
-        let ask = AdminInput::ChangeSuccession { token, change };
+        let (life, token) = (self.hosts[node].life, FAILOVER_TOKEN + done);
+        let ask = AdminInput::ChangeFailover { token, change };
         self.input(node, life, Input::Admin(ask))
     }
 
@@ -58,38 +58,38 @@ impl World {
         let Some(node) = leader.filter(|node| self.hosts[*node].paused == 0) else {
             return Ok(());
         };
-        let (life, token) = (self.hosts[node].life, SUCCESSION_TOKEN + SWITCHES);
+        let (life, token) = (self.hosts[node].life, FAILOVER_TOKEN + SWITCHES);
         let ask = AdminInput::SwitchSource { token, to: None };
         self.input(node, life, Input::Admin(ask))
     }
 
     /// Handles the reply to a standby configuration request.
     pub(super) fn standby_answered(&mut self, token: u64, done: bool) {
-        if done && token == SUCCESSION_TOKEN + self.standby_named {
-            self.standby_named += 1;
+        if done && token == FAILOVER_TOKEN + self.standby_requests_done {
+            self.standby_requests_done += 1;
         }
     }
 
     /// Sends a failover action from a node to a server, with network latency.
-    pub(super) fn order_server(
+    pub(super) fn send_action(
         &mut self,
         node: usize,
         life: u64,
         number: u64,
-        (definition, order): (&SourceDefinition, Order),
+        (definition, order): (&SourceDefinition, Action),
     ) -> Result<(), Violation> {
-        order_is_told_apart(node, number, self.hosts[node].process.orders.insert(number))?;
-        let us = 4 * self.source_way_us(node);
-        if matches!(order, Order::Promote { .. }) {
+        check_action_id_unique(node, number, self.hosts[node].process.orders.insert(number))?;
+        let us = 4 * self.source_latency_us(node);
+        if matches!(order, Action::Promote { .. }) {
             self.promotes_for = self.oracles.history.left;
         }
         let server = match order {
-            Order::Resolve => STANDBY,
+            Action::Resolve => STANDBY,
             _ => source_number(definition),
         };
         self.after(
             us,
-            Event::Order {
+            Event::Action {
                 node,
                 life,
                 number,
@@ -100,47 +100,47 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn server_ordered(
+    pub(super) fn action_arrives(
         &mut self,
         node: usize,
         life: u64,
         number: u64,
-        (server, order): (u64, Order),
+        (server, order): (u64, Action),
     ) -> Result<(), Violation> {
         let history = self.sources.of_number(server);
-        let history = history.filter(|_| !self.hosts[node].walled);
+        let history = history.filter(|_| !self.hosts[node].source_unreachable);
         let is_there = history.filter(|history| self.sources.history(*history).up);
         // An action cannot be recalled. An operator who configures a source in the meantime has to
         // fence the candidate.
         let is_overruled = self.promotes_for.is_some() && self.oracles.history.left.is_none();
         let trouble_ppm = self.schedule.settings.order_trouble_ppm;
-        let mut has_trouble = || {
+        let mut has_error = || {
             self.healed_us.is_none() && trouble_ppm > 0 && self.hosts[node].rng.chance(trouble_ppm)
         };
-        let (fails, is_late) = (has_trouble(), has_trouble());
+        let (fails, is_late) = (has_error(), has_error());
         let result = match (is_there, order) {
             (_, order) if fails => {
                 self.probes.hit_if(
-                    !matches!(order, Order::Look | Order::Resolve),
+                    !matches!(order, Action::Probe | Action::Resolve),
                     "order_failed",
                 );
                 Err("access denied".to_owned())
             }
-            (_, Order::Begins { .. } | Order::Ends { .. }) => Ok(Outcome::Done),
-            (_, Order::Resolve) => self.name_server_answers(),
+            (_, Action::BeforeSwitch { .. } | Action::AfterSwitch { .. }) => Ok(Outcome::Done),
+            (_, Action::Resolve) => self.name_server_answers(),
             (None, _) => Err("connection refused".to_owned()),
-            (_, Order::Promote { .. }) if is_overruled => {
+            (_, Action::Promote { .. }) if is_overruled => {
                 Err("the operator has fenced it".to_owned())
             }
             (Some(_), order) => {
-                self.carry_out_order(server, &order)?;
+                self.execute_action(server, &order)?;
                 let present = self.sources.of_number(server).expect("it is there");
                 Ok(Outcome::Facts(Box::new(
                     self.sources.history(present).facts(),
                 )))
             }
         };
-        let input = Input::Source(SourceInput::Obeyed { number, result });
+        let input = Input::Source(SourceInput::Executed { number, result });
         if !is_late {
             return self.input(node, life, input);
         }
@@ -171,21 +171,21 @@ impl World {
         Ok(Outcome::Targets(numbers.iter().map(target).collect()))
     }
 
-    fn carry_out_order(&mut self, server: u64, order: &Order) -> Result<(), Violation> {
+    fn execute_action(&mut self, server: u64, order: &Action) -> Result<(), Violation> {
         match order {
-            Order::Look if self.schedule.settings.standby_lags > 0 => {}
-            Order::Look => {
+            Action::Probe if self.schedule.settings.standby_lags > 0 => {}
+            Action::Probe => {
                 let lag = self.commits.below(LAG_MAX + 1) as usize;
                 self.sources
                     .replica_reads(server, &self.oracles.history, lag);
             }
-            Order::CatchUp => self.sources.replica_reads(server, &self.oracles.history, 0),
-            Order::Retire => {
+            Action::CatchUp => self.sources.replica_reads(server, &self.oracles.history, 0),
+            Action::Fence => {
                 self.sources.set_read_only(server, true);
                 self.probes.hit("source_retired");
             }
-            Order::Stay => self.sources.set_read_only(server, false),
-            Order::Promote { .. } => {
+            Action::Unfence => self.sources.set_read_only(server, false),
+            Action::Promote { .. } => {
                 if self.sources.primary().number != server {
                     let history = self.sources.of_number(server).expect("it is there");
                     let lacks = self.sources.history(history);
@@ -197,7 +197,7 @@ impl World {
                 self.sources.set_read_only(server, false);
                 self.sources.return_to(server);
             }
-            Order::Resolve | Order::Begins { .. } | Order::Ends { .. } => {}
+            Action::Resolve | Action::BeforeSwitch { .. } | Action::AfterSwitch { .. } => {}
         }
         Ok(())
     }

@@ -9,8 +9,8 @@ use super::host::Process;
 use super::{Event, TICK_US, World};
 use crate::disk::Disk;
 use crate::disk::open::Opened;
-use crate::oracles::{Shell, Violation};
-use crate::plant::Plant;
+use crate::model_bugs::ModelBug;
+use crate::oracles::{ShellState, Violation};
 use crate::schedule::Moment;
 use crate::trace::Note;
 
@@ -38,12 +38,12 @@ impl World {
         let begun_before = host.life > 0;
         host.life += 1;
         host.refused = false;
-        host.damaged = false;
-        if begun_before && self.plant == Some(Plant::ForgottenDisk) {
+        host.corrupt = false;
+        if begun_before && self.plant == Some(ModelBug::ForgottenDisk) {
             host.disk = Disk::new(self.schedule.seed, number);
         }
         host.heard_us = self.now_us;
-        host.disk.lies = self.plant == Some(Plant::WrittenBeforeDurable);
+        host.disk.lies = self.plant == Some(ModelBug::WrittenBeforeDurable);
         host.started_us = self.now_us;
         self.disturbed_us = self.now_us;
         let checkpoint = host.disk.index.last_checkpoint().is_some();
@@ -92,9 +92,9 @@ impl World {
     }
 
     fn run(&mut self, node: usize, recovered: Recovered) -> Result<(), Violation> {
-        let knows = self.hosts[node].knows;
+        let supported_version = self.hosts[node].supported_version;
         let config = Config {
-            knows,
+            supported_version,
             ..self.schedule.config(node, self.hosts[node].life)
         };
         let host = &mut self.hosts[node];
@@ -107,11 +107,11 @@ impl World {
             ..Process::default()
         };
         host.node = Some(Node::new(config, recovered));
-        host.shell = Shell::default();
+        host.shell = ShellState::default();
         let life = host.life;
         let first_tick = host.rng.range(1, TICK_US);
         self.after(first_tick, Event::Tick { node, life });
-        self.remembers_damage(node)?;
+        self.remembers_corruption(node)?;
         self.drain(node, life)
     }
 
@@ -147,8 +147,8 @@ impl World {
         probes.hit_if(!ops.is_empty(), "index_was_behind_the_log");
         let inside = recovered.applied.first() > recovered.begins.max(Index(1));
         probes.hit_if(inside, "started_inside_a_purge");
-        let anew = !checkpoint && recovered.begins > Index(1);
-        probes.hit_if(anew, "index_made_anew_from_a_base");
+        let rebuild = !checkpoint && recovered.begins > Index(1);
+        probes.hit_if(rebuild, "index_made_anew_from_a_base");
         let uncommitted = !recovered.metas.is_empty();
         probes.hit_if(uncommitted, "started_with_uncommitted_entries");
         probes.hit_if(

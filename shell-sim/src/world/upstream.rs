@@ -7,7 +7,10 @@ use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::port::StoredFile;
 
 use super::{Event, World};
-use crate::oracles::{IS_ITS_OWN, LACKS, PURGED, Told, Violation, a_refused_source_is_reported};
+use crate::oracles::{
+    PURGED, SOURCE_MISSING_GTIDS, SOURCE_REFUSED_PERMANENTLY, SourceAssessment, Violation,
+    a_refused_source_is_reported,
+};
 use crate::schedule::Upstream;
 use crate::source::loaded;
 use crate::trace::Note;
@@ -29,12 +32,12 @@ impl World {
             Upstream::Promote { lag, errant, dead } => self.promote(lag, errant, dead)?,
             Upstream::Return { source } => {
                 self.sources.return_to(source);
-                self.name_again()?;
+                self.reconfigure_source()?;
             }
             Upstream::CatchUp => {
                 self.catch_up();
                 if self.sources.primary().lost {
-                    self.name_again()?;
+                    self.reconfigure_source()?;
                 }
             }
             Upstream::LoseTail { transactions } => self.lose_tail(transactions as usize, lasts_us),
@@ -45,7 +48,7 @@ impl World {
             Upstream::Restore { transactions } => {
                 if self.sources.primary().up {
                     self.source_down();
-                    let lost = (transactions as usize).min(self.beyond_floor());
+                    let lost = (transactions as usize).min(self.losable_transactions());
                     self.sources
                         .rewrite(|source, seed, life| source.restored(lost, seed, life));
                     self.probes.hit("source_restored_from_a_copy");
@@ -91,7 +94,7 @@ impl World {
     fn lose_tail(&mut self, lost: usize, lasts_us: u64) {
         if self.sources.primary().up {
             self.source_down();
-            let lost = lost.min(self.beyond_floor());
+            let lost = lost.min(self.losable_transactions());
             self.sources.lose_tail(lost);
             self.rewritten(lasts_us);
         }
@@ -107,15 +110,15 @@ impl World {
     }
 
     /// Returns how many of the primary's transactions another source may be missing.
-    fn beyond_floor(&self) -> usize {
+    fn losable_transactions(&self) -> usize {
         let begin_after = self.schedule.settings.begin_after;
         let purged = self.oracles.history.purged();
-        self.sources.beyond_floor(purged, begin_after)
+        self.sources.losable_transactions(purged, begin_after)
     }
 
     /// Promotes a replica of the source and configures it as the new source.
     fn promote(&mut self, lag: u64, errant: u64, dead: bool) -> Result<(), Violation> {
-        let lag = (lag as usize).min(self.beyond_floor());
+        let lag = (lag as usize).min(self.losable_transactions());
         if dead {
             self.source_down();
         }
@@ -129,13 +132,13 @@ impl World {
         self.probes
             .hit_if(!ahead.is_empty(), "promoted_source_lags_behind_the_store");
         self.note(Note::Source { up: true });
-        self.name_again()
+        self.reconfigure_source()
     }
 
     /// Configures the source immediately, and retries until that succeeds.
-    fn name_again(&mut self) -> Result<(), Violation> {
-        self.name_source_again();
-        self.name_source()
+    fn reconfigure_source(&mut self) -> Result<(), Violation> {
+        self.mark_source_unconfigured();
+        self.configure_source()
     }
 
     /// Gives the source the stored transactions that it is missing.
@@ -169,7 +172,7 @@ impl World {
     pub(super) fn settle_upstream(&mut self) {
         if self.oracles.history.files.is_empty() {
             self.sources.restore_beginning(&self.schedule.settings);
-            self.name_source_again();
+            self.mark_source_unconfigured();
         }
         if self.sources.cannot_be_followed(&self.oracles.history) {
             let (world, history) = (&self.schedule.settings, &self.oracles.history);
@@ -179,7 +182,7 @@ impl World {
                 self.sources.promote_follower(world, history);
             }
             self.probes.hit("source_replaced");
-            self.name_source_again();
+            self.mark_source_unconfigured();
         }
         self.watch_upstream();
     }
@@ -230,15 +233,15 @@ impl World {
 
     /// Records the facts that a source reported to a node. The node is judged only against the
     /// GTIDs that it has itself reported.
-    pub(super) fn source_told(&mut self, node: usize, facts: &SourceFacts) {
+    pub(super) fn record_source_facts(&mut self, node: usize, facts: &SourceFacts) {
         let host = &mut self.hosts[node];
         let begun = !self.oracles.history.files.is_empty() && !host.executed.is_empty();
         let number = host.link.as_ref().map_or(1, |link| link.number);
         let source = self.sources.of_number(number);
         let purged = source.map(|source| self.sources.history(source).purged_from_files());
         host.told = begun.then(|| {
-            Told::new(
-                (&host.executed, host.speaks),
+            SourceAssessment::new(
+                (&host.executed, host.cluster_version),
                 facts,
                 purged.unwrap_or_default(),
             )
@@ -246,12 +249,19 @@ impl World {
     }
 
     /// Checks that a node that does not replicate from its source reports why.
-    pub(super) fn says_why(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
+    pub(super) fn check_source_error(
+        &mut self,
+        node: usize,
+        status: &Status,
+    ) -> Result<(), Violation> {
         let error = status.source.error.as_deref().unwrap_or_default();
         let probes = &mut self.probes;
-        probes.hit_if(error.contains(LACKS), "source_refused_for_what_it_lacks");
+        probes.hit_if(
+            error.contains(SOURCE_MISSING_GTIDS),
+            "source_refused_for_what_it_lacks",
+        );
         probes.hit_if(error.contains(PURGED), "source_refused_for_what_it_purged");
-        let refused = error.contains(IS_ITS_OWN);
+        let refused = error.contains(SOURCE_REFUSED_PERMANENTLY);
         probes.hit_if(refused, "source_refused_for_good");
         self.hosts[node].refused |= refused;
         if self.hosts[node].said != error {

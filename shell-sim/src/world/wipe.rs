@@ -39,11 +39,11 @@ impl World {
         let host = &mut self.hosts[node];
         host.disk.lose_all(self.schedule.seed, node as u64 + 1);
         host.wiped = true;
-        host.upkeep.noted = None;
+        host.maintenance.noted = None;
         self.oracles.wiped(node);
         let node = node as u64 + 1;
         let text = "its disk is empty".to_owned();
-        self.note(Note::Damaged { node, text });
+        self.note(Note::Corrupt { node, text });
     }
 
     /// Records whether a wiped node reports its data loss. It then stays out of the cluster until

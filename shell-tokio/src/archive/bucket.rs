@@ -10,10 +10,10 @@ use kingbus_core::source::number;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
 
-use super::Trouble;
-use super::place::{self, Requests};
+use super::ArchiveError;
+use super::location::{self, RequestKind};
 use crate::config;
-use crate::os::timestamp as moment;
+use crate::os::timestamp;
 
 /// Object name suffixes: the manifest, the compressed file and the encrypted file.
 const MANIFEST: &str = ".json";
@@ -36,7 +36,7 @@ pub struct Bucket {
     /// The client for single-part uploads.
     pub(super) puts: Arc<dyn ObjectStore>,
     prefix: Path,
-    given: Arc<config::Archive>,
+    settings: Arc<config::Archive>,
 }
 
 /// An object that belongs to a binlog file.
@@ -49,19 +49,19 @@ struct Object {
 
 impl Bucket {
     /// Opens the archive without sending a request. Fails if the location is invalid.
-    pub fn open(given: &config::Archive) -> Result<Bucket, String> {
-        let (store, prefix) = place::open(given, Requests::Others)?;
+    pub fn open(settings: &config::Archive) -> Result<Bucket, String> {
+        let (store, prefix) = location::open(settings, RequestKind::Others)?;
         Ok(Bucket {
-            puts: place::open(given, Requests::Puts)?.0,
+            puts: location::open(settings, RequestKind::Puts)?.0,
             store,
             prefix,
-            given: Arc::new(given.clone()),
+            settings: Arc::new(settings.clone()),
         })
     }
 
     /// Returns the configuration that the archive was opened with.
-    pub fn given(&self) -> &config::Archive {
-        &self.given
+    pub fn settings(&self) -> &config::Archive {
+        &self.settings
     }
 
     fn path(&self, name: &str, ending: &str) -> Path {
@@ -74,16 +74,16 @@ impl Bucket {
     }
 
     pub(super) fn failed(&self, name: &str, what: &str, error: impl Display) -> String {
-        format!("{}: {name} cannot be {what}: {error}", self.given.url)
+        format!("{}: {name} cannot be {what}: {error}", self.settings.url)
     }
 
-    pub(super) fn unread(&self, name: &str, error: &Error) -> Trouble {
+    pub(super) fn read_error(&self, name: &str, error: &Error) -> ArchiveError {
         match error {
-            Error::NotFound { .. } => match place::check_mounted(&self.given) {
-                Ok(()) => Trouble::Lost(self.failed(name, "read", "it is not there")),
-                Err(text) => Trouble::Away(text),
+            Error::NotFound { .. } => match location::check_mounted(&self.settings) {
+                Ok(()) => ArchiveError::Lost(self.failed(name, "read", "it is not there")),
+                Err(text) => ArchiveError::Unavailable(text),
             },
-            _ => Trouble::Away(self.failed(name, "read", reason(error))),
+            _ => ArchiveError::Unavailable(self.failed(name, "read", reason(error))),
         }
     }
 
@@ -92,7 +92,7 @@ impl Bucket {
         match &file.key {
             Some(print)
                 if self
-                    .given
+                    .settings
                     .keys
                     .iter()
                     .all(|key| key.fingerprint() != *print) =>
@@ -107,7 +107,7 @@ impl Bucket {
 
     /// Lists the objects in binlog order, each file's manifest first.
     async fn objects(&self) -> Result<Vec<Object>, String> {
-        place::check_mounted(&self.given)?;
+        location::check_mounted(&self.settings)?;
         let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
         let listed = listed.map_err(|error| self.failed("it", "listed", reason(&error)))?;
         let own = listed.objects.iter().filter_map(|object| {
@@ -140,23 +140,23 @@ impl Bucket {
         self.has(&self.path(name, MANIFEST)).await
     }
 
-    async fn manifest(&self, name: &str) -> Result<Manifest, Trouble> {
+    async fn manifest(&self, name: &str) -> Result<Manifest, ArchiveError> {
         let object = format!("{name}{MANIFEST}");
-        let lost = |what: &dyn Display| Trouble::Lost(self.failed(&object, "read", what));
+        let lost = |what: &dyn Display| ArchiveError::Lost(self.failed(&object, "read", what));
         let got = self.store.get(&self.path(name, MANIFEST)).await;
-        let got = got.map_err(|error| self.unread(&object, &error))?;
+        let got = got.map_err(|error| self.read_error(&object, &error))?;
         if got.meta.size > MANIFEST_BYTES_MAX {
             return Err(lost(&"it is too long for a manifest"));
         }
         let text = got
             .bytes()
             .await
-            .map_err(|error| self.unread(&object, &error))?;
+            .map_err(|error| self.read_error(&object, &error))?;
         let mut file: Manifest = serde_json::from_slice(&text).map_err(|error| lost(&error))?;
         file.last_commit_us = file
             .last_commit
             .as_deref()
-            .and_then(|text| moment::parse(text).ok());
+            .and_then(|text| timestamp::parse(text).ok());
         match file.format {
             FORMAT if file.name == name => Ok(file),
             FORMAT => Err(lost(&format!("it is the manifest of {}", file.name))),
@@ -181,15 +181,15 @@ impl Bucket {
         }
         match self.manifest(&file.name).await {
             Ok(there) if there.sha256 == file.sha256 => Ok(()),
-            Ok(_) => Err(self.is_taken(&file.name)),
-            Err(Trouble::Lost(text)) => Err(format!(
+            Ok(_) => Err(self.conflict_error(&file.name)),
+            Err(ArchiveError::Lost(text)) => Err(format!(
                 "{text}. Delete it: the file is archived again then"
             )),
-            Err(Trouble::Away(text)) => Err(text),
+            Err(ArchiveError::Unavailable(text)) => Err(text),
         }
     }
 
-    pub(super) fn is_taken(&self, name: &str) -> String {
+    pub(super) fn conflict_error(&self, name: &str) -> String {
         let text = "other binlog is there: give each cluster a folder of its own";
         self.failed(name, "archived", text)
     }
@@ -263,7 +263,7 @@ impl Manifests {
         };
         let mut fetched = stream::iter(listed).map(fetch).buffered(FETCHES_MAX);
         while let Some((name, file)) = fetched.next().await {
-            if let Err(Trouble::Away(text)) = file {
+            if let Err(ArchiveError::Unavailable(text)) = file {
                 return Err(text);
             }
             self.0.insert(name, file.map_err(String::from));

@@ -14,9 +14,9 @@ use tokio::time::sleep;
 
 use super::blocks::{self, BLOCK_BYTES_MAX, Table};
 use super::key::sealed_len;
-use super::{Bucket, Trouble, hex};
+use super::{ArchiveError, Bucket, hex};
 use crate::metrics::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
-use crate::metrics::gauge::Counted;
+use crate::metrics::gauge::CountGuard;
 use crate::os;
 
 /// Maximum number of concurrent downloads. Each uses about 8 MiB of memory on its way to a client.
@@ -27,7 +27,7 @@ const TRIES_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Read size for a directory archive.
-const FOLDER_BYTES: u64 = 1 << 20;
+const DIRECTORY_BYTES: u64 = 1 << 20;
 
 /// Downloads one file block by block. An interrupted response is resumed where it ended.
 pub struct Download {
@@ -43,26 +43,26 @@ pub struct Download {
     /// Uncompressed bytes returned so far.
     bytes: u64,
     digest: Option<Sha256>,
-    _counted: Counted<'static>,
+    _counted: CountGuard<'static>,
 }
 
 impl Download {
     /// Creates a download for a reader, without sending a request yet.
-    pub fn new(bucket: &Bucket, file: &Arc<Manifest>) -> Result<Download, Trouble> {
+    pub fn new(bucket: &Bucket, file: &Arc<Manifest>) -> Result<Download, ArchiveError> {
         if ARCHIVE_READERS.load(Ordering::Relaxed) >= READERS_MAX {
             let text =
                 format!("{READERS_MAX} clients read the archive here already: try again later");
-            return Err(Trouble::Away(text));
+            return Err(ArchiveError::Unavailable(text));
         }
         Ok(Download {
             digest: None,
-            ..Download::proving(bucket, file)?
+            ..Download::with_digest(bucket, file)?
         })
     }
 
     /// Creates a download that also verifies the manifest's SHA-256 at the end.
-    pub fn proving(bucket: &Bucket, file: &Arc<Manifest>) -> Result<Download, Trouble> {
-        bucket.check_key(file).map_err(Trouble::Away)?;
+    pub fn with_digest(bucket: &Bucket, file: &Arc<Manifest>) -> Result<Download, ArchiveError> {
+        bucket.check_key(file).map_err(ArchiveError::Unavailable)?;
         Ok(Download {
             bucket: bucket.clone(),
             file: file.clone(),
@@ -73,12 +73,12 @@ impl Download {
             table: Table::default(),
             bytes: 0,
             digest: Some(Sha256::new()),
-            _counted: Counted::new(&ARCHIVE_READERS),
+            _counted: CountGuard::new(&ARCHIVE_READERS),
         })
     }
 
     /// Returns the next block, or `None` at the expected end of the file.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Trouble> {
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ArchiveError> {
         if self.bytes >= self.file.bytes {
             return self.end().await.map(|()| None);
         }
@@ -92,13 +92,13 @@ impl Download {
                 break len;
             }
             if !self.receive().await? {
-                return Err(self.damaged());
+                return Err(self.corrupt());
             }
         };
         let (bucket, file, number) = (self.bucket.clone(), self.file.clone(), self.table.count());
         let (packed, mut digest) = (self.packed.split_to(len), self.digest.take());
-        let unpacked = os::computing(move || {
-            let mut keys = bucket.given().keys.iter();
+        let unpacked = os::cpu_bound(move || {
+            let mut keys = bucket.settings().keys.iter();
             let block = match file.key {
                 Some(_) => {
                     blocks::unpack(&keys.find_map(|key| key.open((&file.name, number), &packed))?)?
@@ -109,7 +109,7 @@ impl Download {
             Some((block, digest))
         });
         let Some((block, digest)) = unpacked.await.flatten() else {
-            return Err(self.damaged());
+            return Err(self.corrupt());
         };
         self.digest = digest;
         self.table.add(len, block.len());
@@ -118,7 +118,7 @@ impl Download {
         Ok(Some(block))
     }
 
-    async fn end(&mut self) -> Result<(), Trouble> {
+    async fn end(&mut self) -> Result<(), ArchiveError> {
         while self.receive().await? {}
         let is_right = self.digest.take().is_none_or(|digest| {
             let table = if self.file.key.is_some() {
@@ -130,14 +130,14 @@ impl Download {
         });
         match is_right && self.bytes == self.file.bytes {
             true => Ok(()),
-            false => Err(self.damaged()),
+            false => Err(self.corrupt()),
         }
     }
 
     /// Waits for more data. Returns false at the end of the object, or if too much has arrived
     /// without a complete block.
-    async fn receive(&mut self) -> Result<bool, Trouble> {
-        let mut trouble = Trouble::Away(self.bucket.failed(
+    async fn receive(&mut self) -> Result<bool, ArchiveError> {
+        let mut trouble = ArchiveError::Unavailable(self.bucket.failed(
             &self.file.name,
             "read",
             "answers end too early",
@@ -154,7 +154,7 @@ impl Download {
                     self.packed.extend_from_slice(&bytes);
                     return Ok(true);
                 }
-                Some(Err(error)) => trouble = self.bucket.unread(&self.file.name, &error),
+                Some(Err(error)) => trouble = self.bucket.read_error(&self.file.name, &error),
                 None => {}
             }
             self.body = stream::empty().boxed();
@@ -164,7 +164,7 @@ impl Download {
                 sleep(PAUSE).await;
             }
             if let Err(error) = self.request().await {
-                trouble = self.bucket.unread(&self.file.name, &error);
+                trouble = self.bucket.read_error(&self.file.name, &error);
             }
         }
         Err(trouble)
@@ -185,18 +185,18 @@ impl Download {
             GetResultPayload::Stream(body) => body,
             // Streaming the file would wake a thread for every 8 KiB.
             GetResultPayload::File(..) => {
-                got.range.end = got.range.end.min(self.received + FOLDER_BYTES);
+                got.range.end = got.range.end.min(self.received + DIRECTORY_BYTES);
                 got.bytes().into_stream().boxed()
             }
         };
         Ok(())
     }
 
-    fn damaged(&self) -> Trouble {
+    fn corrupt(&self) -> ArchiveError {
         let what = format!(
             "it is damaged, behind {} of its {} bytes",
             self.bytes, self.file.bytes
         );
-        Trouble::Lost(self.bucket.failed(&self.file.name, "read", what))
+        ArchiveError::Lost(self.bucket.failed(&self.file.name, "read", what))
     }
 }

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn block_opens_with_its_key_in_its_place_alone() {
+    fn block_decrypts_only_with_its_key_and_position() {
         let text = format!("# new\r\n {} \r\n\r\n{}", "aB".repeat(32), "01".repeat(32));
         let keys = Key::all_in(&text).expect("two keys");
         let sealed = keys[0].seal(("a.1", 7), b"rows");

@@ -6,34 +6,34 @@
 //! each node   Archive: the manifests ──> archive dump ──> Download ──> Replay ──> client
 //! ```
 
+mod archiver;
 mod blocks;
 mod bucket;
 mod download;
-mod keeper;
 mod key;
-mod pace;
-mod place;
-mod recall;
-mod spares;
+mod location;
+mod repair_copies;
+mod serve_archived;
+mod throttle;
 mod upload;
 mod watch;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_core::api::search::{FoundTransaction, Sought};
+use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
-use kingbus_core::archive::{Inventory, Lookup, Oldest};
+use kingbus_core::archive::{Inventory, Lookup, RetainedStart};
 use kingbus_core::log::state::consumers::ARCHIVE;
 use tokio::sync::watch::Receiver;
 
 pub use self::bucket::{Bucket, Manifests};
 pub use self::download::Download;
 pub use self::key::Key;
-pub use self::recall::recall;
-pub use self::spares::give_spares;
-pub use self::watch::{Waiting, watch};
+pub use self::repair_copies::serve_repair_copies;
+pub use self::serve_archived::serve_archived;
+pub use self::watch::{Backlog, watch};
 use crate::config::{self, Config};
-use crate::node::handle::{Requests, SILENT};
+use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 
 /// A node tracks and serves at most this many archived files, the newest ones. Each uses about 2 kB
 /// of memory.
@@ -41,7 +41,7 @@ const FILES_MAX: usize = 100_000;
 
 /// Validates an archive URL.
 pub fn check_url(text: &str) -> Result<(), String> {
-    place::url(text).map(|_| ())
+    location::url(text).map(|_| ())
 }
 
 /// Formats bytes as lowercase hexadecimal.
@@ -51,17 +51,17 @@ pub fn hex(bytes: &[u8]) -> String {
 
 /// An error reading from the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum ArchiveError {
     /// A transient failure: a retry or another node may succeed.
-    Away(String),
+    Unavailable(String),
     /// The data is missing or corrupt.
     Lost(String),
 }
 
-impl From<Trouble> for String {
-    fn from(trouble: Trouble) -> String {
+impl From<ArchiveError> for String {
+    fn from(trouble: ArchiveError) -> String {
         match trouble {
-            Trouble::Away(text) | Trouble::Lost(text) => text,
+            ArchiveError::Unavailable(text) | ArchiveError::Lost(text) => text,
         }
     }
 }
@@ -72,15 +72,15 @@ pub struct Archive {
     config: Option<Receiver<Arc<Config>>>,
     /// Locked while the storage is being listed.
     opened: tokio::sync::Mutex<Option<(Bucket, Manifests)>>,
-    seen: Mutex<Option<Seen>>,
+    seen: Mutex<Option<Listing>>,
     /// Why the archiver's last round failed.
     trouble: Mutex<Option<String>>,
-    pace: pace::Pace,
+    pace: throttle::Throttle,
 }
 
 /// The result of listing the archive.
 #[derive(Clone)]
-pub struct Seen {
+pub struct Listing {
     pub bucket: Bucket,
     pub inventory: Arc<Inventory>,
     /// Errors of the manifests that could not be read.
@@ -89,7 +89,7 @@ pub struct Seen {
     first_file: Option<String>,
 }
 
-impl Seen {
+impl Listing {
     /// Whether nothing has been purged since the listing.
     pub fn is_current(&self, status: &Status) -> bool {
         self.first_file == status.first_file
@@ -106,20 +106,20 @@ impl Archive {
     }
 
     /// Returns the archive configuration, or `None` if there is no archive.
-    pub fn given(&self) -> Option<config::Archive> {
+    pub fn settings(&self) -> Option<config::Archive> {
         self.config.as_ref()?.borrow().archive.clone()
     }
 
     /// Returns the latest listing without blocking.
-    pub fn seen(&self) -> Option<Seen> {
-        let given = self.given()?;
+    pub fn seen(&self) -> Option<Listing> {
+        let settings = self.settings()?;
         locked(&self.seen)
             .clone()
-            .filter(|seen| *seen.bucket.given() == given)
+            .filter(|seen| *seen.bucket.settings() == settings)
     }
 
     /// Returns a listing made after the latest purge, or `None` if there is no archive.
-    pub async fn current(&self, status: &Status) -> Result<Option<Seen>, String> {
+    pub async fn current(&self, status: &Status) -> Result<Option<Listing>, String> {
         match self.seen().filter(|seen| seen.is_current(status)) {
             Some(seen) => Ok(Some(seen)),
             None => self.list(status).await,
@@ -127,25 +127,25 @@ impl Archive {
     }
 
     /// Lists the storage again. Returns `None` if there is no archive.
-    pub async fn list(&self, status: &Status) -> Result<Option<Seen>, String> {
+    pub async fn list(&self, status: &Status) -> Result<Option<Listing>, String> {
         let mut opened = self.opened.lock().await;
-        let Some(given) = self.given() else {
+        let Some(settings) = self.settings() else {
             return Ok(None);
         };
         let (bucket, manifests) = match &mut *opened {
-            Some(known) if *known.0.given() == given => known,
-            other => other.insert((Bucket::open(&given)?, Manifests::default())),
+            Some(known) if *known.0.settings() == settings => known,
+            other => other.insert((Bucket::open(&settings)?, Manifests::default())),
         };
         manifests.update(bucket, FILES_MAX).await?;
         let inventory = manifests.inventory();
-        if inventory.files().is_empty() && noted(status) > Some(0) {
+        if inventory.files().is_empty() && last_archived(status) > Some(0) {
             return Err(format!(
                 "{} is empty, and the cluster has archived before: mount it. If it is another archive, run \
                  `kingbus consumers remove {ARCHIVE}`",
-                given.url
+                settings.url
             ));
         }
-        let seen = Seen {
+        let seen = Listing {
             bucket: bucket.clone(),
             inventory: Arc::new(inventory),
             unreadable: manifests.unreadable(),
@@ -155,9 +155,10 @@ impl Archive {
     }
 
     /// Extends the binlog range in `status` back to include the archived files.
-    pub fn widen(&self, status: &mut Status) {
+    pub fn extend_start(&self, status: &mut Status) {
         if let Some(seen) = self.seen() {
-            let Oldest { purged, scn, file } = seen.inventory.widen(&Oldest::from(&*status));
+            let RetainedStart { purged, scn, file } =
+                seen.inventory.extend_start(&RetainedStart::from(&*status));
             (status.purged, status.first_scn, status.first_file) = (purged, scn, file);
         }
     }
@@ -165,33 +166,33 @@ impl Archive {
     /// Locates a transaction on the nodes or in the archive.
     pub async fn find(
         &self,
-        requests: &Requests,
-        sought: Sought,
+        requests: &NodeHandle,
+        search_key: SearchKey,
     ) -> Result<FoundTransaction, String> {
-        let here = requests.find(sought).await;
-        let status = requests.status().await.ok_or(SILENT)?;
-        let may_be_older = match (&here, sought) {
+        let here = requests.find(search_key).await;
+        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
+        let may_be_older = match (&here, search_key) {
             (Ok(found), _) => found.is_first && !status.purged.is_empty(),
-            (Err(_), Sought::Gtid(gtid)) => status.purged.contains(&gtid),
-            (Err(_), Sought::Scn(scn)) => scn.number() < status.first_scn.number(),
-            (Err(_), Sought::Time(_)) => status.scn.number() < status.first_scn.number(),
+            (Err(_), SearchKey::Gtid(gtid)) => status.purged.contains(&gtid),
+            (Err(_), SearchKey::Scn(scn)) => scn.number() < status.first_scn.number(),
+            (Err(_), SearchKey::Time(_)) => status.scn.number() < status.first_scn.number(),
         };
         if !may_be_older {
             return here;
         }
-        let Some(Seen {
+        let Some(Listing {
             bucket, inventory, ..
         }) = self.current(&status).await?
         else {
             return here;
         };
-        let oldest = Oldest::from(&*status);
-        let Some((file, has_earlier)) = inventory.locate(sought, &oldest) else {
-            let is_first = inventory.widen(&oldest).purged == oldest.purged;
+        let oldest = RetainedStart::from(&*status);
+        let Some((file, has_earlier)) = inventory.locate(search_key, &oldest) else {
+            let is_first = inventory.extend_start(&oldest).purged == oldest.purged;
             return here.map(|found| FoundTransaction { is_first, ..found });
         };
         let (mut lookup, mut download) = (
-            Lookup::new(sought, file.clone()),
+            Lookup::new(search_key, file.clone()),
             Download::new(&bucket, file)?,
         );
         while let Some(block) = download.next().await? {
@@ -211,7 +212,7 @@ impl Archive {
 }
 
 /// Returns the sequence number of the last transaction that the Raft log records as archived.
-fn noted(status: &Status) -> Option<u64> {
+fn last_archived(status: &Status) -> Option<u64> {
     let archive = status.consumers.iter().find(|known| known.name == ARCHIVE);
     archive.map(|known| known.scn.number())
 }

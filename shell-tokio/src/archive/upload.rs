@@ -78,7 +78,7 @@ impl Upload {
             self.pack();
         }
         self.packed(0).await?;
-        if self.bucket.given().keys.is_empty() {
+        if self.bucket.settings().keys.is_empty() {
             self.put(self.table.encode())
                 .await
                 .map_err(|error| reason(&error))?;
@@ -106,9 +106,9 @@ impl Upload {
             self.name.clone(),
         );
         let (len, number) = (block.len(), self.table.count() + self.packing.len());
-        let packed = os::computing(move || {
+        let packed = os::cpu_bound(move || {
             let packed = blocks::pack(&block).ok()?;
-            Some(match bucket.given().keys.first() {
+            Some(match bucket.settings().keys.first() {
                 Some(key) => key.seal((&name, number), &packed),
                 // Release the buffer's spare capacity.
                 None => packed.into_boxed_slice().into(),

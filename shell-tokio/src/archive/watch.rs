@@ -10,13 +10,13 @@ use kingbus_core::node::port::ListedFile;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
-use super::keeper::Keeper;
-use super::{Archive, locked, noted};
+use super::archiver::Archiver;
+use super::{Archive, last_archived, locked};
 use crate::http::v1::FILES_MAX;
 use crate::metrics::counters::{ARCHIVE_WAITING, ARCHIVE_WAITING_S};
-use crate::node::handle::Requests;
-use crate::os::{self, timestamp as moment};
-use crate::replicas::own_dump::OwnDumps;
+use crate::node::handle::NodeHandle;
+use crate::os::{self, timestamp};
+use crate::replicas::local_dump::LocalDumps;
 
 /// Polling interval for the node's status.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// The backlog: closed files that are not archived yet.
 #[derive(Clone, Debug, Default)]
-pub struct Waiting {
+pub struct Backlog {
     pub files: usize,
     /// Their total size.
     pub bytes: u64,
@@ -44,17 +44,17 @@ pub struct Waiting {
     pub since_us: Option<u64>,
 }
 
-impl Waiting {
+impl Backlog {
     /// Computes the backlog among the nodes' `files`. Until the storage has been listed, the
     /// position in the Raft log is used.
-    pub fn among(files: &[ListedFile], archive: &Archive, status: &Status) -> Waiting {
+    pub fn among(files: &[ListedFile], archive: &Archive, status: &Status) -> Backlog {
         let (seen, mut number) = (archive.seen(), status.first_scn.number().saturating_sub(1));
-        let mut waiting = Waiting::default();
+        let mut waiting = Backlog::default();
         for listed in &files[..files.len().saturating_sub(1)] {
             number += listed.gtids.count();
             let is_archived = match &seen {
                 Some(seen) => seen.inventory.get(&listed.file.name).is_some(),
-                None => Some(number) <= noted(status),
+                None => Some(number) <= last_archived(status),
             };
             if !is_archived {
                 waiting.files += 1;
@@ -70,7 +70,7 @@ impl Waiting {
 
     fn because(&self, why: &str) -> String {
         let since = self.since_us.map_or_else(String::new, |us| {
-            format!(" since {:.19}Z", moment::text(us))
+            format!(" since {:.19}Z", timestamp::text(us))
         });
         match (&self.first, self.files) {
             (None, _) => why.to_owned(),
@@ -81,19 +81,19 @@ impl Waiting {
 }
 
 /// Runs the archive tasks from the moment an archive is configured until the node stops.
-pub async fn watch(dumps: OwnDumps, requests: Arc<Requests>, cluster: Uuid) {
+pub async fn watch(dumps: LocalDumps, requests: Arc<NodeHandle>, cluster: Uuid) {
     let archive = dumps.archive().clone();
-    while archive.given().is_none() {
+    while archive.settings().is_none() {
         sleep(PAUSE).await;
     }
     os::spawn(
         "archive",
-        Keeper::new(dumps, requests.clone(), cluster).run(),
+        Archiver::new(dumps, requests.clone(), cluster).run(),
     );
     tokio::join!(list(&archive, &requests), report(&archive, &requests));
 }
 
-async fn list(archive: &Archive, requests: &Requests) {
+async fn list(archive: &Archive, requests: &NodeHandle) {
     let (mut listed, mut at) = (None, Instant::now());
     while let Some(status) = requests.next_status().await {
         let is_settled = archive.seen().is_some() && ARCHIVE_WAITING.load(Ordering::Relaxed) == 0;
@@ -102,7 +102,7 @@ async fn list(archive: &Archive, requests: &Requests) {
         } else {
             LISTED_WAITING_MAX
         };
-        let now = Some((archive.given(), noted(&status), status.first));
+        let now = Some((archive.settings(), last_archived(&status), status.first));
         if listed != now || at.elapsed() >= longest {
             if let Err(text) = archive.list(&status).await {
                 // The leader reports the error, and so does every dump that needs the archive.
@@ -114,7 +114,7 @@ async fn list(archive: &Archive, requests: &Requests) {
     }
 }
 
-async fn report(archive: &Archive, requests: &Requests) {
+async fn report(archive: &Archive, requests: &NodeHandle) {
     let (mut files, mut listed, mut told) = (Vec::new(), None, None::<String>);
     let (mut rested, mut warned) = (Instant::now(), Instant::now());
     while let Some(status) = requests.next_status().await {
@@ -125,8 +125,8 @@ async fn report(archive: &Archive, requests: &Requests) {
             (files, listed) = (all, now);
         }
         let waiting = archive
-            .given()
-            .map(|_| Waiting::among(&files, archive, &status))
+            .settings()
+            .map(|_| Backlog::among(&files, archive, &status))
             .unwrap_or_default();
         archive.pace.set(
             waiting.bytes,
@@ -162,7 +162,7 @@ async fn report(archive: &Archive, requests: &Requests) {
             _ => {}
         }
         if told != trouble {
-            requests.archive_trouble(trouble.clone()).await;
+            requests.report_archive_error(trouble.clone()).await;
             told = trouble;
         }
         sleep(PAUSE).await;

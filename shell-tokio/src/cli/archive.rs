@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use kingbus_core::archive::{Inventory, Manifest, Oldest, Survey};
+use kingbus_core::archive::{FileScanner, Inventory, Manifest, RetainedStart};
 use serde_json::json;
 
 use super::client::note;
 use super::output_file::{NewFile, sha256};
 use super::progress::Progress;
 use super::status_text::table;
-use super::{local_node as own_node, pretty, say};
+use super::{local_node, pretty, say};
 use crate::archive::{Bucket, Download, Manifests};
-use crate::config::{self, typed};
+use crate::config::{self, user_input};
 
 /// An empty archive means that the URL is wrong or the archive was lost.
 pub(crate) const EMPTY: &str = "nothing is archived there: look at the URL";
@@ -25,7 +25,7 @@ pub(super) enum ArchiveCommand {
     /// List the binlog files that are archived
     List {
         #[command(flatten)]
-        place: PlaceArgs,
+        place: LocationArgs,
         /// As JSON
         #[arg(long)]
         json: bool,
@@ -33,7 +33,7 @@ pub(super) enum ArchiveCommand {
     /// Get binlog files back as they were on the source, for mysqlbinlog
     Get {
         #[command(flatten)]
-        place: PlaceArgs,
+        place: LocationArgs,
         /// Which [default: all]
         #[arg(value_name = "FILE")]
         files: Vec<String>,
@@ -44,13 +44,13 @@ pub(super) enum ArchiveCommand {
     /// Read all of it, and say what is damaged or missing
     Verify {
         #[command(flatten)]
-        place: PlaceArgs,
+        place: LocationArgs,
     },
 }
 
 /// Which archive.
 #[derive(Debug, Args)]
-pub(super) struct PlaceArgs {
+pub(super) struct LocationArgs {
     /// Where it is, as archive.url [default: that of the configuration]
     #[arg(long, value_name = "URL", env = "KINGBUS_ARCHIVE")]
     url: Option<String>,
@@ -62,7 +62,7 @@ pub(super) struct PlaceArgs {
     config: Option<PathBuf>,
 }
 
-impl PlaceArgs {
+impl LocationArgs {
     fn open(&self) -> Result<Bucket, String> {
         let given = match &self.url {
             Some(url) => config::Archive::at(url).map_err(|text| format!("--url: {text}"))?,
@@ -72,9 +72,9 @@ impl PlaceArgs {
     }
 
     fn configured(&self) -> Result<config::Archive, String> {
-        let file = self.config.clone().unwrap_or_else(own_node::place);
+        let file = self.config.clone().unwrap_or_else(local_node::place);
         let wrong = |text: String| format!("{}: {text}", file.display());
-        let text = typed::read(&file).map_err(|error| {
+        let text = user_input::read(&file).map_err(|error| {
             wrong(format!(
                 "{error}. Name the archive with --url, or the configuration with --config"
             ))
@@ -105,7 +105,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Resu
 /// Returns the archive's inventory and the problems that are detectable without reading the files.
 pub(crate) async fn listed(
     bucket: &Bucket,
-    oldest: Option<&Oldest>,
+    oldest: Option<&RetainedStart>,
 ) -> Result<(Inventory, Vec<String>), String> {
     let mut manifests = Manifests::default();
     manifests.update(bucket, usize::MAX).await?;
@@ -172,7 +172,7 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String>
             continue;
         }
         let (mut download, mut new) = (
-            Download::proving(bucket, file)?,
+            Download::with_digest(bucket, file)?,
             NewFile::create(to, &file.name)?,
         );
         while let Some(block) = download.next().await? {
@@ -191,7 +191,7 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String>
 /// Reads every archived file. Returns the file count and the problems found.
 pub(super) async fn verify(
     bucket: &Bucket,
-    oldest: Option<&Oldest>,
+    oldest: Option<&RetainedStart>,
     rate: Option<u64>,
 ) -> Result<(usize, Vec<String>), String> {
     let (inventory, mut wrong) = listed(bucket, oldest).await?;
@@ -211,7 +211,10 @@ async fn check(
     progress: &mut Progress,
 ) -> Result<(), String> {
     let named = |text| format!("{} in the archive: {text}", file.name);
-    let (mut download, mut survey) = (Download::proving(bucket, file)?, Survey::verifying());
+    let (mut download, mut survey) = (
+        Download::with_digest(bucket, file)?,
+        FileScanner::verifying(),
+    );
     while let Some(block) = download.next().await? {
         progress.add(&file.name, block.len());
         survey.take(&block).map_err(named)?;

@@ -14,7 +14,7 @@ use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver
 use ureq::unversioned::transport::{DefaultConnector, NextTimeout};
 use ureq::{Agent, Body, Error, RequestBuilder};
 
-use crate::http::cross_site as web;
+use crate::http::cross_site;
 use crate::secret::Secret;
 use crate::tls::{self, Authority};
 
@@ -43,7 +43,7 @@ pub(crate) struct Client {
     encryption: Encryption,
     token: Option<Secret>,
     /// Why no token could be loaded.
-    token_trouble: Option<String>,
+    token_error: Option<String>,
     agent: Agent,
 }
 
@@ -60,9 +60,9 @@ pub(crate) enum Encryption {
 
 /// A resolver that always resolves this address, regardless of the request's host name.
 #[derive(Debug)]
-struct At(String);
+struct FixedResolver(String);
 
-impl Resolver for At {
+impl Resolver for FixedResolver {
     fn resolve(
         &self,
         uri: &Uri,
@@ -97,14 +97,14 @@ impl Client {
         encryption: Encryption,
         ca: Option<&str>,
         token: Option<Secret>,
-        token_trouble: Option<String>,
+        token_error: Option<String>,
     ) -> Result<Client, String> {
         let authorities = ca.map(tls::certificates).transpose();
         let authorities = authorities.map_err(|text| format!("--ca {text}"))?;
         let all = authorities.as_ref();
         let is_cluster = all.is_some_and(|all| all.iter().all(Authority::is));
         // The node's address is not necessarily a valid certificate name.
-        let is_name = ServerName::try_from(web::name(&address)).is_ok();
+        let is_name = ServerName::try_from(cross_site::name(&address)).is_ok();
         let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(tls::provider());
         let tls = match &authorities {
             None => tls.disable_verification(true),
@@ -126,11 +126,11 @@ impl Client {
                 true => ANY_NODE.to_owned(),
                 false => address.clone(),
             },
-            agent: Agent::with_parts(config, DefaultConnector::new(), At(at)),
+            agent: Agent::with_parts(config, DefaultConnector::new(), FixedResolver(at)),
             address,
             encryption,
             token,
-            token_trouble,
+            token_error,
         })
     }
 
@@ -230,7 +230,7 @@ impl Client {
         match (answer.status().as_u16(), value["error"].as_str()) {
             (200 | 202, _) => Ok(value),
             (401, _) => {
-                let trouble = self.token_trouble.as_ref();
+                let trouble = self.token_error.as_ref();
                 let trouble = trouble.map_or(String::new(), |text| format!(" ({text})"));
                 Err(format!(
                     "{} needs a token: give admin.token of its configuration with --token-file FILE or \
@@ -348,7 +348,7 @@ mod tests {
 
     use super::*;
     use crate::http::auth::tests::{terms, terms_of};
-    use crate::http::connections::{Arrival, Connections};
+    use crate::http::connections::{ConnectionInfo, Connections};
     use crate::secret::Keys;
 
     #[test]
@@ -358,7 +358,7 @@ mod tests {
     }
 
     fn authority(secret: &str) -> Authority {
-        Authority::of_each(&Keys::new(&Secret::new(secret))).remove(0)
+        Authority::for_each_secret(&Keys::new(&Secret::new(secret))).remove(0)
     }
 
     /// Sends a request with these settings and returns the node's response.
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn certificate_of_another_authority_is_for_the_name_that_was_written() {
+    async fn external_certificate_must_match_the_given_name() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let at = listener.local_addr().expect("an address").to_string();
         let key = rcgen::KeyPair::generate().expect("a key");
@@ -401,10 +401,11 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn node_is_known_by_its_authority() {
+    async fn node_is_verified_against_its_ca() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let at = listener.local_addr().expect("an address").to_string();
-        let shown = |Extension(arrival): Extension<Arrival>| async move { Json(arrival.encrypted) };
+        let shown =
+            |Extension(arrival): Extension<ConnectionInfo>| async move { Json(arrival.encrypted) };
         let routes = Router::new().route("/", get(shown));
         tokio::spawn(Connections::new(terms("own")).serve(listener, routes));
         let asks = move || {
@@ -432,7 +433,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn node_of_the_first_version_is_asked_without_encryption_unless_it_is_wanted() {
+    async fn client_falls_back_to_plain_http_unless_tls_is_required() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let at = listener.local_addr().expect("an address").to_string();
         let routes = Router::new().route("/", get(|| async { Json(1) }));

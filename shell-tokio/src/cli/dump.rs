@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use kingbus_core::api::search::Sought;
+use kingbus_core::api::search::SearchKey;
 use kingbus_core::archive::{Bound, Excerpt};
 use kingbus_core::base::types::Coordinate;
 use kingbus_core::source::number;
@@ -16,7 +16,7 @@ use super::output_file::NewFile;
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
 use crate::http::v1::Place;
-use crate::os::timestamp as moment;
+use crate::os::timestamp;
 
 /// Which binlog, and where to.
 #[derive(Debug, Args)]
@@ -47,14 +47,14 @@ impl DumpArgs {
         };
         let from = bound("--from", &self.from, 0)?;
         let until = match bound("--until", &self.until, u64::MAX) {
-            Err(text) if text.ends_with(Sought::NOTHING_SINCE) => None,
+            Err(text) if text.ends_with(SearchKey::NOTHING_SINCE) => None,
             found => found?.map(|(until, _)| until),
         };
         let (from, is_first) = from.unzip();
         let mut files = RemoteFile::own(&client)?;
         if from
             .as_ref()
-            .is_none_or(|from| check_begins(from, &files).is_err())
+            .is_none_or(|from| check_covers(from, &files).is_err())
         {
             files.splice(..0, RemoteFile::older(&client, &files)?);
         }
@@ -101,8 +101,8 @@ fn bound(client: &Client, said: &str, whole: u64) -> Result<(Bound, bool), Strin
             position,
         })
     };
-    if let Ok(us) = moment::parse(said) {
-        let found: Place = client.get(&place_path(&moment::text(us))?)?;
+    if let Ok(us) = timestamp::parse(said) {
+        let found: Place = client.get(&place_path(&timestamp::text(us))?)?;
         return Ok((place(&found.file, found.position), found.is_first));
     }
     let (file, position) = said
@@ -129,7 +129,7 @@ fn choose<'a>(
         .flatten()
         .filter(|bound| matches!(bound, Bound::Place(_)))
     {
-        check_begins(bound, all)?;
+        check_covers(bound, all)?;
     }
     let first = all
         .iter()
@@ -143,7 +143,7 @@ fn choose<'a>(
     let files = files
         .filter(|files| !files.is_empty())
         .ok_or("the store has no transactions there")?;
-    from.map_or(Ok(()), |from| check_begins(from, files))?;
+    from.map_or(Ok(()), |from| check_covers(from, files))?;
     match files[..files.len() - 1]
         .iter()
         .find(|file| !file.gap.is_empty())
@@ -156,7 +156,7 @@ fn choose<'a>(
 }
 
 /// Checks that `files` contain everything after the bound.
-fn check_begins(from: &Bound, files: &[RemoteFile]) -> Result<(), String> {
+fn check_covers(from: &Bound, files: &[RemoteFile]) -> Result<(), String> {
     match (from, files.first()) {
         (Bound::Gtids(has), Some(first)) if !has.contains_set(&first.before) => Err(format!(
             "--from: these are purged, and not in the set: {}",

@@ -1,15 +1,15 @@
 //! Implements `kingbus source candidates`, `add`, `remove`, `failover` and `switch`.
 
 use clap::Args;
-use kingbus_core::api::status::SuccessionStatus;
-use kingbus_core::log::state::succession::Server;
+use kingbus_core::api::status::FailoverStatus;
+use kingbus_core::log::state::failover_state::Server;
 use serde_json::json;
 
 use super::client::{Method, encoded};
 use super::node_args::NodeArgs;
 use super::status_text::table;
-use super::{SourceArgs, listings as look_command, pretty, say};
-use crate::config::typed;
+use super::{SourceArgs, listings, pretty, say};
+use crate::config::user_input;
 
 const PATH: &str = "/v1/source/candidates";
 
@@ -102,12 +102,12 @@ impl ListArgs {
     }
 }
 
-fn parse(value: serde_json::Value) -> Result<SuccessionStatus, String> {
+fn parse(value: serde_json::Value) -> Result<FailoverStatus, String> {
     serde_json::from_value(value)
         .map_err(|error| format!("a list of another version ({error}): use --json"))
 }
 
-fn policy(status: &SuccessionStatus) -> String {
+fn policy(status: &FailoverStatus) -> String {
     let mut text = match (status.after_ms, status.promotes) {
         (None, _) => "by itself: never; see kingbus source failover\n".to_owned(),
         (Some(ms), true) => format!(
@@ -147,7 +147,7 @@ impl RemoveArgs {
 impl FailoverArgs {
     pub(super) fn run(&self) -> Result<(), String> {
         let after = self.after.as_deref().map(|text| {
-            typed::span(text)
+            user_input::span(text)
                 .ok_or_else(|| format!("--after: `{text}` is no time such as 5s or 1min"))
         });
         let after_ms = after.transpose()?.map(|span| span.as_millis() as u64);
@@ -171,11 +171,11 @@ impl SwitchArgs {
         }
         let body = json!({ "to": self.to });
         let begun = client.ask(Method::Post(body), "/v1/source/switch")?;
-        say(&look_command::over(&client, &begun)?)
+        say(&listings::wait_for_operation(&client, &begun)?)
     }
 
     /// Describes the steps of the switchover, or fails if it is not possible.
-    fn plan(&self, status: &SuccessionStatus) -> Result<String, String> {
+    fn plan(&self, status: &FailoverStatus) -> Result<String, String> {
         let to = match &self.to {
             Some(to) => crate::http::failover::server(to)?.to_string(),
             None => status

@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::remote_files::RemoteFile;
 use super::{pretty, say};
 use crate::http::v1::Place;
-use crate::os::timestamp as moment;
+use crate::os::timestamp;
 
 /// The length of a UUID. Timestamps are shorter.
 const GTID_CHARS_MIN: usize = 36;
@@ -128,7 +128,7 @@ impl FindArgs {
             } in newest
             {
                 let (gtid, position, file) = (transaction.gtid, transaction.position, &file.name);
-                let committed = moment::text(transaction.committed_us);
+                let committed = timestamp::text(transaction.committed_us);
                 let previous = previous.or_else(|| Some(before(client, &gtid.to_string())?.gtid));
                 if !self.json {
                     let follows =
@@ -162,7 +162,7 @@ pub(super) fn place_path(what: &str) -> Result<String, String> {
     let (field, wanted) = match what.strip_prefix("scn:") {
         Some(scn) => ("scn", scn.trim().to_owned()),
         None if is_gtid => ("gtid", what.to_owned()),
-        None => ("time", moment::text(moment::parse(what)?)),
+        None => ("time", timestamp::text(timestamp::parse(what)?)),
     };
     Ok(format!("/v1/transaction?{field}={}", encoded(&wanted)))
 }

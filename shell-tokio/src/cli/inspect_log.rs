@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use kingbus_core::archive::Oldest;
+use kingbus_core::archive::RetainedStart;
 use kingbus_core::base::types::Index as LogIndex;
 use kingbus_core::binlog::event::{Checksum, parse_previous_gtids};
 use kingbus_core::binlog::gtid::GtidSet;
@@ -10,11 +10,11 @@ use kingbus_core::log::state::index::{BinlogFile, IndexOp, Row};
 
 use crate::cli::progress::Progress;
 use crate::config::Config;
-use crate::disk::data_dir::Folder;
+use crate::disk::data_dir::Directory;
 use crate::disk::files::{Files, read_at};
 use crate::disk::index::{Index, IndexError};
 use crate::disk::open::read_log;
-use crate::disk::{index_folder, log_folder};
+use crate::disk::{index_directory, log_directory};
 use crate::node::identity::Identity;
 
 /// Rows read from the index at once.
@@ -24,12 +24,12 @@ const ROWS_MAX: usize = 4096;
 pub(crate) fn inspect(
     config: &Config,
     bytes_s_max: Option<u64>,
-) -> Result<(Vec<String>, Option<Oldest>), String> {
-    let (log, index) = (log_folder(&config.data), index_folder(&config.data));
+) -> Result<(Vec<String>, Option<RetainedStart>), String> {
+    let (log, index) = (log_directory(&config.data), index_directory(&config.data));
     let failed = |error: std::io::Error| format!("{}: {error}", log.display());
     log.metadata().map_err(failed)?;
-    let folder = Folder::open(&config.data)?;
-    let cluster = Identity::find(config, &folder)?.server_uuid;
+    let directory = Directory::open(&config.data)?;
+    let cluster = Identity::find(config, &directory)?.server_uuid;
     let files = Files::open(&log).map_err(failed)?;
     let segments = files.list().map_err(failed)?;
     let mut progress = Progress::new(segments.values().sum(), bytes_s_max);
@@ -62,10 +62,10 @@ pub(crate) fn inspect(
         .and_then(|known| known.as_ref()?.last.as_ref());
     let applied = match read.and_then(|recovery| recovery.finish(last)) {
         Ok(recovered) => recovered.applied,
-        Err(damage) => {
+        Err(corruption) => {
             wrong.push(format!(
-                "{}: {damage}",
-                files.path(damage.segment).display()
+                "{}: {corruption}",
+                files.path(corruption.segment).display()
             ));
             return Ok((wrong, None));
         }
@@ -88,7 +88,7 @@ pub(crate) fn inspect(
     wrong.extend(differs.map(|text| format!("{}: {text}. {advice}", index.display())));
     Ok((
         wrong,
-        Some(Oldest {
+        Some(RetainedStart {
             scn: applied.first_scn(),
             purged: applied.purged,
             file: applied.first_file,

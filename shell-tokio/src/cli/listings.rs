@@ -14,7 +14,7 @@ use crate::http::v1::{Binlog, Replica, all_replicas};
 
 /// Which node, and how it is shown.
 #[derive(Debug, Args)]
-pub(super) struct LookArgs {
+pub(super) struct ListingArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// As JSON
@@ -22,7 +22,7 @@ pub(super) struct LookArgs {
     json: bool,
 }
 
-impl LookArgs {
+impl ListingArgs {
     /// Fetches `path` and prints it as JSON or formatted by `text`.
     fn show<T: DeserializeOwned>(
         &self,
@@ -95,7 +95,7 @@ impl LookArgs {
 }
 
 /// Waits for an operation to finish. Returns its result text, or its error.
-pub fn over(client: &Client, begun: &serde_json::Value) -> Result<String, String> {
+pub fn wait_for_operation(client: &Client, begun: &serde_json::Value) -> Result<String, String> {
     let id = begun["id"].as_str().ok_or("the node did not begin it")?;
     let path = format!("/v1/operations/{}", encoded(id));
     loop {

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::config::{Operators, typed};
+use crate::config::{AdminEndpoint, user_input};
 
 /// Default locations of the configuration file.
 const PLACES: [&str; 2] = ["kingbus.toml", "/etc/kingbus/kingbus.toml"];
@@ -21,16 +21,19 @@ pub(super) fn place() -> PathBuf {
 /// Reads the admin settings from the named file or a default location. Returns `None` if there is
 /// no file that this user can read, and an error if the named file is unusable. Other unusable
 /// files are reported to `say`.
-pub(super) fn find(named: Option<&Path>, say: impl Fn(&str)) -> Result<Option<Operators>, String> {
+pub(super) fn find(
+    named: Option<&Path>,
+    say: impl Fn(&str),
+) -> Result<Option<AdminEndpoint>, String> {
     if let Some(file) = named {
-        let text = typed::read(file).map_err(|error| error.to_string());
-        let found = text.and_then(|text| Operators::parse(&text));
+        let text = user_input::read(file).map_err(|error| error.to_string());
+        let found = text.and_then(|text| AdminEndpoint::parse(&text));
         return found
             .map(Some)
             .map_err(|text| format!("--config {}: {text}", file.display()));
     }
     for place in PLACES.map(Path::new) {
-        match read_found(place).map(|text| text.map(|text| Operators::parse(&text))) {
+        match read_found(place).map(|text| text.map(|text| AdminEndpoint::parse(&text))) {
             Ok(None) => {}
             Ok(Some(Ok(found))) => return Ok(Some(found)),
             Ok(Some(Err(text))) | Err(text) => {
@@ -61,7 +64,7 @@ fn read_found(place: &Path) -> Result<Option<String>, String> {
     }
     let mut bytes = Vec::new();
     let read = file.read_to_end(&mut bytes);
-    let text = read.and_then(|_| typed::text(&bytes));
+    let text = read.and_then(|_| user_input::text(&bytes));
     text.map(Some).map_err(|error| error.to_string())
 }
 

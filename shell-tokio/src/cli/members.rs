@@ -9,20 +9,20 @@ use kingbus_core::base::version::Version;
 
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
-use super::{pretty, say, status_text as show};
+use super::{pretty, say, status_text};
 use crate::http::Change;
 
 /// Polling interval while a node catches up.
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// A running node sends a health report within this time.
-const HEARD_MAX: Duration = Duration::from_secs(10);
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of retries of a change that raced with one made by the leader itself.
-const OVERTAKEN_MAX: u32 = 5;
+const CONFLICT_RETRIES_MAX: u32 = 5;
 
 /// The leader assigns a new node ID to a rejoining node within this time.
-const RENUMBERED_MAX: Duration = Duration::from_secs(30);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What is done with members.
 #[derive(Debug, Subcommand)]
@@ -104,7 +104,7 @@ impl MembersCommand {
                 }
                 let members: Vec<MemberStatus> = serde_json::from_value(value)
                     .map_err(|error| format!("members of another version ({error}): use --json"))?;
-                return say(&members.iter().map(show::member).collect::<String>());
+                return say(&members.iter().map(status_text::member).collect::<String>());
             }
             MembersCommand::Replace {
                 node,
@@ -168,10 +168,10 @@ fn is_to_vote(member: &MemberStatus) -> bool {
 /// Adds a node and waits until it is a voter. Resumes an interrupted attempt.
 fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
     let before = members(client)?;
-    let speaks = client.ask(Method::Get, "/status")?["speaks"].as_u64();
+    let cluster_version = client.ask(Method::Get, "/status")?["speaks"].as_u64();
     let by_itself = match find(&before, id) {
         Some(member) => is_to_vote(member),
-        None => speaks >= Some(Version::SECOND.0.into()),
+        None => cluster_version >= Some(Version::SECOND.0.into()),
     };
     add_missing(client, &before, id, add(id, address, by_itself))?;
     if !by_itself {
@@ -210,7 +210,7 @@ fn replace(client: &Client, old: u64, new: u64, address: String) -> Result<(), S
 fn rejoin(client: &Client) -> Result<(), String> {
     let (old, begun) = (client.get::<Status>("/status")?.node, Instant::now());
     client.ask(Method::Post(serde_json::json!({})), "/v1/rejoin")?;
-    while begun.elapsed() < RENUMBERED_MAX {
+    while begun.elapsed() < REJOIN_TIMEOUT {
         sleep(PAUSE);
         // The node does not respond while it restarts.
         if let Ok(Status { node, .. }) = client.get("/status")
@@ -258,7 +258,7 @@ fn when_caught_up(
         match change(client, changes) {
             Ok(()) => return Ok(()),
             Err(text)
-                if overtaken < OVERTAKEN_MAX
+                if overtaken < CONFLICT_RETRIES_MAX
                     && (text.contains("is running") || text.contains("is a voter already")) =>
             {
                 overtaken += 1;
@@ -266,7 +266,8 @@ fn when_caught_up(
             // The node has not caught up, or has not been seen yet.
             Err(text)
                 if text.contains("promote it when it has caught up")
-                    || (text.contains("is not heard of") && begun.elapsed() < HEARD_MAX) =>
+                    || (text.contains("is not heard of")
+                        && begun.elapsed() < FIRST_REPORT_TIMEOUT) =>
             {
                 if text != told {
                     // Drop the advice, which is meant for an operator who is not waiting.

@@ -30,31 +30,35 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 use serde_json::{Value, json};
 
-use super::cli::archive::ArchiveCommand;
-use super::cli::changes::ChangesArgs;
-use super::cli::client::Method;
-use super::cli::dump::DumpArgs;
-use super::cli::failover::{AddArgs, FailoverArgs, ListArgs, RemoveArgs, SwitchArgs};
-use super::cli::find::FindArgs;
-use super::cli::listings::{self as look_command, LookArgs};
-use super::cli::members::MembersCommand;
-use super::cli::node_args::NodeArgs;
-use super::cli::restore::RestoreArgs;
-use super::cli::status::{self as status_command, StatusArgs};
-use super::cli::upgrade::UpgradeCommand;
-use super::cli::users::UserCommand;
-use super::cli::verify::VerifyArgs;
-use super::cli::{local_node as own_node, status_text as show};
+use self::archive::ArchiveCommand;
+use self::changes::ChangesArgs;
+use self::client::Method;
+use self::dump::DumpArgs;
+use self::failover::AddArgs;
+use self::failover::FailoverArgs;
+use self::failover::ListArgs;
+use self::failover::RemoveArgs;
+use self::failover::SwitchArgs;
+use self::find::FindArgs;
+use self::import::ImportArgs;
+use self::init::ConvertArgs;
+use self::init::InitArgs;
+use self::listings::ListingArgs;
+use self::members::MembersCommand;
+use self::node_args::NodeArgs;
+use self::recover::RecoverArgs;
+use self::restore::RestoreArgs;
+use self::status::StatusArgs;
+use self::upgrade::UpgradeCommand;
+use self::users::UserCommand;
+use self::verify::VerifyArgs;
 use super::http::consumers::ConsumersCommand;
 use super::http::retention::RetentionCommand;
 use super::http::schema::SchemaCommand;
 use super::http::v1::leaders_source;
-use crate::cli::import::ImportArgs;
-use crate::cli::init::{ConvertArgs, InitArgs};
-use crate::cli::recover::RecoverArgs;
-use crate::config::{Config, Log, Record, parse_start, typed};
+use crate::config::{Config, Log, Record, parse_start, user_input};
 use crate::secret::Secret;
-use crate::serve::{self, logging as log_lines};
+use crate::serve::{self, logging};
 
 /// A distributed store for MySQL binlogs: follows a source, keeps its binlog on several nodes, serves it
 /// to replicas as if it were the source.
@@ -118,14 +122,15 @@ enum Command {
         command: RetentionCommand,
     },
     /// Have another voter lead
-    HandOver {
+    #[command(name = "hand-over")]
+    TransferLeadership {
         #[command(flatten)]
         node: NodeArgs,
     },
     /// List the binlog files that are stored: length, last commit and GTIDs
-    Binlogs(LookArgs),
+    Binlogs(ListingArgs),
     /// List the clients that read binlog, of all nodes
-    Replicas(LookArgs),
+    Replicas(ListingArgs),
     /// Say where a transaction is: file, position, length and time
     Find(FindArgs),
     /// Print the changes of rows as they come, a JSON object a line
@@ -283,7 +288,7 @@ impl Cli {
     pub fn run(self) -> Result<u8, String> {
         let done = match self.command {
             Command::Status(status) => return status.run(),
-            Command::Health { node } => status_command::serves(&node.client()?),
+            Command::Health { node } => status::serves(&node.client()?),
             Command::Init(init) => init.run(),
             Command::Convert(convert) => convert.run(),
             Command::Serve {
@@ -291,7 +296,7 @@ impl Cli {
                 record,
                 record_mib_max,
             } => {
-                log_lines::start(&Log::of(&config));
+                logging::start(&Log::of(&config));
                 let mut config = Config::load(&config).map_err(|error| error.to_string())?;
                 config.record = record.map(|file| Record {
                     file,
@@ -305,10 +310,10 @@ impl Cli {
                 say("done: a majority of the nodes knows; each deletes its files by itself\n")
             }
             Command::CheckConfig { file, named } => {
-                let file = file.or(named).unwrap_or_else(own_node::place);
-                log_lines::start(&Log::default());
+                let file = file.or(named).unwrap_or_else(local_node::place);
+                logging::start(&Log::default());
                 let config = Config::load(&file).map_err(|error| error.to_string());
-                log_lines::flush();
+                logging::flush();
                 let config = config?;
                 say(&format!(
                     "{} can be used by node {}\n",
@@ -327,7 +332,7 @@ impl Cli {
             Command::Dump(dump) => dump.run(),
             Command::Import(import) => import.run(),
             Command::Verify(verify) => verify.run(),
-            Command::HandOver { node } => {
+            Command::TransferLeadership { node } => {
                 node.client()?.ask(Method::Post(json!({})), "/handover")?;
                 say("done: another node leads\n")
             }
@@ -348,13 +353,13 @@ impl SourceCommand {
             SourceCommand::Test { node, source } => {
                 let client = node.client()?;
                 let begun = client.ask(Method::Post(source.body()?), "/v1/source/test")?;
-                say(&look_command::over(&client, &begun)?)
+                say(&listings::wait_for_operation(&client, &begun)?)
             }
             SourceCommand::Set { node, source } => {
                 let client = node.client()?;
                 client.ask(Method::Put(source.body()?), "/source")?;
                 say("done: a majority of the nodes has it\n")?;
-                say(&status_command::followed(&client))
+                say(&status::wait_until_streaming(&client))
             }
             SourceCommand::Stop { node } => {
                 node.client()?.ask(Method::Delete, "/source")?;
@@ -380,8 +385,8 @@ impl SourceCommand {
                 if json {
                     return say(&pretty(&client.ask(Method::Get, "/source")?));
                 }
-                let answer = status_command::asked(&client)?;
-                say(&(show::source(leaders_source(&answer.status)) + "\n"))
+                let answer = status::fetch_status(&client)?;
+                say(&(status_text::source(leaders_source(&answer.status)) + "\n"))
             }
         }
     }
@@ -441,14 +446,14 @@ pub(crate) fn secret(
         None => variable(name),
         Some(file) => Some(text_of(file, option)?),
     };
-    Ok(text.map(|text| Secret::new(typed::secret(&text))))
+    Ok(text.map(|text| Secret::new(user_input::secret(&text))))
 }
 
 /// Reads the file named by a command-line option.
 pub(crate) fn text_of(file: &Path, option: &str) -> Result<String, String> {
-    let file = typed::path(file, std::env::var("HOME").ok());
+    let file = user_input::path(file, std::env::var("HOME").ok());
     let file = file.map_err(|text| format!("{option} {text}"))?;
-    typed::read(&file).map_err(|error| format!("{option} {}: {error}", file.display()))
+    user_input::read(&file).map_err(|error| format!("{option} {}: {error}", file.display()))
 }
 
 pub(super) fn pretty(value: &Value) -> String {

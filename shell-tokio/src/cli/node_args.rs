@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::client::{Client, Encryption, note};
-use super::{local_node as own_node, secret, text_of};
+use super::{local_node, secret, text_of};
 use crate::config::ADMIN_DEFAULT;
-use crate::http::cross_site as web;
+use crate::http::cross_site;
 
 /// Which node to ask.
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub struct NodeArgs {
 impl NodeArgs {
     /// Returns the path of the local node's configuration.
     pub(super) fn config(&self) -> PathBuf {
-        self.config.clone().unwrap_or_else(own_node::place)
+        self.config.clone().unwrap_or_else(local_node::place)
     }
 
     /// Builds a client for the node. Fails if the arguments are invalid.
@@ -49,9 +49,9 @@ impl NodeArgs {
                 note(text);
             }
         };
-        let own = own_node::find(self.config.as_deref(), say)?;
+        let own = local_node::find(self.config.as_deref(), say)?;
         // A token from a configuration file is sent only to that file's admin address.
-        let own = own.filter(|own| named.is_none_or(|named| own_node::is_at(own.address, named)));
+        let own = own.filter(|own| named.is_none_or(|named| local_node::is_at(own.address, named)));
         let at = match (&own, named) {
             (Some(own), _) => own.address.to_string(),
             (None, Some(named)) => named.to_owned(),
@@ -75,7 +75,7 @@ impl NodeArgs {
             None if ca.is_some() || own.as_ref().is_some_and(|own| own.requires_tls) => {
                 Encryption::Always
             }
-            None if web::is_loopback(&at) => Encryption::Never,
+            None if cross_site::is_loopback(&at) => Encryption::Never,
             None => Encryption::IfPossible,
         };
         let given = secret(

@@ -17,12 +17,12 @@ pub(super) struct NewFile {
 }
 
 impl NewFile {
-    pub(super) fn create(folder: &Path, name: &str) -> Result<NewFile, String> {
+    pub(super) fn create(directory: &Path, name: &str) -> Result<NewFile, String> {
         if name.contains('/') {
             return Err(format!("`{name}` cannot be the name of a file"));
         }
         // The leading dot keeps `binlog.*` from matching.
-        let part = folder.join(format!(".{name}.part"));
+        let part = directory.join(format!(".{name}.part"));
         // Same mode as mysqld's binlog files.
         let create = |()| {
             File::options()
@@ -32,12 +32,12 @@ impl NewFile {
                 .mode(0o640)
                 .open(&part)
         };
-        let file = fs::create_dir_all(folder).and_then(create);
-        let file = file.map_err(|error| format!("--to {}: {error}", folder.display()))?;
+        let file = fs::create_dir_all(directory).and_then(create);
+        let file = file.map_err(|error| format!("--to {}: {error}", directory.display()))?;
         Ok(NewFile {
             file,
             part,
-            path: folder.join(name),
+            path: directory.join(name),
         })
     }
 

@@ -9,7 +9,7 @@ use clap::Args;
 use kingbus_core::base::types::{DiskId, Index, Term};
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::index::Checkpoint;
-use kingbus_core::node::go_on_alone;
+use kingbus_core::node::force_new_cluster;
 use kingbus_core::node::port::{DiskEffect, DiskInput};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -17,12 +17,12 @@ use tokio::time::timeout;
 use crate::cli::say;
 use crate::cli::status_text::table;
 use crate::config::Config;
-use crate::disk::data_dir::Folder;
-use crate::disk::open::{self as opening, Opened, Trouble};
-use crate::disk::{Cache, Disk, Reader, log_folder};
+use crate::disk::data_dir::Directory;
+use crate::disk::open::{self, OpenError, Opened};
+use crate::disk::{Cache, Disk, Reader, log_directory};
 use crate::node::identity::Identity;
-use crate::os::{self, timestamp as moment};
-use crate::serve::{self, logging as log_lines};
+use crate::os::{self, timestamp};
+use crate::serve::{self, logging};
 
 /// Timeout for writing the records.
 const WRITTEN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,8 +43,8 @@ pub struct RecoverArgs {
 }
 
 /// A summary of the log in a data directory.
-struct Found {
-    folder: PathBuf,
+struct LogSummary {
+    directory: PathBuf,
     /// Term and index of the last entry.
     last: (Term, Index),
     executed: GtidSet,
@@ -58,22 +58,22 @@ impl RecoverArgs {
     /// Runs the command. The error is a message for the user.
     pub fn run(&self) -> Result<(), String> {
         let config = Config::load(&self.config).map_err(|error| error.to_string())?;
-        log_lines::start(&config.log);
-        let folder = Folder::open(&config.data)?;
-        let identity = Identity::find(&config, &folder)?;
+        logging::start(&config.log);
+        let directory = Directory::open(&config.data)?;
+        let identity = Identity::find(&config, &directory)?;
         let uuid = identity.server_uuid;
-        let open = |path: &Path| match opening::open(path, uuid) {
+        let open = |path: &Path| match open::open(path, uuid) {
             Ok(opened) => Ok(opened),
-            Err(Trouble::Damaged(damage)) => Err(format!("{}: {damage}", path.display())),
-            Err(Trouble::Failed(text)) => Err(text),
+            Err(OpenError::Corrupt(corruption)) => Err(format!("{}: {corruption}", path.display())),
+            Err(OpenError::Failed(text)) => Err(text),
         };
         let own = found(&config.data, &open(&config.data)?);
         let mut all = vec![own];
         for other in &self.others {
-            if !log_folder(other).is_dir() {
+            if !log_directory(other).is_dir() {
                 return Err(format!("{}: no data folder of kingbus", other.display()));
             }
-            let _locked = Folder::open(other)?;
+            let _locked = Directory::open(other)?;
             all.push(found(other, &open(other)?));
         }
         say(&shown(&all))?;
@@ -82,7 +82,7 @@ impl RecoverArgs {
         if best.last > all[0].last {
             return Err(format!(
                 "{} has more: go on with that node, or copy its data folder here",
-                best.folder.display()
+                best.directory.display()
             ));
         }
         say(&missing(&all[0]))?;
@@ -104,7 +104,7 @@ impl RecoverArgs {
         let node_config = serve::node_config(&config, &identity);
         let runtime = tokio::runtime::Runtime::new();
         let runtime = runtime.map_err(|error| format!("the runtime cannot be started: {error}"))?;
-        let effects = go_on_alone(&node_config, &opened.recovered, founder);
+        let effects = force_new_cluster(&node_config, &opened.recovered, founder);
         runtime.block_on(write(opened, effects))?;
         say(
             "done: start this node. Add others with `kingbus members add`, each with a new number and an \
@@ -113,7 +113,7 @@ impl RecoverArgs {
     }
 }
 
-fn found(folder: &Path, opened: &Opened) -> Found {
+fn found(directory: &Path, opened: &Opened) -> LogSummary {
     let recovered = &opened.recovered;
     // Forcing a new cluster commits every entry that the node has.
     let mut applied = recovered.applied.clone();
@@ -131,8 +131,8 @@ fn found(folder: &Path, opened: &Opened) -> Found {
         .last()
         .map_or(terms.term(), |(_, term)| *term);
     let file = applied.file.as_ref().map(|file| file.name.clone());
-    Found {
-        folder: folder.to_owned(),
+    LogSummary {
+        directory: directory.to_owned(),
         last: (term, applied.index),
         executed: applied.executed.clone(),
         binlog: file.map_or_else(
@@ -140,17 +140,17 @@ fn found(folder: &Path, opened: &Opened) -> Found {
             |file| format!("{file}:{}", applied.complete_position()),
         ),
         commit: applied.last.map(|last| {
-            let at = moment::text(last.committed_us);
+            let at = timestamp::text(last.committed_us);
             format!("{} of {at}", last.gtid)
         }),
     }
 }
 
-fn shown(all: &[Found]) -> String {
+fn shown(all: &[LogSummary]) -> String {
     let rows = all.iter().map(|found| {
         let (term, index) = found.last;
         [
-            found.folder.display().to_string(),
+            found.directory.display().to_string(),
             format!("{index} of term {term}"),
             found.executed.count().to_string(),
             found.binlog.clone(),
@@ -161,7 +161,7 @@ fn shown(all: &[Found]) -> String {
 }
 
 /// Describes what may be lost, which these directories cannot tell.
-fn missing(own: &Found) -> String {
+fn missing(own: &LogSummary) -> String {
     let last = match &own.commit {
         Some(last) => format!(
             "This node has {}\nIts last transaction is {last}. ",
@@ -179,11 +179,11 @@ fn missing(own: &Found) -> String {
 async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
     let (answers, mut answered) = mpsc::unbounded_channel();
     let reader = Reader::new(
-        opened.shelf.files.clone(),
+        opened.storage.files.clone(),
         Arc::new(Cache::new(0)),
         answers.clone(),
     );
-    let mut disk = Disk::start(opened.shelf, &reader, answers);
+    let mut disk = Disk::start(opened.storage, &reader, answers);
     let writing = async {
         for effect in effects {
             let mut waits = matches!(effect, DiskEffect::Write { .. });
@@ -192,7 +192,7 @@ async fn write(opened: Opened, effects: Vec<DiskEffect>) -> Result<(), String> {
                 match answered.recv().await {
                     Some(DiskInput::Written { .. }) => waits = false,
                     Some(DiskInput::Full(true)) => return Err("the disk is full".to_owned()),
-                    Some(DiskInput::Damaged { text } | DiskInput::IndexFailed(text)) => {
+                    Some(DiskInput::Corrupt { text } | DiskInput::IndexFailed(text)) => {
                         return Err(text);
                     }
                     None => return Err("the disk does not answer".to_owned()),

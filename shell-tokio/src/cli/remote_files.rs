@@ -90,12 +90,12 @@ impl RemoteFile {
         client: &Client,
         each: impl FnMut(&[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
-        let folder = if self.sha256.is_some() {
+        let directory = if self.sha256.is_some() {
             "/v1/archive/files"
         } else {
             "/v1/binlogs"
         };
-        let read = client.download(&format!("{folder}/{}", encoded(&self.name)), each);
+        let read = client.download(&format!("{directory}/{}", encoded(&self.name)), each);
         read.map_err(|text| self.with_name(&text))
     }
 

@@ -5,11 +5,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kingbus_core::api::finding::Urgency;
+use kingbus_core::api::alert::Severity;
 
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
-use super::{pretty, say, status_text as show};
+use super::{pretty, say, status_text};
 use crate::http::NodeStatus;
 use crate::http::v1::source_after;
 
@@ -17,8 +17,8 @@ use crate::http::v1::source_after;
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// Timeout and polling interval while waiting for a new source to stream.
-const FOLLOWED_MAX: Duration = Duration::from_secs(10);
-const FOLLOWED_PAUSE: Duration = Duration::from_millis(300);
+const STREAMING_TIMEOUT: Duration = Duration::from_secs(10);
+const STREAMING_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Exit codes of `--check`.
 const FOUND: u8 = 1;
@@ -56,11 +56,11 @@ impl StatusArgs {
         }
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         if !self.watch {
-            return say(&show::status(&asked(&client)?, colours)).map(|()| 0);
+            return say(&status_text::status(&fetch_status(&client)?, colours)).map(|()| 0);
         }
         loop {
             // Keep watching: an unresponsive node may come back.
-            let text = asked(&client).map(|status| show::status(&status, colours));
+            let text = fetch_status(&client).map(|status| status_text::status(&status, colours));
             let text = text.unwrap_or_else(|error| error + "\n");
             let wipe = if colours { WIPE } else { "\n" };
             say(&format!("{wipe}{text}"))?;
@@ -69,16 +69,18 @@ impl StatusArgs {
     }
 
     fn checked(&self) -> u8 {
-        let status = match self.node.client().and_then(|client| asked(&client)) {
+        let status = match self.node.client().and_then(|client| fetch_status(&client)) {
             Ok(status) => status,
             Err(text) => {
                 note(&text);
                 return NO_ANSWER;
             }
         };
-        let findings = status.status.findings.iter();
-        let wrong = findings.filter(|finding| finding.urgency != Urgency::Notice);
-        let text: String = wrong.map(|one| show::finding_line(one) + "\n").collect();
+        let alerts = status.status.alerts.iter();
+        let wrong = alerts.filter(|alert| alert.severity != Severity::Notice);
+        let text: String = wrong
+            .map(|one| status_text::alert_line(one) + "\n")
+            .collect();
         if text.is_empty() {
             return 0;
         }
@@ -89,12 +91,12 @@ impl StatusArgs {
 }
 
 /// Waits briefly for a new source to stream, and describes the outcome.
-pub(super) fn followed(client: &Client) -> String {
-    let until = Instant::now() + FOLLOWED_MAX;
+pub(super) fn wait_until_streaming(client: &Client) -> String {
+    let until = Instant::now() + STREAMING_TIMEOUT;
     // The leader reports once a second. Ignore reports from before the change.
     let mut named_at = None;
     loop {
-        let Ok(NodeStatus { status, .. }) = asked(client) else {
+        let Ok(NodeStatus { status, .. }) = fetch_status(client) else {
             return String::new();
         };
         let named_at = *named_at.get_or_insert(status.applied);
@@ -106,14 +108,14 @@ pub(super) fn followed(client: &Client) -> String {
             (state, _) if Instant::now() >= until => {
                 return format!("the source is {state}: `kingbus status` says more\n");
             }
-            (_, _) => sleep(FOLLOWED_PAUSE),
+            (_, _) => sleep(STREAMING_POLL_INTERVAL),
         }
     }
 }
 
 /// Checks that the node serves replicas. The error gives the reason if it does not.
 pub(super) fn serves(client: &Client) -> Result<(), String> {
-    let status = asked(client)?.status;
+    let status = fetch_status(client)?.status;
     if status.serving {
         return Ok(());
     }
@@ -122,7 +124,7 @@ pub(super) fn serves(client: &Client) -> Result<(), String> {
     Err(format!("replicas are not served: {because}"))
 }
 
-pub fn asked(client: &Client) -> Result<NodeStatus, String> {
+pub fn fetch_status(client: &Client) -> Result<NodeStatus, String> {
     let value = client.ask(Method::Get, "/status")?;
     serde_json::from_value(value)
         .map_err(|error| format!("a status of another version ({error}): use --json"))

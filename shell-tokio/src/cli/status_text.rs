@@ -2,34 +2,34 @@
 
 use std::fmt::Write as _;
 
-use kingbus_core::api::finding::{FindingStatus, Urgency};
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::alert::{AlertStatus, Severity};
 use kingbus_core::api::report::Report;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
 
 use crate::http::NodeStatus;
 use crate::http::v1::leaders_source;
 
 /// A member is shown as unreachable after this long. Members report once a second.
-const SILENT_MS_SHOWN: u64 = 2_500;
+const UNREACHABLE_MS_SHOWN: u64 = 2_500;
 /// Lag below this is normal and is not shown.
-const BEHIND_MS_SHOWN: u64 = 2_000;
+const LAG_MS_SHOWN: u64 = 2_000;
 
 /// Formats the status summary, alerts first.
 pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     let NodeStatus { status, admin_open } = answer;
     let mut out = String::new();
-    for finding in &status.findings {
-        let FindingStatus {
+    for alert in &status.alerts {
+        let AlertStatus {
             text,
             for_s,
             means,
             todo,
             ..
-        } = finding;
-        let (urgency, span) = (urgency(finding.urgency, colours), span(*for_s));
+        } = alert;
+        let (severity, span) = (severity(alert.severity, colours), span(*for_s));
         let indent = " ".repeat(10);
-        out += &format!("{urgency} {text} (for {span})\n{indent}{means}\n{indent}{todo}\n");
+        out += &format!("{severity} {text} (for {span})\n{indent}{means}\n{indent}{todo}\n");
     }
     let mut line = |name: &str, text: String| {
         writeln!(out, "{name:<9} {text}").expect("text can be written to a string");
@@ -86,7 +86,7 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
         line("scrub", scrub(&status.disk));
     }
     // Version 1 binaries do not report these.
-    if status.speaks > 0 {
+    if status.cluster_version > 0 {
         line("keeps", retention(status));
         line("speaks", version(status));
     }
@@ -112,7 +112,7 @@ fn nodes(status: &Status) -> String {
         let report = said.and_then(|said| said.report.as_ref());
         let silent_ms = said.map_or(0, |said| said.silent_ms);
         let is_own = member.node == status.node;
-        let is_silent = !is_own && silent_ms > SILENT_MS_SHOWN;
+        let is_silent = !is_own && silent_ms > UNREACHABLE_MS_SHOWN;
         let role = match report {
             _ if is_silent => format!("not heard of for {}", span(silent_ms / 1_000)),
             // The report predates the last election.
@@ -135,7 +135,7 @@ fn nodes(status: &Status) -> String {
             role,
             match report {
                 Some(report) if !is_silent => match report.behind_ms {
-                    ..=BEHIND_MS_SHOWN => "no".to_owned(),
+                    ..=LAG_MS_SHOWN => "no".to_owned(),
                     ms => span(ms / 1_000),
                 },
                 Some(_) | None => "?".to_owned(),
@@ -182,11 +182,11 @@ fn bytes(count: u64) -> String {
 }
 
 /// Formats a severity, in color if enabled.
-fn urgency(urgency: Urgency, colours: bool) -> String {
-    let (name, colour) = match urgency {
-        Urgency::Critical => ("CRITICAL", "1;31"),
-        Urgency::Warning => ("WARNING", "1;33"),
-        Urgency::Notice => ("notice", "1"),
+fn severity(severity: Severity, colours: bool) -> String {
+    let (name, colour) = match severity {
+        Severity::Critical => ("CRITICAL", "1;31"),
+        Severity::Warning => ("WARNING", "1;33"),
+        Severity::Notice => ("notice", "1"),
     };
     match colours {
         true => format!("\x1b[{colour}m{name:<9}\x1b[0m"),
@@ -195,10 +195,10 @@ fn urgency(urgency: Urgency, colours: bool) -> String {
 }
 
 /// Formats an alert as one line.
-pub(crate) fn finding_line(finding: &FindingStatus) -> String {
-    let FindingStatus { text, for_s, .. } = finding;
-    let urgency = urgency(finding.urgency, false);
-    format!("{urgency} {text} (for {})", span(*for_s))
+pub(crate) fn alert_line(alert: &AlertStatus) -> String {
+    let AlertStatus { text, for_s, .. } = alert;
+    let severity = severity(alert.severity, false);
+    format!("{severity} {text} (for {})", span(*for_s))
 }
 
 /// Formats a duration in a suitable unit.
@@ -213,16 +213,22 @@ fn span(seconds: u64) -> String {
 
 /// Formats the cluster version and the nodes that hold back the next one.
 fn version(status: &Status) -> String {
-    let Status { speaks, knows, .. } = status;
-    if speaks >= knows {
-        return format!("version {speaks}");
+    let Status {
+        cluster_version,
+        supported_version,
+        ..
+    } = status;
+    if cluster_version >= supported_version {
+        return format!("version {cluster_version}");
     }
     let older = status.members.iter().filter_map(|member| {
-        let is = member.knows.filter(|is| is < knows)?;
+        let is = member
+            .supported_version
+            .filter(|is| is < supported_version)?;
         Some(format!("; node {} knows {is}", member.node))
     });
     let older: String = older.collect();
-    format!("version {speaks}, and {knows} when all members know it{older}")
+    format!("version {cluster_version}, and {supported_version} when all members know it{older}")
 }
 
 fn scrub(disk: &DiskStatus) -> String {

@@ -8,7 +8,7 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::version::Version;
 
 use super::node_args::NodeArgs;
-use super::{say, status as status_command};
+use super::{say, status};
 use crate::config::Config;
 
 /// What is done about upgrades.
@@ -40,28 +40,28 @@ impl UpgradeCommand {
                 config.node()
             ))?;
         }
-        let status = status_command::asked(&node.client()?)?.status;
+        let status = status::fetch_status(&node.client()?)?.status;
         say(&verdict(&status, Version::LAST)?)
     }
 }
 
 /// Describes the effect of installing a binary whose highest supported version is `knows`. Fails if
 /// it cannot join.
-fn verdict(status: &Status, knows: Version) -> Result<String, String> {
+fn verdict(status: &Status, supported_version: Version) -> Result<String, String> {
     let program = env!("CARGO_PKG_VERSION");
     // Version 1 binaries do not report the cluster version.
-    let speaks = status.speaks.max(1);
-    if knows.0 < speaks {
+    let cluster_version = status.cluster_version.max(1);
+    if supported_version.0 < cluster_version {
         return Err(format!(
-            "this program ({program}) knows versions up to {knows}, and the cluster speaks version {speaks}: \
+            "this program ({program}) knows versions up to {supported_version}, and the cluster speaks version {cluster_version}: \
              it could not read the log. Take a later one"
         ));
     }
     let mut text =
-        format!("This program ({program}) can join: the cluster speaks version {speaks}");
-    text += &match knows.0 > speaks {
+        format!("This program ({program}) can join: the cluster speaks version {cluster_version}");
+    text += &match supported_version.0 > cluster_version {
         true => format!(
-            ", and {knows} when all members run it. Until then each node can go back to the program that it \
+            ", and {supported_version} when all members run it. Until then each node can go back to the program that it \
              runs now; after that, none can\n"
         ),
         false => ". Each node can go back to the program that it runs now\n".to_owned(),
@@ -70,7 +70,7 @@ fn verdict(status: &Status, knows: Version) -> Result<String, String> {
     order.sort_by_key(|node| Some(*node) == status.leader);
     let silent = status.nodes.iter().filter(|node| node.report.is_none());
     let silent: Vec<String> = silent.map(|node| node.node.to_string()).collect();
-    if !status.serving || (status.speaks >= 2 && !silent.is_empty()) {
+    if !status.serving || (status.cluster_version >= 2 && !silent.is_empty()) {
         return Err(format!(
             "{text}But wait: {} The others must do without the node that is stopped",
             match silent.is_empty() {

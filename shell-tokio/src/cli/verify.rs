@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use kingbus_core::archive::Survey;
+use kingbus_core::archive::FileScanner;
 use sha2::{Digest, Sha256};
 
-use super::archive::{self as archive_command, block_on};
+use super::archive::{self, block_on};
 use super::client::Client;
 use super::node_args::NodeArgs;
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
 use super::say;
 use crate::archive::{Bucket, hex};
-use crate::cli::inspect_log as inspection;
-use crate::config::{Config, typed};
+use crate::cli::inspect_log;
+use crate::config::{Config, user_input};
 use crate::http::files::ArchiveStatus;
 
 /// Default read rate from a running node, in bytes per second.
@@ -43,7 +43,8 @@ pub(super) struct VerifyArgs {
 impl VerifyArgs {
     pub(super) fn run(&self) -> Result<(), String> {
         let rate = self.rate.as_ref().map(|said| {
-            let rate = typed::size(said.trim_end_matches("/s")).filter(|rate| *rate >= BYTES_S_MIN);
+            let rate =
+                user_input::size(said.trim_end_matches("/s")).filter(|rate| *rate >= BYTES_S_MIN);
             rate.ok_or(format!(
                 "--rate: `{said}` is not a size of 100kB or more, such as 200MB"
             ))
@@ -60,10 +61,10 @@ impl VerifyArgs {
 
     fn offline(&self, rate: Option<u64>) -> Result<Vec<String>, String> {
         let config = Config::load(&self.node.config()).map_err(|error| error.to_string())?;
-        let (mut wrong, oldest) = inspection::inspect(&config, rate)?;
+        let (mut wrong, oldest) = inspect_log::inspect(&config, rate)?;
         if let Some(given) = config.archive.filter(|_| !self.no_archive) {
             let found = block_on(async {
-                archive_command::verify(&Bucket::open(&given)?, oldest.as_ref(), rate).await
+                archive::verify(&Bucket::open(&given)?, oldest.as_ref(), rate).await
             });
             wrong.extend(found.map_or_else(|text| vec![text], |(_, wrong)| wrong));
         }
@@ -106,7 +107,7 @@ fn check(
     grows: bool,
     progress: &mut Progress,
 ) -> Result<Option<String>, String> {
-    let (mut survey, mut digest) = (Survey::verifying(), Sha256::new());
+    let (mut survey, mut digest) = (FileScanner::verifying(), Sha256::new());
     file.read(client, |bytes| {
         progress.add(&file.name, bytes.len());
         digest.update(bytes);

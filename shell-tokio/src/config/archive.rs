@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 
 use super::sections::ArchiveSection;
-use super::typed::{self, without_value};
+use super::user_input::{self, without_value};
 use crate::archive::{self, Key};
 
 /// Someone who writes `"6m"` means months but would get minutes.
@@ -42,7 +42,7 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
         .transpose();
     let keep = section.keep_for.map(|text| {
         let wrong = "must be a day or more, such as \"365d\"; leave it out to keep files for ever";
-        let span = typed::span(&text).filter(|span| span.as_secs() >= KEEP_S_MIN);
+        let span = user_input::span(&text).filter(|span| span.as_secs() >= KEEP_S_MIN);
         span.ok_or(("archive.keep_for", wrong.to_owned()))
     });
     Ok(Archive {
@@ -80,14 +80,14 @@ impl Archive {
 
     /// Reads the keys from a file. Errors include the file name.
     pub fn keys_in(file: &Path) -> Result<Vec<Key>, String> {
-        let file = typed::path(file, std::env::var("HOME").ok())?;
-        if typed::others_may_read(&file) {
+        let file = user_input::path(file, std::env::var("HOME").ok())?;
+        if user_input::is_world_readable(&file) {
             tracing::warn!(
                 "every user can read the keys of the archive: chmod 600 {}",
                 file.display()
             );
         }
-        let text = typed::read(&file)
+        let text = user_input::read(&file)
             .map(zeroize::Zeroizing::new)
             .map_err(|error| error.to_string());
         let keys = text.and_then(|text| Key::all_in(&text));

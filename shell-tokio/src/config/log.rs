@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 
 use super::sections::LogSection;
-use super::typed;
+use super::user_input;
 
 const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 
@@ -30,7 +30,7 @@ impl Default for Log {
 impl Log {
     /// Reads the log settings from a configuration file, ignoring errors elsewhere in it.
     pub fn of(file: &Path) -> Log {
-        let text = typed::read(file).unwrap_or_default();
+        let text = user_input::read(file).unwrap_or_default();
         of(&text)
     }
 }
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_elsewhere_does_not_count() {
+    fn errors_in_other_sections_are_ignored() {
         let log = of("data = 7\n[log]\nformat = \"json\"\nlevel = \"WARN\"");
         assert_eq!((log.json, log.level.as_str()), (true, "warn"));
         for wrong in ["[log]\nlevel = \"loud\"", "[log]\nformat = 7", "["] {

@@ -1,30 +1,30 @@
 //! Defines a node's effective configuration, resolved from the file, the environment and the
 //! defaults.
 
+mod admin_endpoint;
 mod archive;
 mod file;
 mod hooks;
 mod log;
-mod operators;
 mod sections;
 mod token;
-pub mod typed;
+pub mod user_input;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::Start;
-use kingbus_core::node::config::Conduct;
-use kingbus_core::protocol::compression::{Algorithms, Wanted};
+use kingbus_core::node::config::NodeOptions;
+use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
 
+pub use self::admin_endpoint::AdminEndpoint;
 pub use self::archive::Archive;
 pub use self::file::is_address;
 pub use self::hooks::Hooks;
 pub use self::log::Log;
-pub use self::operators::Operators;
 pub use crate::archive::Key;
 use crate::secret::Secret;
 use crate::{peers, tls};
@@ -47,7 +47,7 @@ pub struct Config {
     /// Binlog retention, unless cluster-wide limits are set.
     pub limits: Limits,
     /// Per-node options.
-    pub conduct: Conduct,
+    pub options: NodeOptions,
     /// The MySQL port.
     pub replicas: Replicas,
     /// The admin port.
@@ -67,7 +67,7 @@ pub struct Config {
     /// Where closed binlog files are archived.
     pub archive: Option<Archive>,
     /// Validity periods of the configured certificates.
-    pub certificates: Vec<tls::Good>,
+    pub certificates: Vec<tls::Validity>,
     /// Input recording, enabled on the command line.
     pub record: Option<Record>,
 }
@@ -163,7 +163,7 @@ pub struct Source {
     /// Whether to act as a semi-synchronous replica if the source supports it.
     pub semi_sync: bool,
     /// Requested connection compression.
-    pub compression: Wanted,
+    pub compression: CompressionSettings,
     /// TLS settings.
     pub tls: tls::Given,
 }
@@ -217,7 +217,7 @@ impl std::error::Error for ConfigError {}
 impl Config {
     /// Reads a configuration file. Secrets that it omits may come from the environment.
     pub fn load(file: &Path) -> Result<Config, ConfigError> {
-        let text = typed::read(file).map_err(|error| ConfigError {
+        let text = user_input::read(file).map_err(|error| ConfigError {
             file: file.to_owned(),
             key: String::new(),
             text: match error.kind() {

@@ -35,7 +35,7 @@ fn refused(text: &str, parts: &[&str]) {
 }
 
 #[test]
-fn one_node_alone_needs_a_folder_and_a_replica_account() {
+fn one_node_alone_needs_a_directory_and_a_replica_account() {
     let config = read(ALONE).expect("accepted");
     assert_eq!(config.admin.listen.to_string(), ADMIN_DEFAULT);
     assert_eq!(
@@ -167,9 +167,9 @@ fn errors_name_the_key_and_the_remedy() {
 
 #[test]
 fn certificates_that_cannot_be_used_are_named_with_their_files() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).expect("written");
         path.display().to_string()
     };
@@ -211,7 +211,7 @@ fn certificates_that_cannot_be_used_are_named_with_their_files() {
 }
 
 #[test]
-fn what_was_copied_from_a_page_is_said_to_be() {
+fn typographic_characters_are_pointed_out() {
     refused(
         &ALONE.replace("data = ", "data =\u{a0}"),
         &["line 2", "typographic"],
@@ -229,7 +229,7 @@ fn value_of_the_wrong_type_is_not_printed() {
 }
 
 #[test]
-fn client_certificates_need_authorities() {
+fn client_certificates_need_a_ca() {
     let with = |more: &str| ALONE.replace("user =", &format!("{more}\nuser ="));
     refused(
         &with("require_x509 = true"),
@@ -275,7 +275,7 @@ fn cluster_errors_name_the_key_and_the_remedy() {
 }
 
 #[test]
-fn nodes_with_one_file_are_told_their_numbers_by_the_environment() {
+fn node_id_can_come_from_the_environment() {
     let text = format!("{ALONE}{}", CLUSTER.replace("id = 2\n", ""));
     let with = |id: Option<&str>| {
         let env = |name: &str| {

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::{Config, typed};
+use super::{Config, user_input};
 use crate::os;
 use crate::secret::Secret;
 
@@ -17,7 +17,7 @@ impl Config {
         let Some(file) = self.admin.token_file_missing.take() else {
             return Ok(self);
         };
-        let token = make(&file).and_then(|()| typed::read(&file));
+        let token = make(&file).and_then(|()| user_input::read(&file));
         let token = token.map_err(|error| {
             let file = file.display();
             format!(
@@ -26,7 +26,7 @@ impl Config {
             )
         })?;
         tracing::info!("admin.token_file: made {}", file.display());
-        self.admin.token = Some(Secret::new(typed::secret(&token)));
+        self.admin.token = Some(Secret::new(user_input::secret(&token)));
         Ok(self)
     }
 }
@@ -35,7 +35,7 @@ impl Config {
 /// kept.
 fn make(file: &Path) -> io::Result<()> {
     let file = std::path::absolute(file)?;
-    let folder = file.parent().ok_or(ErrorKind::IsADirectory)?;
+    let directory = file.parent().ok_or(ErrorKind::IsADirectory)?;
     let bytes: [u8; 32] = os::random();
     let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let new = file.with_added_extension(format!("{}.new", std::process::id()));
@@ -56,7 +56,7 @@ fn make(file: &Path) -> io::Result<()> {
     match written {
         Err(error) if error.kind() == ErrorKind::AlreadyExists && file.exists() => Ok(()),
         Err(error) => Err(error),
-        Ok(()) => os::sync_folder(folder),
+        Ok(()) => os::sync_directory(directory),
     }
 }
 
@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn missing_token_is_made_once_for_its_owner_alone() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("admin.token");
+        let directory = tempfile::tempdir().expect("a folder");
+        let file = directory.path().join("admin.token");
         let before = config(&file);
         assert!(before.admin.token.is_none() && !file.exists());
         let made = before.clone().with_token().expect("made").admin.token;
@@ -90,7 +90,7 @@ mod tests {
         // A node that found no file earlier does not replace it either.
         assert_eq!(before.with_token().expect("read").admin.token, made);
         assert_eq!(config(&file).admin.token, made);
-        assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1);
+        assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), 1);
     }
 
     #[test]

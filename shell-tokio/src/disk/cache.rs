@@ -24,11 +24,11 @@ type Place = (SegmentId, u64);
 #[derive(Debug)]
 pub struct Cache {
     bytes_max: usize,
-    held: Mutex<Held>,
+    held: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct State {
     bodies: BTreeMap<Place, Stored>,
     /// Positions in write order. The first `written` of them are in the file.
     order: VecDeque<Place>,
@@ -88,7 +88,7 @@ impl Cache {
         (body.bytes.len() == span.len as usize).then(|| body.clone())
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, State> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_in_the_file_is_let_go() {
+    fn only_written_bodies_are_evicted() {
         let cache = Cache::new(2500);
         let mut at = 64;
         let mut all = Vec::new();

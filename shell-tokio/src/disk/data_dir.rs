@@ -8,35 +8,37 @@ use std::time::{Duration, Instant};
 use crate::os::{self, DirBuilder, File, OpenOptions};
 
 /// How long to wait for another process to release the lock, and the polling interval.
-const LOCK_PATIENCE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// The data directory, locked exclusively while this value lives.
 #[derive(Debug)]
-pub struct Folder {
+pub struct Directory {
     path: PathBuf,
     _lock: File,
 }
 
 /// Durably creates a directory and any missing parents.
 fn make(path: &Path) -> io::Result<()> {
-    let is_missing = |folder: &&Path| os::read_dir(folder).is_err();
-    let named = path.ancestors().filter(|folder| *folder != Path::new(""));
+    let is_missing = |directory: &&Path| os::read_dir(directory).is_err();
+    let named = path
+        .ancestors()
+        .filter(|directory| *directory != Path::new(""));
     let missing: Vec<&Path> = named.take_while(is_missing).collect();
     DirBuilder::new().recursive(true).mode(0o750).create(path)?;
-    for folder in missing {
-        match folder.parent() {
-            Some(parent) if parent != Path::new("") => os::sync_folder(parent)?,
-            Some(_) => os::sync_folder(Path::new("."))?,
+    for directory in missing {
+        match directory.parent() {
+            Some(parent) if parent != Path::new("") => os::sync_directory(parent)?,
+            Some(_) => os::sync_directory(Path::new("."))?,
             None => {}
         }
     }
     Ok(())
 }
 
-impl Folder {
+impl Directory {
     /// Creates the directory if it is missing, and locks it.
-    pub fn open(path: &Path) -> Result<Folder, String> {
+    pub fn open(path: &Path) -> Result<Directory, String> {
         let failed = |what: &str, error: &io::Error| {
             format!(
                 "data = {}: {what}: {error}. Name a folder that this user may write to",
@@ -51,7 +53,7 @@ impl Folder {
             match os::lock(&lock) {
                 Ok(()) => break,
                 // The kernel may still be cleaning up a killed process.
-                Err(error) if is_taken(&error) && began.elapsed() < LOCK_PATIENCE => {
+                Err(error) if is_taken(&error) && began.elapsed() < LOCK_TIMEOUT => {
                     std::thread::sleep(LOCK_PAUSE);
                 }
                 Err(error) if is_taken(&error) => {
@@ -64,7 +66,7 @@ impl Folder {
                 Err(error) => return Err(failed("cannot be locked", &error)),
             }
         }
-        Ok(Folder {
+        Ok(Directory {
             path: path.to_owned(),
             _lock: lock,
         })
@@ -75,16 +77,16 @@ impl Folder {
     }
 
     /// Returns a handle to a small file in the directory, which need not exist.
-    pub fn note(&self, name: &str) -> Note {
-        Note(self.path.join(name))
+    pub fn note(&self, name: &str) -> StateFile {
+        StateFile(self.path.join(name))
     }
 }
 
 /// A small file in the data directory.
 #[derive(Clone, Debug)]
-pub struct Note(pub(crate) PathBuf);
+pub struct StateFile(pub(crate) PathBuf);
 
-impl Note {
+impl StateFile {
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -107,7 +109,7 @@ impl Note {
             out.write_all(text.as_ref())?;
             out.sync_all()?;
             os::rename(&new, &self.0)?;
-            os::sync_folder(self.0.parent().expect("it lies in a folder"))
+            os::sync_directory(self.0.parent().expect("it lies in a folder"))
         };
         keep()
             .map_err(|error: io::Error| format!("{}: cannot be written: {error}", self.0.display()))
@@ -136,24 +138,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_is_used_by_one_process_at_a_time() {
+    fn directory_is_used_by_one_process_at_a_time() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("a/b");
-        let first = Folder::open(&path).expect("opened");
+        let first = Directory::open(&path).expect("opened");
         assert!(
-            Folder::open(&path)
+            Directory::open(&path)
                 .expect_err("locked")
                 .contains("another kingbus")
         );
         drop(first);
-        Folder::open(&path).expect("free again");
+        Directory::open(&path).expect("free again");
     }
 
     #[test]
     fn notes_are_for_their_owner_alone() {
         let dir = tempfile::tempdir().expect("a folder");
-        let folder = Folder::open(dir.path()).expect("opened");
-        let note = folder.note("secret");
+        let directory = Directory::open(dir.path()).expect("opened");
+        let note = directory.note("secret");
         assert_eq!(note.read(), Ok(None));
         note.keep("a").expect("kept");
         note.keep("b").expect("kept");

@@ -24,7 +24,7 @@ use kingbus_core::base::types::SegmentId;
 use tracing::info;
 
 use super::files::{self, Files};
-use super::shortage::patiently;
+use super::retry::retry_on_emfile;
 use crate::os::{self, File};
 
 /// Shorter writes go through the page cache.
@@ -104,7 +104,7 @@ impl Direct {
     ) -> io::Result<()> {
         let file = match self.open.take() {
             Some((open, file)) if open == segment => file,
-            Some(_) | None => patiently(|| os::open_direct(&files.path(segment)))?,
+            Some(_) | None => retry_on_emfile(|| os::open_direct(&files.path(segment)))?,
         };
         self.buffer.resize(BUFFER_BYTES + BLOCK_BYTES, 0);
         let boundary = self.buffer.as_ptr().align_offset(BLOCK_BYTES);
@@ -189,11 +189,11 @@ mod tests {
 
     /// Creates a directory with one segment.
     fn segment() -> (tempfile::TempDir, Files, Arc<File>) {
-        let folder = tempfile::tempdir().expect("a folder");
-        let files = Files::open(folder.path()).expect("opened");
+        let directory = tempfile::tempdir().expect("a folder");
+        let files = Files::open(directory.path()).expect("opened");
         files.create(SEGMENT, SEGMENT_BYTES).expect("made");
         let file = files.get(SEGMENT).expect("there");
-        (folder, files, file)
+        (directory, files, file)
     }
 
     /// Copies `bytes` to block-aligned memory, or one byte past the boundary unless `placed`.
@@ -208,7 +208,7 @@ mod tests {
     /// have the given lengths and distinct fill bytes, and are memory-aligned if they start at a
     /// file block. `refused` simulates a file system without direct I/O.
     fn compare(writes: &[Vec<usize>], refused: bool) {
-        let (_folder, files, file) = segment();
+        let (_directory, files, file) = segment();
         let mut direct = Direct {
             refused,
             ..Direct::default()
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn deleted_segment_is_not_held_open() {
-        let (_folder, files, file) = segment();
+        let (_directory, files, file) = segment();
         let mut direct = Direct::default();
         let part = [Bytes::from(vec![3; DIRECT_BYTES_MIN])];
         let written = direct.write_at(&files, SEGMENT, &file, 0, &part);
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_missing_file_is_no_refusal() {
-        let (_folder, files, file) = segment();
+        let (_directory, files, file) = segment();
         let mut direct = Direct::default();
         // This segment has no file, which must not be mistaken for missing direct I/O support.
         let part = [Bytes::from(vec![3; DIRECT_BYTES_MIN])];

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use kingbus_core::base::types::SegmentId;
 
-use super::shortage::patiently;
+use super::retry::retry_on_emfile;
 use crate::os::{self, File, OpenOptions};
 
 /// Name of the file that is preallocated for the next segment.
@@ -28,7 +28,7 @@ const SLICES_MAX: usize = 512;
 /// The segment directory.
 #[derive(Debug)]
 pub struct Files {
-    folder: PathBuf,
+    directory: PathBuf,
     open: Mutex<BTreeMap<SegmentId, Arc<File>>>,
     /// Segments before this one are purged.
     first: AtomicU64,
@@ -38,13 +38,13 @@ pub struct Files {
 
 impl Files {
     /// Opens the segment directory, creating it durably if it is missing.
-    pub fn open(folder: &Path) -> io::Result<Files> {
-        os::create_dir_all(folder)?;
-        if let Some(parent) = folder.parent() {
-            os::sync_folder(parent)?;
+    pub fn open(directory: &Path) -> io::Result<Files> {
+        os::create_dir_all(directory)?;
+        if let Some(parent) = directory.parent() {
+            os::sync_directory(parent)?;
         }
         Ok(Files {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             open: Mutex::default(),
             first: AtomicU64::new(0),
             next: Mutex::default(),
@@ -52,19 +52,19 @@ impl Files {
     }
 
     /// Returns the segment directory.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Returns the path of a segment.
     pub fn path(&self, segment: SegmentId) -> PathBuf {
-        self.folder.join(format!("{:016x}.seg", segment.0))
+        self.directory.join(format!("{:016x}.seg", segment.0))
     }
 
     /// Lists all segments with their file sizes.
     pub fn list(&self) -> io::Result<BTreeMap<SegmentId, u64>> {
         let mut found = BTreeMap::new();
-        for entry in patiently(|| os::read_dir(&self.folder))? {
+        for entry in retry_on_emfile(|| os::read_dir(&self.directory))? {
             let entry = entry?;
             let name = entry.file_name();
             let id = name.to_str().and_then(|name| name.strip_suffix(".seg"));
@@ -81,15 +81,15 @@ impl Files {
 
     /// Syncs what a crashed process left in a segment, so that later reads come from the disk.
     /// Until then the data may exist only in the page cache, even if an earlier `fdatasync` failed.
-    pub fn settle(&self, segment: SegmentId) -> io::Result<()> {
+    pub fn sync_and_uncache(&self, segment: SegmentId) -> io::Result<()> {
         let file = self.get(segment)?;
-        os::settle(&file)?;
-        self.sync_names()
+        os::sync_and_uncache(&file)?;
+        self.sync_dir()
     }
 
     /// Durably creates a fully allocated segment file, using the `next` file if it is ready.
     pub fn create(&self, segment: SegmentId, len: u64) -> io::Result<()> {
-        let (path, early) = (self.path(segment), self.folder.join(NEXT));
+        let (path, early) = (self.path(segment), self.directory.join(NEXT));
         let mut next = self.next();
         let is_made = match next.take() {
             Some(ready) if ready == len => os::rename(&early, &path).is_ok(),
@@ -104,15 +104,15 @@ impl Files {
         if !is_made {
             self.hold(segment, Arc::new(allocated(&path, len)?));
         }
-        self.sync_names()
+        self.sync_dir()
     }
 
     /// Preallocates the `next` file unless it is ready. Only one thread may call this.
     pub(super) fn prepare_next(&self, len: u64) -> io::Result<()> {
         if *self.next() != Some(len) {
             self.discard_next();
-            allocated(&self.folder.join(NEXT), len)?;
-            self.sync_names()?;
+            allocated(&self.directory.join(NEXT), len)?;
+            self.sync_dir()?;
             *self.next() = Some(len);
         }
         Ok(())
@@ -122,7 +122,7 @@ impl Files {
     pub(crate) fn discard_next(&self) {
         *self.next() = None;
         // If the removal fails, the file is recreated before use.
-        let _ = os::remove_file(self.folder.join(NEXT));
+        let _ = os::remove_file(self.directory.join(NEXT));
     }
 
     /// Returns the size of the `next` file, if it is ready.
@@ -131,8 +131,8 @@ impl Files {
     }
 
     /// Syncs the directory.
-    fn sync_names(&self) -> io::Result<()> {
-        patiently(|| os::sync_folder(&self.folder))
+    fn sync_dir(&self) -> io::Result<()> {
+        retry_on_emfile(|| os::sync_directory(&self.directory))
     }
 
     /// Deletes segment files durably. A file that reappeared after a crash could be mistaken for
@@ -141,12 +141,12 @@ impl Files {
         for segment in segments {
             os::remove_file(self.path(*segment))?;
             // Close last, so that nobody can reopen it.
-            self.let_go(*segment);
+            self.close(*segment);
         }
         if segments.is_empty() {
             return Ok(());
         }
-        self.sync_names()
+        self.sync_dir()
     }
 
     /// Marks the segments before `first` as purged, ahead of their deletion.
@@ -164,14 +164,14 @@ impl Files {
         if let Some(file) = self.held().get(&segment) {
             return Ok(file.clone());
         }
-        let file = Arc::new(self.open_anew(segment, false)?);
+        let file = Arc::new(self.reopen(segment, false)?);
         self.hold(segment, file.clone());
         Ok(file)
     }
 
     /// Opens the segment by name. A cached handle may refer to a deleted or replaced file.
-    pub(super) fn open_anew(&self, segment: SegmentId, creates: bool) -> io::Result<File> {
-        patiently(|| {
+    pub(super) fn reopen(&self, segment: SegmentId, creates: bool) -> io::Result<File> {
+        retry_on_emfile(|| {
             OpenOptions::new()
                 .read(true)
                 .write(true)
@@ -182,7 +182,7 @@ impl Files {
     }
 
     /// Drops the cached handle of a segment.
-    pub(super) fn let_go(&self, segment: SegmentId) {
+    pub(super) fn close(&self, segment: SegmentId) {
         self.held().remove(&segment);
     }
 
@@ -202,7 +202,7 @@ impl Files {
 
 /// Durably creates a fully allocated file of zeros, replacing any existing one.
 fn allocated(path: &Path, len: u64) -> io::Result<File> {
-    let file = patiently(|| {
+    let file = retry_on_emfile(|| {
         OpenOptions::new()
             .read(true)
             .write(true)
@@ -236,13 +236,13 @@ pub fn read_into(bytes: &mut Vec<u8>, file: &File, offset: u64, len: usize) -> i
     let mut filled = 0;
     while filled < len {
         let piece = &mut bytes[filled..len.min(filled + PIECE_BYTES)];
-        match patiently(|| os::read_at(file, piece, offset + filled as u64)) {
+        match retry_on_emfile(|| os::read_at(file, piece, offset + filled as u64)) {
             Ok(0) => break,
             Ok(read) => filled += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
-        os::let_others_run();
+        os::yield_cpu();
     }
     bytes.truncate(filled);
     Ok(())
@@ -289,8 +289,8 @@ mod tests {
 
     #[test]
     fn parts_are_read_back_as_one() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let files = Files::open(&folder.path().join("log")).expect("opened");
+        let directory = tempfile::tempdir().expect("a folder");
+        let files = Files::open(&directory.path().join("log")).expect("opened");
         files.create(SegmentId(26), 8192).expect("made");
         let parts: Vec<Bytes> = (0..2000u32)
             .map(|n| Bytes::from(vec![n as u8; 3]))
@@ -315,8 +315,8 @@ mod tests {
 
     #[test]
     fn open_files_are_bounded() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let files = Files::open(folder.path()).expect("opened");
+        let directory = tempfile::tempdir().expect("a folder");
+        let files = Files::open(directory.path()).expect("opened");
         for id in 1..=OPEN_MAX as u64 + 5 {
             files.create(SegmentId(id), 16).expect("made");
         }

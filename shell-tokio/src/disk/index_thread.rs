@@ -14,19 +14,19 @@ use tracing::warn;
 
 use super::index::IndexError;
 use super::reader::Reader;
-use super::shelf::{BOOKMARK, Shelf};
 use super::space::Space;
-use super::{Answers, bytes_of};
+use super::storage::{BOOKMARK, Storage};
+use super::{DiskResponses, bytes_of};
 
 /// Retry delay when the disk is full.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The state of the index thread.
 pub(super) struct IndexThread {
-    pub(super) shelf: Shelf,
+    pub(super) storage: Storage,
     pub(super) bookmarks: Bookmarks,
     pub(super) reader: Reader,
-    pub(super) answers: Answers,
+    pub(super) answers: DiskResponses,
     pub(super) space: Arc<Space>,
     pub(super) stop: Arc<AtomicBool>,
     /// Bytes queued for the index.
@@ -42,7 +42,7 @@ impl IndexThread {
                     let put = self.put(&ops).await;
                     self.unindexed.fetch_sub(bytes_of(&ops), Ordering::Relaxed);
                     if let Some(bookmark) = self.bookmarks.next(&ops) {
-                        self.shelf.keep(BOOKMARK, &bookmark);
+                        self.storage.keep(BOOKMARK, &bookmark);
                     }
                     put.map(|()| None)
                 }
@@ -56,9 +56,9 @@ impl IndexThread {
             if let DiskInput::IndexFailed(why) | DiskInput::Done(Done::IndexFailed(why)) = &answer {
                 warn!(
                     "the index in {} failed: {why}",
-                    self.shelf.index.folder().display()
+                    self.storage.index.directory().display()
                 );
-                self.shelf.is_gone = true;
+                self.storage.is_gone = true;
             }
             // The send fails only if the node has stopped.
             let _ = self.answers.send(answer);
@@ -68,8 +68,8 @@ impl IndexThread {
     /// Applies `ops`, waiting for free space if necessary, unless kingbus is stopped first.
     async fn put(&mut self, ops: &[IndexOp]) -> Result<(), IndexError> {
         let mut full = None;
-        while !self.shelf.is_gone {
-            match self.shelf.index.put(ops) {
+        while !self.storage.is_gone {
+            match self.storage.index.put(ops) {
                 Err(IndexError::Full) if !self.stop.load(Ordering::Relaxed) => {
                     full = full.or_else(|| Some(self.space.none()));
                 }
@@ -81,17 +81,17 @@ impl IndexThread {
     }
 
     fn answer(&mut self, question: DiskEffect) -> Result<Option<DiskInput>, IndexError> {
-        let index = &self.shelf.index;
+        let index = &self.storage.index;
         Ok(Some(match question {
-            DiskEffect::Chore(given) => {
-                DiskInput::Done(given.0.carry_out(&given.1, &mut self.shelf))
+            DiskEffect::Job(given) => {
+                DiskInput::Done(given.0.carry_out(&given.1, &mut self.storage))
             }
             DiskEffect::ReadBody { token, span } => match self.reader.read_blocking(span) {
                 Ok(body) => DiskInput::Body { token, body },
                 // The reader has already reported the error.
                 Err(_) => return Ok(None),
             },
-            _ if self.shelf.is_gone => return Ok(None),
+            _ if self.storage.is_gone => return Ok(None),
             DiskEffect::ReadRows {
                 token,
                 from,

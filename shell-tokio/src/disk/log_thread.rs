@@ -14,13 +14,13 @@ use tokio::sync::mpsc::{Sender, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::Answers;
-use super::ahead::Ahead;
+use super::DiskResponses;
 use super::cache::Cache;
 use super::direct::Direct;
 use super::files::{self, Files};
 use super::space::{Full, Space};
-use crate::metrics::histogram as times;
+use super::zero_fill::ZeroFill;
+use crate::metrics::histogram;
 use crate::os::{self, File};
 
 /// Retry delay when the disk is full.
@@ -51,7 +51,7 @@ pub(super) enum LogJob {
 }
 
 /// Why a job failed.
-enum Trouble {
+enum LogError {
     /// kingbus is shutting down while the disk is full.
     Stopped,
     /// The disk cannot be trusted.
@@ -62,7 +62,7 @@ enum Trouble {
 pub(super) struct LogThread {
     files: Arc<Files>,
     cache: Arc<Cache>,
-    answers: Answers,
+    answers: DiskResponses,
     /// Tells the purge thread to delete the segments before the given one.
     purge: UnboundedSender<SegmentId>,
     /// Tells the preallocation thread to create the next segment file with the given size.
@@ -74,7 +74,7 @@ pub(super) struct LogThread {
     /// Segments written since their last sync.
     dirty: BTreeMap<SegmentId, Arc<File>>,
     direct: Direct,
-    ahead: Ahead,
+    ahead: ZeroFill,
     full: Option<Full>,
 }
 
@@ -82,7 +82,7 @@ impl LogThread {
     pub(super) fn new(
         files: Arc<Files>,
         cache: Arc<Cache>,
-        answers: Answers,
+        answers: DiskResponses,
         (purge, next): (UnboundedSender<SegmentId>, Sender<u64>),
         (space, stop): (Arc<Space>, Arc<AtomicBool>),
     ) -> LogThread {
@@ -97,7 +97,7 @@ impl LogThread {
             stop,
             dirty: BTreeMap::new(),
             direct: Direct::default(),
-            ahead: Ahead::default(),
+            ahead: ZeroFill::default(),
             full: None,
         }
     }
@@ -111,9 +111,9 @@ impl LogThread {
             match self.group(group.drain(..)).await {
                 Ok(()) if begun.elapsed() < SLOW => {}
                 Ok(()) => warn!("disk: a write took {} s", begun.elapsed().as_secs()),
-                Err(Trouble::Stopped) => return,
-                Err(Trouble::Broken(text)) => {
-                    self.answer(DiskInput::Damaged { text });
+                Err(LogError::Stopped) => return,
+                Err(LogError::Broken(text)) => {
+                    self.answer(DiskInput::Corrupt { text });
                     break;
                 }
             }
@@ -122,7 +122,7 @@ impl LogThread {
         while jobs.recv().await.is_some() {}
     }
 
-    async fn group(&mut self, jobs: impl Iterator<Item = LogJob>) -> Result<(), Trouble> {
+    async fn group(&mut self, jobs: impl Iterator<Item = LogJob>) -> Result<(), LogError> {
         let mut last = None;
         for job in jobs {
             match job {
@@ -148,13 +148,13 @@ impl LogThread {
             os::sync_data(&file)
                 .await
                 .map_err(|error| self.broken("made durable", segment, &error))?;
-            times::SYNC.took(begun.elapsed());
+            histogram::SYNC.observe(begun.elapsed());
         }
         self.answer(DiskInput::Written { seq });
         self.write_ahead().await
     }
 
-    async fn write_ahead(&mut self) -> Result<(), Trouble> {
+    async fn write_ahead(&mut self) -> Result<(), LogError> {
         let Some((segment, due)) = self.ahead.due() else {
             return Ok(());
         };
@@ -173,7 +173,7 @@ impl LogThread {
         }
     }
 
-    async fn create(&mut self, segment: SegmentId, len: u64) -> Result<(), Trouble> {
+    async fn create(&mut self, segment: SegmentId, len: u64) -> Result<(), LogError> {
         while let Err(error) = self.files.create(segment, len) {
             self.wait_for_space("made", segment, &error).await?;
         }
@@ -194,7 +194,7 @@ impl LogThread {
         segment: SegmentId,
         offset: u64,
         parts: &[Bytes],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), LogError> {
         let file = self.files.get(segment);
         let file = file.map_err(|error| self.broken("opened", segment, &error))?;
         // Pending index updates accumulate in memory, so the log also waits while the index has no
@@ -234,7 +234,7 @@ impl LogThread {
         what: &str,
         segment: SegmentId,
         error: &io::Error,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), LogError> {
         if !files::is_full(error) {
             return Err(self.broken(what, segment, error));
         }
@@ -245,17 +245,17 @@ impl LogThread {
     }
 
     /// Waits before retrying a full disk.
-    async fn pause(&self) -> Result<(), Trouble> {
+    async fn pause(&self) -> Result<(), LogError> {
         if self.stop.load(Ordering::Relaxed) {
-            return Err(Trouble::Stopped);
+            return Err(LogError::Stopped);
         }
         sleep(FULL_PAUSE).await;
         Ok(())
     }
 
-    fn broken(&self, what: &str, segment: SegmentId, error: &io::Error) -> Trouble {
+    fn broken(&self, what: &str, segment: SegmentId, error: &io::Error) -> LogError {
         let path = self.files.path(segment);
-        Trouble::Broken(format!(
+        LogError::Broken(format!(
             "segment {segment} ({}) cannot be {what}: {error}",
             path.display()
         ))
@@ -279,8 +279,8 @@ mod tests {
     }
 
     /// Queues all `jobs` at once, runs them and returns the responses.
-    async fn run(folder: &std::path::Path, jobs: Vec<LogJob>) -> UnboundedReceiver<DiskInput> {
-        let files = Arc::new(Files::open(folder).expect("opened"));
+    async fn run(directory: &std::path::Path, jobs: Vec<LogJob>) -> UnboundedReceiver<DiskInput> {
+        let files = Arc::new(Files::open(directory).expect("opened"));
         let (answers, answered) = unbounded_channel();
         let shared = (
             Space::new(answers.clone()),
@@ -310,7 +310,7 @@ mod tests {
 
     #[tokio::test]
     async fn writes_that_wait_are_answered_together() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         let create = LogJob::Create {
             segment: SegmentId(1),
             len: 4096,
@@ -321,13 +321,13 @@ mod tests {
             write(2, 8, true),
             write(3, 16, false),
         ];
-        let mut answers = run(folder.path(), jobs).await;
+        let mut answers = run(directory.path(), jobs).await;
         assert!(matches!(
             answers.try_recv(),
             Ok(DiskInput::Written { seq: 2 })
         ));
         assert!(answers.try_recv().is_err());
-        let bytes = std::fs::read(folder.path().join("0000000000000001.seg")).expect("read");
+        let bytes = std::fs::read(directory.path().join("0000000000000001.seg")).expect("read");
         assert_eq!(
             (bytes.len(), &bytes[8..24]),
             (4096, &[[2; 8], [3; 8]].concat()[..])
@@ -336,8 +336,8 @@ mod tests {
 
     #[tokio::test]
     async fn blocks_are_written_before_the_log_gets_there() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let files = Arc::new(Files::open(folder.path()).expect("opened"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let files = Arc::new(Files::open(directory.path()).expect("opened"));
         let segment = SegmentId(1);
         files.create(segment, 120_000).expect("made");
         let (answers, mut answered) = unbounded_channel();
@@ -379,8 +379,8 @@ mod tests {
 
     #[tokio::test]
     async fn log_waits_while_the_index_finds_no_space() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let files = Arc::new(Files::open(folder.path()).expect("opened"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let files = Arc::new(Files::open(directory.path()).expect("opened"));
         files.create(SegmentId(1), 4096).expect("made");
         let (answers, mut answered) = unbounded_channel();
         let space = Space::new(answers.clone());
@@ -408,18 +408,18 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_written_after_an_error() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         let create = LogJob::Create {
             segment: SegmentId(1),
             len: 4096,
         };
         let mut answers = run(
-            folder.path(),
+            directory.path(),
             vec![write(1, 0, true), create, write(2, 8, true)],
         )
         .await;
         match answers.try_recv() {
-            Ok(DiskInput::Damaged { text }) => assert!(text.contains("0000000000000001.seg")),
+            Ok(DiskInput::Corrupt { text }) => assert!(text.contains("0000000000000001.seg")),
             other => panic!("damage, not {other:?}"),
         }
         assert!(answers.try_recv().is_err());

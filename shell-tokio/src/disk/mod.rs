@@ -5,7 +5,6 @@
 //! [`Span`](kingbus_core::types::Span) as soon as it is passed to [`Disk::carry_out`], because it
 //! stays in the hot cache until it is in the file.
 
-mod ahead;
 mod cache;
 pub mod data_dir;
 mod direct;
@@ -13,14 +12,15 @@ pub(crate) mod files;
 pub mod index;
 mod index_thread;
 mod log_thread;
-mod next_thread;
 pub mod open;
+mod preallocate_thread;
 mod purge_thread;
 mod reader;
-pub(crate) mod shelf;
-mod shortage;
+mod retry;
 mod space;
+pub(crate) mod storage;
 mod windows;
+mod zero_fill;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,20 +37,21 @@ use tokio::sync::mpsc::{self, UnboundedSender};
 pub use self::cache::{CACHE_BYTES_MAX, Cache};
 pub use self::files::Files;
 use self::index_thread::IndexThread;
-use self::log_thread::{LogJob, LogThread};
+use self::log_thread::LogJob;
+use self::log_thread::LogThread;
 pub use self::reader::{Reader, Unreadable};
-pub use self::shelf::Shelf;
 use self::space::Space;
+pub use self::storage::Storage;
 use crate::os;
 
 /// Returns the segment directory inside the data directory.
-pub fn log_folder(data: &Path) -> PathBuf {
+pub fn log_directory(data: &Path) -> PathBuf {
     data.join("log")
 }
 
 /// Returns the index directory inside the data directory. It may be deleted while kingbus is
 /// stopped.
-pub fn index_folder(data: &Path) -> PathBuf {
+pub fn index_directory(data: &Path) -> PathBuf {
     data.join("index")
 }
 
@@ -85,7 +86,7 @@ const UNINDEXED_STEP: usize = 1 << 20;
 const PUTS_TICKS: u32 = 10;
 
 /// The channel for the disk's responses to the node.
-pub type Answers = UnboundedSender<DiskInput>;
+pub type DiskResponses = UnboundedSender<DiskInput>;
 
 /// The disk threads and their shared state.
 pub struct Disk {
@@ -96,7 +97,7 @@ pub struct Disk {
     /// Bytes in the index queue, and the value last reported to the node.
     unindexed: Arc<AtomicUsize>,
     unindexed_told: usize,
-    answers: Answers,
+    answers: DiskResponses,
     /// Pending index updates, flushed periodically and before each read request. Nothing waits for
     /// a put, and waking the thread for each one would take CPU from commits.
     puts: Vec<IndexOp>,
@@ -108,8 +109,8 @@ pub struct Disk {
 
 impl Disk {
     /// Starts the threads on an open log and index. `reader` serves what this disk writes.
-    pub fn start(shelf: Shelf, reader: &Reader, answers: Answers) -> Disk {
-        let files = shelf.files.clone();
+    pub fn start(storage: Storage, reader: &Reader, answers: DiskResponses) -> Disk {
+        let files = storage.files.clone();
         let stop = Arc::new(AtomicBool::new(false));
         let cache = reader.cache().clone();
         // These queues are bounded by what the node has in flight.
@@ -126,9 +127,9 @@ impl Disk {
             (purge, next),
             (space.clone(), stop.clone()),
         );
-        let looks = space::watch(files.folder().to_owned(), answers.clone());
+        let looks = space::watch(files.directory().to_owned(), answers.clone());
         let of_index = IndexThread {
-            shelf,
+            storage,
             bookmarks: Bookmarks::default(),
             reader: reader.clone(),
             answers: answers.clone(),
@@ -140,7 +141,7 @@ impl Disk {
             os::spawn("log", async {
                 // Do not preempt the node's thread: after waking this one, a leader still has to
                 // send to its followers.
-                os::take_next_turns();
+                os::set_batch_time_slice();
                 thread.run(log_jobs).await;
             }),
             os::spawn("index", async {
@@ -148,7 +149,7 @@ impl Disk {
                 of_index.run(index_jobs).await;
             }),
             os::spawn("purge", purge_thread::run(files.clone(), purged)),
-            os::spawn("next", next_thread::run(files.clone(), lengths)),
+            os::spawn("next", preallocate_thread::run(files.clone(), lengths)),
         ];
         Disk {
             files,
@@ -202,7 +203,7 @@ impl Disk {
             | DiskEffect::ReadFile { .. }
             | DiskEffect::ReadFiles { .. }
             | DiskEffect::ReadBody { .. }
-            | DiskEffect::Chore(_) => self.put() && self.index.send(effect).is_ok(),
+            | DiskEffect::Job(_) => self.put() && self.index.send(effect).is_ok(),
         }
     }
 

@@ -51,8 +51,8 @@ mod tests {
 
     #[tokio::test]
     async fn purged_segments_are_deleted_from_the_oldest_on() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let files = Arc::new(Files::open(folder.path()).expect("opened"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let files = Arc::new(Files::open(directory.path()).expect("opened"));
         for id in 1..=9 {
             files.create(SegmentId(id), 16).expect("made");
         }

@@ -11,8 +11,8 @@ use kingbus_core::node::port::DiskInput;
 
 use super::cache::Cache;
 use super::files::{self, Files};
-use super::windows::{Buffer, Found, Reading, WINDOWS_MAX, Windows, record_bytes, start_of};
-use super::{Answers, Stored};
+use super::windows::{Buffer, Found, ReadGuard, WINDOWS_MAX, Windows, record_bytes, start_of};
+use super::{DiskResponses, Stored};
 use crate::metrics::counters::READ_BYTES;
 use crate::os;
 
@@ -45,19 +45,19 @@ struct Shared {
     files: Arc<Files>,
     cache: Arc<Cache>,
     windows: Arc<Windows>,
-    answers: Answers,
+    answers: DiskResponses,
 }
 
 impl Reader {
     /// Creates a reader of `files` that reports corruption to `answers`.
-    pub fn new(files: Arc<Files>, cache: Arc<Cache>, answers: Answers) -> Reader {
+    pub fn new(files: Arc<Files>, cache: Arc<Cache>, answers: DiskResponses) -> Reader {
         Reader::with_windows(files, cache, answers, WINDOWS_MAX)
     }
 
     fn with_windows(
         files: Arc<Files>,
         cache: Arc<Cache>,
-        answers: Answers,
+        answers: DiskResponses,
         windows: usize,
     ) -> Reader {
         Reader {
@@ -102,7 +102,7 @@ impl Reader {
                 Found::BeingRead(mut over) => drop(over.changed().await),
                 Found::Unread(reading) => {
                     let buffer = self.shared.windows.buffer().await;
-                    let read = self.shared.clone().read_for_all(span, buffer, reading);
+                    let read = self.shared.clone().load_window(span, buffer, reading);
                     return read.await.unwrap_or(Err(Unreadable));
                 }
             }
@@ -114,10 +114,10 @@ impl Reader {
         let shared = &self.shared;
         if shared.cache.get(span).is_none()
             && let Found::Unread(reading) = shared.windows.find(span, None)
-            && let Some(buffer) = shared.windows.buffer_at_once()
+            && let Some(buffer) = shared.windows.try_buffer()
         {
             // A read error is reported to whoever requests the span later.
-            drop(shared.clone().read_for_all(span, buffer, reading));
+            drop(shared.clone().load_window(span, buffer, reading));
         }
     }
 
@@ -128,12 +128,12 @@ impl Reader {
         if let Some(body) = shared.cache.get(span).or_else(|| shared.windows.get(span)) {
             return Ok(body.bytes);
         }
-        match shared.windows.buffer_at_once() {
+        match shared.windows.try_buffer() {
             Some(buffer) => {
                 let body = shared.read_window(span, buffer, record_bytes(span));
                 body.map(|body| body.bytes)
             }
-            None => shared.told(span, shared.read_alone(span)),
+            None => shared.told(span, shared.read_single_record(span)),
         }
     }
 }
@@ -141,11 +141,11 @@ impl Reader {
 impl Shared {
     /// Reads a window, even if the returned future is never polled. Waiters on `reading` resume as
     /// soon as it is loaded.
-    fn read_for_all(
+    fn load_window(
         self: Arc<Self>,
         span: Span,
         buffer: Buffer,
-        reading: Reading,
+        reading: ReadGuard,
     ) -> impl Future<Output = Option<Result<Stored, Unreadable>>> {
         os::blocking(move || {
             let read = self.read_window(span, buffer, reading.len());
@@ -167,7 +167,7 @@ impl Shared {
     }
 
     /// Reads only this body, without a window.
-    fn read_alone(&self, span: Span) -> Result<Bytes, String> {
+    fn read_single_record(&self, span: Span) -> Result<Bytes, String> {
         let mut bytes = Vec::new();
         let len = record_bytes(span);
         self.read_file(span, &mut bytes, len)?;
@@ -202,7 +202,7 @@ impl Shared {
                 if let Ok(file) = self.files.get(span.segment) {
                     os::uncache(&file, start_of(span), record_bytes(span));
                 }
-                self.files.let_go(span.segment);
+                self.files.close(span.segment);
                 // The send fails only if the node has stopped.
                 let _ = self.answers.send(DiskInput::Unreadable { span, text });
             }
@@ -224,7 +224,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::super::files::write_at;
-    use super::super::windows::{STANDING, WINDOW_BYTES};
+    use super::super::windows::{STALL_TIMEOUT, WINDOW_BYTES};
     use super::*;
 
     const SEGMENT: SegmentId = SegmentId(3);
@@ -258,8 +258,8 @@ mod tests {
         }
     }
 
-    fn reader(folder: &std::path::Path) -> (Reader, mpsc::UnboundedReceiver<DiskInput>) {
-        let files = Arc::new(Files::open(folder).expect("opened"));
+    fn reader(directory: &std::path::Path) -> (Reader, mpsc::UnboundedReceiver<DiskInput>) {
+        let files = Arc::new(Files::open(directory).expect("opened"));
         files.create(SEGMENT, 4096).expect("made");
         let (answers, told) = mpsc::unbounded_channel();
         let cache = Arc::new(Cache::new(0));
@@ -268,8 +268,8 @@ mod tests {
 
     #[test]
     fn record_written_after_its_window_was_read_is_read_again() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (reader, mut told) = reader(folder.path());
+        let directory = tempfile::tempdir().expect("a folder");
+        let (reader, mut told) = reader(directory.path());
         let file = reader.shared.files.get(SEGMENT).expect("there");
         write_at(&file, 64, &[record(64, b"first")]).expect("written");
         assert_eq!(reader.read_blocking(span(64, 5)).expect("read"), "first");
@@ -280,9 +280,9 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_with_segment_and_offset() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (reader, mut told) = reader(folder.path());
+    fn corruption_is_told_with_segment_and_offset() {
+        let directory = tempfile::tempdir().expect("a folder");
+        let (reader, mut told) = reader(directory.path());
         let file = reader.shared.files.get(SEGMENT).expect("there");
         write_at(&file, 64, &[record(64, b"body")]).expect("written");
         write_at(
@@ -320,17 +320,17 @@ mod tests {
 
     /// Returns a reader of [`long_records`] with the given number of windows.
     fn of_long_records(windows: usize) -> (tempfile::TempDir, Reader, Arc<Vec<Span>>) {
-        let folder = tempfile::tempdir().expect("a folder");
-        let files = Arc::new(Files::open(folder.path()).expect("opened"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let files = Arc::new(Files::open(directory.path()).expect("opened"));
         let spans = Arc::new(long_records(&files));
         let (answers, _) = mpsc::unbounded_channel();
         let reader = Reader::with_windows(files, Arc::new(Cache::new(0)), answers, windows);
-        (folder, reader, spans)
+        (directory, reader, spans)
     }
 
     #[tokio::test]
-    async fn who_keeps_a_window_keeps_nobody_from_the_others() {
-        let (_folder, reader, spans) = of_long_records(2);
+    async fn held_window_does_not_block_other_readers() {
+        let (_directory, reader, spans) = of_long_records(2);
         let _kept = reader.read(spans[3]).await.expect("read");
         for span in &spans[4..7] {
             let read = tokio::time::timeout(Duration::from_secs(20), reader.read(*span));
@@ -339,8 +339,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_others_go_on_reading_stays() {
-        let (_folder, reader, spans) = of_long_records(2);
+    async fn recently_used_window_is_kept() {
+        let (_directory, reader, spans) = of_long_records(2);
         for span in &spans[3..5] {
             reader.read(*span).await.expect("read");
         }
@@ -351,8 +351,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_nobody_sends_from_makes_place_at_once() {
-        let (_folder, reader, spans) = of_long_records(2);
+    async fn unused_window_is_evicted_immediately() {
+        let (_directory, reader, spans) = of_long_records(2);
         for span in &spans[3..6] {
             reader.read(*span).await.expect("read");
             let place = pin!(reader.shared.windows.buffer());
@@ -370,8 +370,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_ahead_waits_for_those_behind() {
-        let (_folder, reader, spans) = of_long_records(2);
+    async fn leading_reader_waits_for_lagging_readers() {
+        let (_directory, reader, spans) = of_long_records(2);
         let [behind, ahead] = [1, 2].map(|number| reader.of_client(number));
         behind.read(spans[3]).await.expect("read");
         ahead.read(spans[4]).await.expect("read");
@@ -385,11 +385,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_stands_is_not_waited_for_again_and_again() {
-        let (_folder, reader, spans) = of_long_records(2);
+    async fn stalled_reader_is_not_waited_for_repeatedly() {
+        let (_directory, reader, spans) = of_long_records(2);
         let [stands, ahead] = [1, 2].map(|number| reader.of_client(number));
         stands.read(spans[3]).await.expect("read");
-        tokio::time::sleep(STANDING).await;
+        tokio::time::sleep(STALL_TIMEOUT).await;
         for span in &spans[4..6] {
             ahead.read(*span).await.expect("read");
         }
@@ -402,7 +402,7 @@ mod tests {
 
     #[tokio::test]
     async fn readers_near_each_other_share_a_window() {
-        let (_folder, reader, spans) = of_long_records(WINDOWS_MAX);
+        let (_directory, reader, spans) = of_long_records(WINDOWS_MAX);
         let (first, second) = tokio::join!(reader.read(spans[0]), reader.read(spans[1]));
         let third = reader.read(spans[2]).await.expect("read").bytes;
         let [first, second] = [first, second].map(|read| read.expect("read").bytes);
@@ -418,8 +418,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_begins_waits_for_one_record_only() {
-        let (_folder, reader, spans) = of_long_records(WINDOWS_MAX);
+    async fn first_read_fetches_one_record_only() {
+        let (_directory, reader, spans) = of_long_records(WINDOWS_MAX);
         let is_there = |span| reader.shared.windows.get(span).is_some();
         let client = reader.of_client(1);
         client.read(spans[0]).await.expect("read");
@@ -429,8 +429,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_index_looked_into_stays_for_the_dump() {
-        let (_folder, reader, spans) = of_long_records(2);
+    async fn body_read_by_the_index_thread_stays_cached() {
+        let (_directory, reader, spans) = of_long_records(2);
         for span in &spans[3..6] {
             reader.read(*span).await.expect("read");
         }
@@ -440,7 +440,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_read_ahead_comes_while_its_client_is_busy() {
-        let (_folder, reader, spans) = of_long_records(WINDOWS_MAX);
+        let (_directory, reader, spans) = of_long_records(WINDOWS_MAX);
         reader.read_ahead(spans[4]);
         let began = Instant::now();
         while reader.shared.windows.get(spans[4]).is_none() {
@@ -452,7 +452,7 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_waits_for_the_client_that_reads_for_all() {
-        let (_folder, reader, spans) = of_long_records(WINDOWS_MAX);
+        let (_directory, reader, spans) = of_long_records(WINDOWS_MAX);
         // Simulates a client whose thread is busy sending to others.
         let mut busy = pin!(reader.read(spans[4]));
         assert!(now(busy.as_mut()).await.is_none());
@@ -461,8 +461,8 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-    async fn everyone_gets_a_place_in_time() {
-        let (_folder, reader, spans) = of_long_records(2);
+    async fn every_reader_eventually_gets_a_slot() {
+        let (_directory, reader, spans) = of_long_records(2);
         let readers = (0..8_usize).map(|n| {
             let (reader, spans) = (reader.clone(), spans.clone());
             tokio::spawn(async move {

@@ -8,21 +8,24 @@ use kingbus_core::node::port::DiskInput;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::Answers;
+use super::DiskResponses;
 use crate::os;
 
 /// Interval between free space checks. At most a segment or two is written in that time.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Periodically reports the free space of `folder`'s file system to the node.
-pub(super) async fn watch(folder: PathBuf, answers: Answers) {
+pub(super) async fn watch(directory: PathBuf, answers: DiskResponses) {
     loop {
-        match os::free_bytes(&folder) {
+        match os::free_bytes(&directory) {
             Ok(bytes) if answers.send(DiskInput::Free(bytes)).is_err() => return,
             Ok(_) => {}
-            Err(error) => debug!("{}: its free space is not known: {error}", folder.display()),
+            Err(error) => debug!(
+                "{}: its free space is not known: {error}",
+                directory.display()
+            ),
         }
-        sleep(LOOK_PAUSE).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -32,7 +35,7 @@ pub(super) async fn watch(folder: PathBuf, answers: Answers) {
 pub(super) struct Space {
     /// Number of threads waiting for space.
     waiting: Mutex<usize>,
-    answers: Answers,
+    answers: DiskResponses,
 }
 
 /// A guard that marks a thread as waiting for space.
@@ -40,7 +43,7 @@ pub(super) struct Space {
 pub(super) struct Full(Arc<Space>);
 
 impl Space {
-    pub(super) fn new(answers: Answers) -> Arc<Space> {
+    pub(super) fn new(answers: DiskResponses) -> Arc<Space> {
         let waiting = Mutex::new(0);
         Arc::new(Space { waiting, answers })
     }
@@ -81,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_hears_of_the_first_that_waits_and_of_the_last() {
+    fn node_is_notified_of_the_first_and_last_waiter() {
         let (answers, mut heard) = unbounded_channel();
         let space = Space::new(answers);
         let (log, index) = (space.none(), space.none());

@@ -10,14 +10,14 @@ use tokio::time::{sleep, timeout};
 use super::*;
 
 #[test]
-fn index_is_told_of_changes_now_and_then_and_before_a_question() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn index_updates_are_flushed_periodically_and_before_reads() {
+    let directory = tempfile::tempdir().expect("a folder");
     let (log, _log_jobs) = mpsc::unbounded_channel();
     let (index, mut jobs) = mpsc::unbounded_channel();
     let ended = || os::spawn("nothing", async {});
     let (answers, mut answered) = mpsc::unbounded_channel();
     let mut disk = Disk {
-        files: Arc::new(Files::open(folder.path()).expect("opened")),
+        files: Arc::new(Files::open(directory.path()).expect("opened")),
         cache: Arc::new(Cache::new(0)),
         log,
         index,
@@ -67,17 +67,17 @@ struct Running {
 
 impl Running {
     fn start(data: &Path) -> Running {
-        let files = Arc::new(Files::open(&log_folder(data)).expect("opened"));
+        let files = Arc::new(Files::open(&log_directory(data)).expect("opened"));
         let (answers, answered) = mpsc::unbounded_channel();
         let reader = Reader::new(files.clone(), Arc::new(Cache::new(0)), answers.clone());
-        let index = index::Index::open(&index_folder(data)).expect("opened");
-        let shelf = Shelf {
+        let index = index::Index::open(&index_directory(data)).expect("opened");
+        let storage = Storage {
             files,
             index,
             is_gone: false,
         };
         Running {
-            disk: Disk::start(shelf, &reader, answers),
+            disk: Disk::start(storage, &reader, answers),
             answered,
             seq: 0,
         }
@@ -125,7 +125,7 @@ async fn until(is_so: impl Fn() -> bool) {
 #[tokio::test]
 async fn the_next_segment_is_made_while_this_one_fills() {
     let data = tempfile::tempdir().expect("a folder");
-    let next = log_folder(data.path()).join("next");
+    let next = log_directory(data.path()).join("next");
     let mut running = Running::start(data.path());
     let files = running.disk.files.clone();
     let is_ready = || files.next().is_some();

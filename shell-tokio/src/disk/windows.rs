@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use super::Stored;
-use crate::metrics::gauge::Counted;
+use crate::metrics::gauge::CountGuard;
 
 /// Read size for sequential readers. A longer record is read whole. A client's first read fetches
 /// only its record.
@@ -28,13 +28,13 @@ pub(super) const WINDOWS_MAX: usize = 32;
 
 /// After waiting this long for a slot, a reader evicts a window even if a lagging client still
 /// needs it.
-const GIVE_UP_PAUSE: Duration = Duration::from_millis(20);
+const EVICTION_DELAY: Duration = Duration::from_millis(20);
 
 /// A client that lags a window by more than this is not waited for.
-const BEHIND_MAX: u64 = (WINDOWS_MAX * WINDOW_BYTES) as u64;
+const LAG_BYTES_MAX: u64 = (WINDOWS_MAX * WINDOW_BYTES) as u64;
 
 /// Nor is a client that has not read for this long.
-pub(super) const STANDING: Duration = Duration::from_millis(250);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A range of a segment, as it was when read from the file.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ struct Window {
 /// The pool of windows.
 #[derive(Debug)]
 pub(super) struct Windows {
-    held: Mutex<Held>,
+    held: Mutex<State>,
     places: Arc<Semaphore>,
     /// Number of readers waiting for a slot.
     waiting: AtomicUsize,
@@ -57,7 +57,7 @@ pub(super) struct Windows {
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct State {
     /// Most recently used first.
     windows: VecDeque<Window>,
     /// Reads in progress. The receiver is notified when the read ends.
@@ -81,25 +81,25 @@ pub(super) enum Found {
     /// Another reader is loading it. Wait until the sender is dropped, then retry.
     BeingRead(watch::Receiver<()>),
     /// The caller must load it. Others wait while the guard lives.
-    Unread(Reading),
+    Unread(ReadGuard),
 }
 
 /// A guard for a window read in progress.
-pub(super) struct Reading {
+pub(super) struct ReadGuard {
     windows: Arc<Windows>,
     segment: SegmentId,
     range: Range<u64>,
     _over: watch::Sender<()>,
 }
 
-impl Reading {
+impl ReadGuard {
     /// Returns the size of the window.
     pub(super) fn len(&self) -> usize {
         (self.range.end - self.range.start) as usize
     }
 }
 
-impl Drop for Reading {
+impl Drop for ReadGuard {
     fn drop(&mut self) {
         let mut held = self.windows.held();
         held.reading
@@ -160,7 +160,7 @@ impl Windows {
                 len = record_bytes(span);
             }
             if self.waiting.load(Ordering::Relaxed) > 0 {
-                held.give_up_passed();
+                held.evict_passed();
             }
         }
         if let Some(body) = held.get(span) {
@@ -176,7 +176,7 @@ impl Windows {
         let (over, receiver) = watch::channel(());
         let range = start..start + len as u64;
         held.reading.push((segment, range.clone(), receiver));
-        Found::Unread(Reading {
+        Found::Unread(ReadGuard {
             windows: self.clone(),
             segment,
             range,
@@ -196,10 +196,10 @@ impl Windows {
     }
 
     /// Returns a buffer if a slot is available without waiting.
-    pub(super) fn buffer_at_once(&self) -> Option<Buffer> {
+    pub(super) fn try_buffer(&self) -> Option<Buffer> {
         let place = || self.places.clone().try_acquire_owned().ok();
         let place = place().or_else(|| {
-            self.held().give_up_passed();
+            self.held().evict_passed();
             place()
         });
         place.map(|place| self.buffer_in(place))
@@ -222,20 +222,20 @@ impl Windows {
     /// Waits for a slot, evicting a window to free one. A reader that is ahead waits briefly for
     /// the others, so that they stay together and each window is read only once.
     async fn place(&self) -> OwnedSemaphorePermit {
-        let _waiting = Counted::new(&self.waiting);
+        let _waiting = CountGuard::new(&self.waiting);
         let mut place = pin!(self.places.clone().acquire_owned());
         loop {
             // Join the semaphore's queue before evicting, so that no one else takes the freed slot.
             tokio::select! {
                 biased;
                 place = &mut place => return place.expect("places are never closed"),
-                () = ready(()) => self.held().give_up_passed(),
+                () = ready(()) => self.held().evict_passed(),
             }
             // The evicted window may still be in use for a long time.
-            if let Ok(place) = timeout(GIVE_UP_PAUSE, &mut place).await {
+            if let Ok(place) = timeout(EVICTION_DELAY, &mut place).await {
                 return place.expect("places are never closed");
             }
-            self.held().give_up_oldest();
+            self.held().evict_oldest();
         }
     }
 
@@ -256,17 +256,17 @@ impl Windows {
         held.windows.push_front(window);
         // There may have been nothing to evict when they started waiting.
         if self.waiting.load(Ordering::Relaxed) > 0 {
-            held.give_up_passed();
+            held.evict_passed();
         }
         Ok(body)
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, State> {
         lock(&self.held)
     }
 }
 
-impl Held {
+impl State {
     fn get(&mut self, span: Span) -> Option<Stored> {
         let mut windows = self.windows.iter().enumerate();
         let (at, body) = windows.find_map(|(at, window)| Some((at, window.body(span)?)))?;
@@ -278,15 +278,15 @@ impl Held {
 
     /// Evicts the least recently used window, which stays alive for readers still sending from it.
     /// Stalled clients are not waited for again until they resume reading.
-    fn give_up_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         self.windows.pop_back();
         self.clients
-            .retain(|_, position| position.since.elapsed() < STANDING);
+            .retain(|_, position| position.since.elapsed() < STALL_TIMEOUT);
     }
 
     /// Evicts the least recently used window that no client is approaching. It stays alive for
     /// readers still sending from it.
-    fn give_up_passed(&mut self) {
+    fn evict_passed(&mut self) {
         let clients = &self.clients;
         let is_passed =
             |window: &Window| !clients.values().any(|client| window.is_ahead_of(client));
@@ -300,7 +300,9 @@ impl Window {
     /// Whether a sequential reader at this position is in the window or will reach it soon.
     fn is_ahead_of(&self, client: &Position) -> bool {
         let last = self.bodies.last().map_or(0, |(body, _)| start_of(*body));
-        client.segment == self.segment && client.at <= last && self.start < client.at + BEHIND_MAX
+        client.segment == self.segment
+            && client.at <= last
+            && self.start < client.at + LAG_BYTES_MAX
     }
 
     fn body(&self, span: Span) -> Option<Stored> {

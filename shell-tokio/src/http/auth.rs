@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tracing::{Instrument as _, info_span, warn};
 
-use super::connections::Arrival;
-use super::{cross_site as web, error, ui as page};
+use super::connections::ConnectionInfo;
+use super::{cross_site, error, ui};
 use crate::config::{ChangeReader, Config};
 use crate::secret::Secret;
 use crate::tls::{self, Authority};
@@ -26,10 +26,10 @@ const WARNING_PAUSE: Duration = Duration::from_secs(3600);
 pub const OPEN: [&str; 3] = ["/livez", "/readyz", "/healthz"];
 
 /// The `Upgrade` header of a 426 response (RFC 9110, 15.5.22).
-const INSTEAD: HeaderValue = HeaderValue::from_static("TLS/1.2, HTTP/1.1");
+const UPGRADE_HEADER: HeaderValue = HeaderValue::from_static("TLS/1.2, HTTP/1.1");
 
 /// The admin port's authentication requirements and TLS certificate.
-pub struct Terms {
+pub struct AccessPolicy {
     /// Accounts defined in the configuration, which are not in the Raft log.
     pub(super) configured: Vec<String>,
     token: Option<Secret>,
@@ -38,10 +38,10 @@ pub struct Terms {
     pub(super) acceptor: TlsAcceptor,
 }
 
-impl Terms {
+impl AccessPolicy {
     /// Builds the policy from the configuration. `authority` issues a certificate if none is
     /// configured.
-    pub fn new(config: &Config, authority: &Authority) -> Terms {
+    pub fn new(config: &Config, authority: &Authority) -> AccessPolicy {
         let operator = config.replicas.operator.iter().map(|(user, _)| user);
         let configured = [&config.replicas.user].into_iter().chain(operator);
         let configured = configured.cloned().collect();
@@ -52,7 +52,7 @@ impl Terms {
             Some((certificate, key)) => tls::acceptor(certificate, key, None),
             None => tls::acceptor_of(authority, &config.listen.to_string(), None),
         };
-        Terms {
+        AccessPolicy {
             configured,
             token: config.token.clone(),
             readers: config.readers.clone(),
@@ -65,13 +65,13 @@ impl Terms {
 /// Admits requests according to the current policy.
 #[derive(Clone)]
 pub struct Admission {
-    pub(super) terms: watch::Receiver<Arc<Terms>>,
+    pub(super) terms: watch::Receiver<Arc<AccessPolicy>>,
     /// When the unencrypted-token warning was last logged.
     warned: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Admission {
-    pub fn new(terms: watch::Receiver<Arc<Terms>>) -> Admission {
+    pub fn new(terms: watch::Receiver<Arc<AccessPolicy>>) -> Admission {
         Admission {
             terms,
             warned: Arc::default(),
@@ -86,7 +86,7 @@ impl Admission {
         is_open.then(|| text.to_owned())
     }
 
-    fn warn_of_listeners(&self, arrival: Arrival) {
+    fn warn_if_unencrypted(&self, arrival: ConnectionInfo) {
         let Some(from) = arrival.from.filter(|_| !arrival.encrypted) else {
             return;
         };
@@ -105,7 +105,7 @@ impl Admission {
 /// request include the client address.
 pub(super) async fn admit(
     State(admission): State<Admission>,
-    Extension(arrival): Extension<Arrival>,
+    Extension(arrival): Extension<ConnectionInfo>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -120,7 +120,7 @@ pub(super) async fn admit(
 
 async fn admitted(
     admission: Admission,
-    arrival: Arrival,
+    arrival: ConnectionInfo,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -128,14 +128,16 @@ async fn admitted(
     if terms.requires_tls && !arrival.encrypted {
         let text = "this port wants encryption (admin.require_tls): ask with https://";
         let mut refused = error(StatusCode::UPGRADE_REQUIRED, text);
-        refused.headers_mut().insert(header::UPGRADE, INSTEAD);
+        refused
+            .headers_mut()
+            .insert(header::UPGRADE, UPGRADE_HEADER);
         return refused;
     }
-    if page::has(request.uri().path()) {
+    if ui::has(request.uri().path()) {
         return next.run(request).await;
     }
     let open = terms.token.is_none();
-    if let Some(text) = web::refusal(request.headers(), web::is_this_machine, open) {
+    if let Some(text) = cross_site::refusal(request.headers(), cross_site::is_this_machine, open) {
         return error(StatusCode::FORBIDDEN, text);
     }
     let needed = terms.token.as_ref();
@@ -146,7 +148,7 @@ async fn admitted(
     let given = given.and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
     let given = given.and_then(|value| value.strip_prefix("Bearer "));
     if given.is_some_and(|given| token.is(given)) {
-        admission.warn_of_listeners(arrival);
+        admission.warn_if_unencrypted(arrival);
         return next.run(request).await;
     }
     if let Some(reader) = terms
@@ -179,18 +181,18 @@ pub mod tests {
     use crate::secret::Keys;
 
     /// Returns the policy of a single node whose CA is derived from `secret`.
-    pub(crate) fn terms(secret: &str) -> watch::Receiver<Arc<Terms>> {
+    pub(crate) fn terms(secret: &str) -> watch::Receiver<Arc<AccessPolicy>> {
         let text =
             "data = \"/d\"\n[replicas]\nlisten = \"0.0.0.0:1\"\nuser = \"u\"\npassword = \"p\"";
         let config = Config::parse(Path::new("k.toml"), text, &|_| None).expect("accepted");
         let keys = Keys::new(&Secret::new(secret));
-        let terms = Terms::new(&config, &Authority::of_each(&keys)[0]);
+        let terms = AccessPolicy::new(&config, &Authority::for_each_secret(&keys)[0]);
         watch::channel(Arc::new(terms)).1
     }
 
     /// Returns a policy that uses `acceptor` and requires neither a token nor TLS.
-    pub(crate) fn terms_of(acceptor: TlsAcceptor) -> watch::Receiver<Arc<Terms>> {
-        let terms = Terms {
+    pub(crate) fn terms_of(acceptor: TlsAcceptor) -> watch::Receiver<Arc<AccessPolicy>> {
+        let terms = AccessPolicy {
             configured: Vec::new(),
             token: None,
             readers: Vec::new(),
@@ -201,10 +203,10 @@ pub mod tests {
     }
 
     #[test]
-    fn token_that_others_can_read_is_warned_of_now_and_then() {
+    fn unencrypted_token_warning_is_rate_limited() {
         let admission = Admission::new(terms("of this test"));
         let last = |encrypted, from: Option<IpAddr>| {
-            admission.warn_of_listeners(Arrival { encrypted, from });
+            admission.warn_if_unencrypted(ConnectionInfo { encrypted, from });
             *admission.warned.lock().expect("no panic")
         };
         let other = Some(IpAddr::from([10, 0, 0, 1]));

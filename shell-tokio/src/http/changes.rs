@@ -16,24 +16,24 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
-use kingbus_core::api::search::Sought;
+use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::place::{self, HEARTBEAT_MS, NoPlace};
-use kingbus_core::rows::{Changes, Filter, Wanted};
+use kingbus_core::rows::resume::{self, HEARTBEAT_MS, ResumeError};
+use kingbus_core::rows::{Changes, Filter, StreamOptions};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::connections::Stay;
-use super::streaming::Streamed;
+use super::connections::ConnectionSlot;
+use super::streaming::StreamingBody;
 use super::{Port, error};
 use crate::archive::Archive;
-use crate::metrics::gauge::Counted;
-use crate::node::handle::{Requests, SILENT};
-use crate::os::timestamp as moment;
-use crate::replicas::own_dump::{OwnDump, Piece};
+use crate::metrics::gauge::CountGuard;
+use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use crate::os::timestamp;
+use crate::replicas::local_dump::{LocalDump, Piece};
 
 /// Maximum number of concurrent readers.
 const READERS_MAX: usize = 256;
@@ -53,7 +53,7 @@ const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
 
 /// How long to wait for this node to catch up when a reader arrives from a node that was further
 /// ahead.
-const AHEAD_PATIENCE: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 const EVENT_STREAM: &str = "text/event-stream";
 
@@ -85,7 +85,7 @@ type Refusal = (StatusCode, String);
 
 pub(super) async fn changes(
     State(port): State<Port>,
-    Extension(stay): Extension<Stay>,
+    Extension(stay): Extension<ConnectionSlot>,
     rights: Option<Extension<Filter>>,
     headers: HeaderMap,
     asked: Result<Query<WantedChanges>, QueryRejection>,
@@ -97,12 +97,12 @@ pub(super) async fn changes(
         (asked.after, asked.consumer) = (Some(id.to_owned()), None);
     }
     let is_event_stream = said("accept").is_some_and(|kinds| kinds.contains(EVENT_STREAM));
-    let wanted = Wanted {
+    let wanted = StreamOptions {
         rights: rights.map(|rights| rights.0).unwrap_or_default(),
         is_event_stream,
         ..asked.wanted().map_err(wrong)?
     };
-    stay.as_long_as_it_takes();
+    stay.remove_deadline();
     let stream = begin(&port, &asked, wanted)
         .await
         .map_err(|(code, text)| error(code, &text))?;
@@ -117,52 +117,56 @@ pub(super) async fn changes(
         (header::CONTENT_TYPE, kind),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    Ok((head, Body::new(Streamed(lines))).into_response())
+    Ok((head, Body::new(StreamingBody(lines))).into_response())
 }
 
 /// One reader's change stream.
 struct Stream {
     changes: Changes,
-    dump: OwnDump,
+    dump: LocalDump,
     /// Lines not yet sent.
     out: Vec<u8>,
-    _counted: Counted<'static>,
+    _counted: CountGuard<'static>,
 }
 
-fn cannot(text: impl Into<String>) -> Refusal {
+fn unavailable(text: impl Into<String>) -> Refusal {
     (StatusCode::SERVICE_UNAVAILABLE, text.into())
 }
 
-async fn begin(port: &Port, asked: &WantedChanges, mut wanted: Wanted) -> Result<Stream, Refusal> {
+async fn begin(
+    port: &Port,
+    asked: &WantedChanges,
+    mut wanted: StreamOptions,
+) -> Result<Stream, Refusal> {
     if let Some(name) = wanted.filter.outside_of(&wanted.rights) {
         let text =
             format!("this token may not read {name}: see admin.readers of the configuration");
         return Err((StatusCode::FORBIDDEN, text));
     }
-    let counted = Counted::new(&READERS);
+    let counted = CountGuard::new(&READERS);
     if READERS.load(std::sync::atomic::Ordering::Relaxed) > READERS_MAX {
-        return Err(cannot(format!(
+        return Err(unavailable(format!(
             "{READERS_MAX} programs read changes already: ask another node"
         )));
     }
-    let requests = port.node().await.map_err(cannot)?;
+    let requests = port.node().await.map_err(unavailable)?;
     let began = Instant::now();
     let executed = loop {
         match start(port.dumps.archive(), &requests, asked).await {
-            Err((StatusCode::CONFLICT, _)) if began.elapsed() < AHEAD_PATIENCE => {
-                sleep(AHEAD_PATIENCE / 20).await
+            Err((StatusCode::CONFLICT, _)) if began.elapsed() < CATCH_UP_TIMEOUT => {
+                sleep(CATCH_UP_TIMEOUT / 20).await
             }
             found => break found?,
         }
     };
-    wanted.history = port.historian.current(&requests).await.map_err(cannot)?;
+    wanted.history = port.tracker.current(&requests).await.map_err(unavailable)?;
     let ends = asked.until.as_deref().map(str::trim) == Some("latest");
     let dump = port
         .dumps
-        .begin(place::request("GET /v1/changes", executed, ends));
+        .begin(resume::request("GET /v1/changes", executed, ends));
     Ok(Stream {
         changes: Changes::new(wanted),
-        dump: dump.ok_or_else(|| cannot(SILENT))?,
+        dump: dump.ok_or_else(|| unavailable(NODE_UNRESPONSIVE))?,
         out: Vec::new(),
         _counted: counted,
     })
@@ -171,16 +175,19 @@ async fn begin(port: &Port, asked: &WantedChanges, mut wanted: Wanted) -> Result
 /// Returns the GTID set to start after, if this node can serve everything that follows it.
 async fn start(
     archive: &Archive,
-    requests: &Requests,
+    requests: &NodeHandle,
     asked: &WantedChanges,
 ) -> Result<GtidSet, Refusal> {
-    let mut status = requests.status().await.ok_or_else(|| cannot(SILENT))?;
+    let mut status = requests
+        .status()
+        .await
+        .ok_or_else(|| unavailable(NODE_UNRESPONSIVE))?;
     if let Some(text) = status
         .not_serving_because
         .as_ref()
         .filter(|_| !status.serving)
     {
-        return Err(cannot(format!("{text}: ask another node")));
+        return Err(unavailable(format!("{text}: ask another node")));
     }
     let after = asked
         .place(&status)
@@ -192,15 +199,15 @@ async fn start(
         Ok(_) if after == "earliest" && !status.purged.is_empty() => {}
         here => return here,
     }
-    archive.current(&status).await.map_err(cannot)?;
-    archive.widen(&mut status);
+    archive.current(&status).await.map_err(unavailable)?;
+    archive.extend_start(&mut status);
     served(archive, requests, &status, &after).await
 }
 
 /// Like `start`, but only for the range of binlog that `status` reports.
 async fn served(
     archive: &Archive,
-    requests: &Requests,
+    requests: &NodeHandle,
     status: &Status,
     after: &str,
 ) -> Result<GtidSet, Refusal> {
@@ -237,10 +244,10 @@ impl WantedChanges {
         }
     }
 
-    fn wanted(&self) -> Result<Wanted, String> {
+    fn wanted(&self) -> Result<StreamOptions, String> {
         let tables = self.tables.as_deref().unwrap_or_default();
         let format = self.format.as_deref().unwrap_or("kingbus");
-        Ok(Wanted {
+        Ok(StreamOptions {
             filter: tables.parse().map_err(|error| format!("tables: {error}"))?,
             format: format.parse().map_err(|error| format!("format: {error}"))?,
             until: match self.until.as_deref().map(str::trim) {
@@ -254,7 +261,7 @@ impl WantedChanges {
                 Some("skip") => true,
                 Some(other) => return Err(format!("errors: `{other}` is not skip")),
             },
-            ..Wanted::default()
+            ..StreamOptions::default()
         })
     }
 }
@@ -262,7 +269,7 @@ impl WantedChanges {
 /// Resolves the `after` parameter to the GTID set that the reader already has.
 async fn executed(
     archive: &Archive,
-    requests: &Requests,
+    requests: &NodeHandle,
     status: &Status,
     after: &str,
 ) -> Result<GtidSet, Refusal> {
@@ -277,38 +284,38 @@ async fn executed(
     if let Ok(gtids) = after.parse::<GtidSet>() {
         return Ok(gtids);
     }
-    let us = moment::parse(after).map_err(|error| {
+    let us = timestamp::parse(after).map_err(|error| {
         let text =
             format!("after: neither an scn, `earliest`, `latest`, nor a GTID set; and {error}");
         (StatusCode::BAD_REQUEST, text)
     })?;
-    match archive.find(requests, Sought::Time(us)).await {
+    match archive.find(requests, SearchKey::Time(us)).await {
         Ok(found) if found.is_first => Ok(GtidSet::new()),
         Ok(found) => Ok(found.before),
-        Err(text) if text == Sought::NOTHING_SINCE => Ok(status.executed.clone()),
-        Err(text) => Err(cannot(text)),
+        Err(text) if text == SearchKey::NOTHING_SINCE => Ok(status.executed.clone()),
+        Err(text) => Err(unavailable(text)),
     }
 }
 
 /// Returns the GTID set up to and including the transaction `scn`.
 pub(crate) async fn after_scn(
     archive: &Archive,
-    requests: &Requests,
+    requests: &NodeHandle,
     status: &Status,
     scn: Scn,
 ) -> Result<GtidSet, Refusal> {
     let refusal = |why| match why {
-        NoPlace::Ahead(text) | NoPlace::Diverged(text) => (StatusCode::CONFLICT, text),
-        NoPlace::Purged(text) => (StatusCode::GONE, text),
+        ResumeError::Ahead(text) | ResumeError::Diverged(text) => (StatusCode::CONFLICT, text),
+        ResumeError::Purged(text) => (StatusCode::GONE, text),
     };
-    if let Some(executed) = place::behind(status, scn).map_err(refusal)? {
+    if let Some(executed) = resume::behind(status, scn).map_err(refusal)? {
         return Ok(executed);
     }
     let found = archive
-        .find(requests, Sought::Scn(scn))
+        .find(requests, SearchKey::Scn(scn))
         .await
-        .map_err(cannot)?;
-    place::behind_found(scn, found).map_err(refusal)
+        .map_err(unavailable)?;
+    resume::executed_through_found(scn, found).map_err(refusal)
 }
 
 impl Stream {

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::auth::Terms;
+use super::auth::AccessPolicy;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::tls::HANDSHAKE;
 
@@ -31,7 +31,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(60);
 
 /// Describes the connection that a request arrived on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Arrival {
+pub struct ConnectionInfo {
     /// Whether the connection uses TLS.
     pub encrypted: bool,
     /// The client's address, or `None` for the local machine.
@@ -41,11 +41,11 @@ pub struct Arrival {
 /// A connection's slot. A streaming response releases it, which exempts the connection from the
 /// limit and the deadline.
 #[derive(Clone)]
-pub(super) struct Stay(Arc<Mutex<Option<OwnedSemaphorePermit>>>);
+pub(super) struct ConnectionSlot(Arc<Mutex<Option<OwnedSemaphorePermit>>>);
 
-impl Stay {
+impl ConnectionSlot {
     /// Releases the slot, so that the response has no deadline.
-    pub(super) fn as_long_as_it_takes(&self) {
+    pub(super) fn remove_deadline(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
@@ -58,7 +58,7 @@ impl Stay {
 /// The admin port's connection acceptor and its limits.
 #[derive(Clone)]
 pub struct Connections {
-    terms: watch::Receiver<Arc<Terms>>,
+    terms: watch::Receiver<Arc<AccessPolicy>>,
     connections_max: usize,
     head_max: Duration,
     request_max: Duration,
@@ -66,7 +66,7 @@ pub struct Connections {
 
 impl Connections {
     /// Creates an acceptor whose TLS connections use the certificate currently in `terms`.
-    pub fn new(terms: watch::Receiver<Arc<Terms>>) -> Connections {
+    pub fn new(terms: watch::Receiver<Arc<AccessPolicy>>) -> Connections {
         Connections {
             terms,
             connections_max: CONNECTIONS_MAX,
@@ -75,7 +75,7 @@ impl Connections {
         }
     }
 
-    /// Accepts connections forever and serves one request on each. Handlers get the [`Arrival`] as
+    /// Accepts connections forever and serves one request on each. Handlers get the [`ConnectionInfo`] as
     /// an extension.
     pub async fn serve(self, listener: TcpListener, routes: Router) {
         let mut listener = os::http(listener);
@@ -84,7 +84,7 @@ impl Connections {
             let place = places.clone().acquire_owned().await;
             let (stream, from) = listener.accept().await;
             let (this, routes) = (self.clone(), routes.clone());
-            let stay = Stay(Arc::new(Mutex::new(place.ok())));
+            let stay = ConnectionSlot(Arc::new(Mutex::new(place.ok())));
             let routes = routes.layer(Extension(stay.clone()));
             tokio::spawn(async move {
                 let mut answer = pin!(this.answer(stream, from, routes));
@@ -102,7 +102,7 @@ impl Connections {
         let own = stream.local_addr().map(|own| own.ip().to_canonical());
         let from = from.ip().to_canonical();
         let is_own = from.is_loopback() || own.is_ok_and(|own| own == from);
-        let mut arrival = Arrival {
+        let mut arrival = ConnectionInfo {
             encrypted: false,
             from: (!is_own).then_some(from),
         };
@@ -122,7 +122,7 @@ impl Connections {
 
 async fn answer_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    arrival: Arrival,
+    arrival: ConnectionInfo,
     head_by: Instant,
     routes: Router,
 ) {
@@ -159,7 +159,8 @@ mod tests {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let shown = |Extension(arrival): Extension<Arrival>| async move { format!("{arrival:?}") };
+        let shown =
+            |Extension(arrival): Extension<ConnectionInfo>| async move { format!("{arrival:?}") };
         let routes = Router::new()
             .route("/", get(shown))
             .route("/", post(|body: String| async move { body }));
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_sends_byte_by_byte_does_not_keep_a_place() {
+    async fn slow_client_does_not_keep_a_slot() {
         let to = port().await;
         let body = b"POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: 4000\r\n\r\n";
         let (head, body) = tokio::join!(drip(to, b"GET / HTTP/1.1\r\nx: "), drip(to, body));
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_comes_beyond_the_bound_waits_for_a_place() {
+    async fn connection_beyond_the_limit_waits_for_a_slot() {
         let to = port().await;
         let first = TcpStream::connect(to).await.expect("connected");
         let second = TcpStream::connect(to).await.expect("connected");

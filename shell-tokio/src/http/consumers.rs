@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use clap::Subcommand;
-use kingbus_core::api::search::Sought;
+use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::{ConsumerStatus, Status};
 use kingbus_core::base::types::Index;
 use kingbus_core::binlog::scn::Scn;
@@ -20,7 +20,7 @@ use crate::cli::client::{Method, encoded};
 use crate::cli::node_args::NodeArgs;
 use crate::cli::status_text::table;
 use crate::cli::{pretty, say};
-use crate::node::handle::Requests;
+use crate::node::handle::NodeHandle;
 use crate::os;
 
 const PATH: &str = "/v1/consumers";
@@ -63,12 +63,12 @@ pub(super) async fn put(
     port.done(|requests| async move {
         let scn = Scn(new.scn);
         let entry = entry_of(&requests, &status, scn).await?;
-        let said_s = os::unix_time();
+        let reported_unix_s = os::unix_time();
         let consumer = Consumer {
             name,
             scn,
             entry,
-            said_s,
+            reported_unix_s,
         };
         requests.consume(ConsumerChange::Is(consumer)).await
     })
@@ -76,7 +76,7 @@ pub(super) async fn put(
 }
 
 /// Returns the first log entry needed by a consumer that has all transactions up to `scn`.
-async fn entry_of(requests: &Requests, status: &Status, scn: Scn) -> Result<Index, String> {
+async fn entry_of(requests: &NodeHandle, status: &Status, scn: Scn) -> Result<Index, String> {
     let (first, last) = (status.first_scn, status.scn);
     if scn.number() > last.number() || scn.generation() > last.generation() {
         return Err(format!(
@@ -91,7 +91,7 @@ async fn entry_of(requests: &Requests, status: &Status, scn: Scn) -> Result<Inde
         return Ok(Index(status.first));
     }
     requests
-        .find(Sought::Scn(scn))
+        .find(SearchKey::Scn(scn))
         .await
         .map(|found| found.entry)
 }

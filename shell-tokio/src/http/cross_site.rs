@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_and_own_pages_pass() {
+    fn non_browser_and_same_origin_requests_pass() {
         for host in [
             "127.0.0.1:9306",
             "localhost",
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_others_are_refused() {
+    fn cross_site_requests_are_rejected() {
         for open in [false, true] {
             assert!(refused(&[("sec-fetch-site", "cross-site")], open));
             for origin in ["http://evil.example", "null", "http://localhost:8080"] {

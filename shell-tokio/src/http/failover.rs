@@ -7,8 +7,8 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use kingbus_core::api::status::{SourceStatus, SuccessionStatus};
-use kingbus_core::log::state::succession::{Candidate, Policy, Server, SuccessionChange};
+use kingbus_core::api::status::{FailoverStatus, SourceStatus};
+use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::info;
@@ -16,7 +16,7 @@ use tracing::info;
 use super::source_body::{self, NewSource};
 use super::v1::leaders_source;
 use super::{Port, error};
-use crate::config::typed;
+use crate::config::user_input;
 
 /// With a shorter delay, a mere restart of the source would trigger a failover.
 const AFTER_MS_MIN: u64 = 1_000;
@@ -59,7 +59,7 @@ pub struct NewSwitch {
 }
 
 /// A node receives the leader's health report within this time.
-const TOLD_IN: Duration = Duration::from_secs(3);
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
 
 fn usual() -> u32 {
     100
@@ -67,15 +67,15 @@ fn usual() -> u32 {
 
 /// Parses `HOST:PORT` or a bare host.
 pub fn server(text: &str) -> Result<Server, String> {
-    let (host, port) = typed::server(text, 3306)?;
+    let (host, port) = user_input::server(text, 3306)?;
     Ok(Server { host, port })
 }
 
 pub(super) async fn candidates(State(port): State<Port>) -> Response {
     match port.status().await {
         Ok(status) => {
-            let succession = leaders_source(&status).succession.clone();
-            Json::<SuccessionStatus>(succession.unwrap_or_default()).into_response()
+            let failover_state = leaders_source(&status).failover_state.clone();
+            Json::<FailoverStatus>(failover_state.unwrap_or_default()).into_response()
         }
         Err(response) => response,
     }
@@ -99,7 +99,7 @@ pub(super) async fn add(State(port): State<Port>, body: Bytes) -> Response {
         "an operator adds the candidate {}",
         candidate.definition.server()
     );
-    change(&port, SuccessionChange::Add(candidate)).await
+    change(&port, FailoverChange::Add(candidate)).await
 }
 
 pub(super) async fn remove(State(port): State<Port>, Path(named): Path<String>) -> Response {
@@ -108,7 +108,7 @@ pub(super) async fn remove(State(port): State<Port>, Path(named): Path<String>) 
         Err(text) => return error(StatusCode::BAD_REQUEST, &text),
     };
     info!("an operator removes the candidate {server}");
-    change(&port, SuccessionChange::Remove(server)).await
+    change(&port, FailoverChange::Remove(server)).await
 }
 
 pub(super) async fn failover(State(port): State<Port>, body: Bytes) -> Response {
@@ -123,11 +123,11 @@ pub(super) async fn failover(State(port): State<Port>, body: Bytes) -> Response 
     }
     info!("an operator changes when the source is replaced by itself");
     let policy = Policy { after_ms, promotes };
-    change(&port, SuccessionChange::Policy(policy)).await
+    change(&port, FailoverChange::Policy(policy)).await
 }
 
-async fn change(port: &Port, change: SuccessionChange) -> Response {
-    port.done(|requests| async move { requests.change_succession(change).await })
+async fn change(port: &Port, change: FailoverChange) -> Response {
+    port.done(|requests| async move { requests.change_failover(change).await })
         .await
 }
 
@@ -162,7 +162,7 @@ impl Port {
     /// Waits until the cluster replicates from a different source. Fails with the reason if the
     /// switchover was abandoned.
     async fn switched(&self, before: &SourceStatus) -> Result<String, String> {
-        let failed = |source: &SourceStatus| source.succession.as_ref()?.failed.clone();
+        let failed = |source: &SourceStatus| source.failover_state.as_ref()?.failed.clone();
         let begun = Instant::now();
         while begun.elapsed() < SWITCH_TIMEOUT {
             sleep(Duration::from_millis(100)).await;
@@ -170,12 +170,12 @@ impl Port {
                 continue;
             };
             let now = leaders_source(&status);
-            let runs = |one: &SuccessionStatus| one.switching_to.is_some();
-            if now.succession.as_ref().is_none_or(runs) {
+            let runs = |one: &FailoverStatus| one.switching_to.is_some();
+            if now.failover_state.as_ref().is_none_or(runs) {
                 continue;
             }
             // If another node is the leader, its report may arrive here a little later.
-            let is_news = failed(now) != failed(before) || begun.elapsed() > TOLD_IN;
+            let is_news = failed(now) != failed(before) || begun.elapsed() > REPORT_DELAY_MAX;
             let is_other = (&now.host, now.port) != (&before.host, before.port);
             match (failed(now), &now.host, now.port) {
                 (Some(text), ..) if is_news => return Err(text),

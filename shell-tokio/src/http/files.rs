@@ -8,20 +8,20 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use kingbus_core::api::dump_errors::NO_SUCH_FILE;
-use kingbus_core::archive::Oldest;
+use kingbus_core::archive::RetainedStart;
 use kingbus_core::binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use super::connections::Stay;
-use super::streaming::Streamed;
+use super::connections::ConnectionSlot;
+use super::streaming::StreamingBody;
 use super::v1::FILES_MAX;
 use super::{Port, error};
-use crate::archive::{Download, Waiting};
-use crate::metrics::gauge::Counted;
-use crate::os::timestamp as moment;
-use crate::replicas::own_dump::OwnFile;
+use crate::archive::{Backlog, Download};
+use crate::metrics::gauge::CountGuard;
+use crate::os::timestamp;
+use crate::replicas::local_dump::LocalFile;
 
 /// Maximum number of concurrent downloads.
 const SENT_MAX: usize = 16;
@@ -73,26 +73,29 @@ pub struct ArchivedFile {
     pub gap: GtidSet,
 }
 
-fn cannot(text: impl Into<String>) -> Response {
+fn unavailable(text: impl Into<String>) -> Response {
     error(StatusCode::SERVICE_UNAVAILABLE, &text.into())
 }
 
 pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStatus>, Response> {
     let archive = port.dumps.archive();
-    let Some(given) = archive.given() else {
+    let Some(settings) = archive.settings() else {
         return Ok(Json(ArchiveStatus::default()));
     };
-    let (status, requests) = (port.status().await?, port.node().await.map_err(cannot)?);
-    let waiting = Waiting::among(
-        &requests.files(FILES_MAX).await.map_err(cannot)?,
+    let (status, requests) = (
+        port.status().await?,
+        port.node().await.map_err(unavailable)?,
+    );
+    let waiting = Backlog::among(
+        &requests.files(FILES_MAX).await.map_err(unavailable)?,
         archive,
         &status,
     );
     let mut answer = ArchiveStatus {
-        url: Some(given.url),
+        url: Some(settings.url),
         waiting: waiting.files,
         first_waiting: waiting.first,
-        waiting_since: waiting.since_us.map(moment::text),
+        waiting_since: waiting.since_us.map(timestamp::text),
         ..ArchiveStatus::default()
     };
     if let Some(seen) = archive.seen() {
@@ -100,7 +103,7 @@ pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStat
         // Binlog purged since the listing may also have been archived since then.
         let gaps = seen
             .inventory
-            .gaps(Some(&Oldest::from(&*status)).filter(|_| seen.is_current(&status)));
+            .gaps(Some(&RetainedStart::from(&*status)).filter(|_| seen.is_current(&status)));
         answer.files = Some(files.len());
         answer.bytes = files.iter().map(|file| file.bytes).sum();
         answer.first_file = files.first().map(|file| file.name.clone());
@@ -116,14 +119,19 @@ pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStat
 
 pub(super) async fn archived(
     State(port): State<Port>,
-    Extension(stay): Extension<Stay>,
+    Extension(stay): Extension<ConnectionSlot>,
 ) -> Result<Json<Vec<ArchivedFile>>, Response> {
-    stay.as_long_as_it_takes();
+    stay.remove_deadline();
     let status = port.status().await?;
-    let seen = port.dumps.archive().list(&status).await.map_err(cannot)?;
+    let seen = port
+        .dumps
+        .archive()
+        .list(&status)
+        .await
+        .map_err(unavailable)?;
     let inventory = seen.map(|seen| seen.inventory).unwrap_or_default();
     let mut gaps = inventory
-        .gaps(Some(&Oldest::from(&*status)))
+        .gaps(Some(&RetainedStart::from(&*status)))
         .into_iter()
         .peekable();
     let all = inventory.files().iter().map(|file| ArchivedFile {
@@ -143,16 +151,16 @@ pub(super) async fn archived(
 
 pub(super) async fn archived_bytes(
     State(port): State<Port>,
-    Extension(stay): Extension<Stay>,
+    Extension(stay): Extension<ConnectionSlot>,
     Path(name): Path<String>,
 ) -> Result<Response, Response> {
-    stay.as_long_as_it_takes();
+    stay.remove_deadline();
     let (archive, status) = (port.dumps.archive(), port.status().await?);
     let seen = match archive
         .seen()
         .filter(|seen| seen.inventory.get(&name).is_some())
     {
-        None => archive.list(&status).await.map_err(cannot)?,
+        None => archive.list(&status).await.map_err(unavailable)?,
         known => known,
     };
     let file = seen
@@ -160,30 +168,30 @@ pub(super) async fn archived_bytes(
         .and_then(|seen| Some((&seen.bucket, seen.inventory.get(&name)?)));
     let (bucket, file) =
         file.ok_or_else(|| error(StatusCode::NOT_FOUND, &format!("{name} is not archived")))?;
-    File::Archived(Download::proving(bucket, file).map_err(cannot)?)
+    File::Archived(Download::with_digest(bucket, file).map_err(unavailable)?)
         .answer(name)
         .await
 }
 
 pub(super) async fn bytes(
     State(port): State<Port>,
-    Extension(stay): Extension<Stay>,
+    Extension(stay): Extension<ConnectionSlot>,
     Path(name): Path<String>,
 ) -> Result<Response, Response> {
-    if Oldest::from(&*port.status().await?).is_behind(&name)
-        && port.dumps.archive().given().is_some()
+    if RetainedStart::from(&*port.status().await?).starts_after(&name)
+        && port.dumps.archive().settings().is_some()
     {
         return archived_bytes(State(port), Extension(stay), Path(name)).await;
     }
-    stay.as_long_as_it_takes();
-    File::Own(OwnFile::open(&port.dumps, "GET /v1/binlogs", &name).map_err(cannot)?)
+    stay.remove_deadline();
+    File::Own(LocalFile::open(&port.dumps, "GET /v1/binlogs", &name).map_err(unavailable)?)
         .answer(name)
         .await
 }
 
 #[allow(clippy::large_enum_variant, reason = "there are few")]
 enum File {
-    Own(OwnFile),
+    Own(LocalFile),
     Archived(Download),
 }
 
@@ -197,9 +205,9 @@ impl File {
 
     /// Streams the file. An error after the first block aborts the response.
     async fn answer(mut self, name: String) -> Result<Response, Response> {
-        let counted = Counted::new(&SENT);
+        let counted = CountGuard::new(&SENT);
         if SENT.load(Ordering::Relaxed) > SENT_MAX {
-            return Err(cannot(format!(
+            return Err(unavailable(format!(
                 "{SENT_MAX} files are being sent already: ask another node"
             )));
         }
@@ -208,7 +216,7 @@ impl File {
                 StatusCode::NOT_FOUND,
                 &format!("the store has no binlog file {name}"),
             ),
-            _ => cannot(text),
+            _ => unavailable(text),
         })?;
         let (to, buffers) = mpsc::channel(BUFFERS_MAX);
         tokio::spawn(async move {
@@ -227,7 +235,7 @@ impl File {
         });
         Ok((
             [(header::CONTENT_TYPE, "application/octet-stream")],
-            Body::new(Streamed(buffers)),
+            Body::new(StreamingBody(buffers)),
         )
             .into_response())
     }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::connections::Connections;
 use super::source_body::{NewSource, definition, without_values};
 use super::v1::{leaders_source, source_after};
-use super::{Port, cross_site as web};
+use super::{Port, cross_site};
 use crate::os::TcpListener;
 
 /// Shown where kingbus 0.8 showed a password.
@@ -51,50 +51,50 @@ pub async fn listen(port: Port, listener: TcpListener) {
         .route("/binlog/server/start", put(start_server))
         .route("/binlog/server/stop", put(stop_server))
         .route("/binlog/server/status", get(server_status))
-        .layer(middleware::from_fn(refuse_pages))
+        .layer(middleware::from_fn(reject_cross_site))
         .with_state(port);
     connections.serve(listener, routes).await;
 }
 
 /// Rejects cross-site requests, since a web page can reach this port too.
-async fn refuse_pages(request: Request, next: Next) -> Response {
-    match web::refusal(request.headers(), web::is_this_machine, true) {
-        Some(text) => Wrong(StatusCode::FORBIDDEN, text.to_owned()).into_response(),
+async fn reject_cross_site(request: Request, next: Next) -> Response {
+    match cross_site::refusal(request.headers(), cross_site::is_this_machine, true) {
+        Some(text) => ApiError(StatusCode::FORBIDDEN, text.to_owned()).into_response(),
         None => next.run(request).await,
     }
 }
 
 /// An error response: HTTP status and message.
-struct Wrong(StatusCode, String);
+struct ApiError(StatusCode, String);
 
-impl IntoResponse for Wrong {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         (self.0, Json(json!({ "message": self.1 }))).into_response()
     }
 }
 
-type Answer = Result<Json<Value>, Wrong>;
+type Answer = Result<Json<Value>, ApiError>;
 
 fn success(data: impl Into<Value>) -> Answer {
     Ok(Json(json!({ "message": "success", "data": data.into() })))
 }
 
-fn bad(text: impl Into<String>) -> Wrong {
-    Wrong(StatusCode::BAD_REQUEST, text.into())
+fn bad(text: impl Into<String>) -> ApiError {
+    ApiError(StatusCode::BAD_REQUEST, text.into())
 }
 
-fn not_done(text: String) -> Wrong {
-    Wrong(StatusCode::INTERNAL_SERVER_ERROR, text)
+fn internal_error(text: String) -> ApiError {
+    ApiError(StatusCode::INTERNAL_SERVER_ERROR, text)
 }
 
-fn body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Wrong> {
+fn body<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|error| bad(without_values(&error)))
 }
 
-async fn status(port: &Port) -> Result<Box<Status>, Wrong> {
-    let requests = port.node().await.map_err(not_done)?;
+async fn status(port: &Port) -> Result<Box<Status>, ApiError> {
+    let requests = port.node().await.map_err(internal_error)?;
     let status = requests.status().await;
-    status.ok_or_else(|| not_done("the node does not answer".to_owned()))
+    status.ok_or_else(|| internal_error("the node does not answer".to_owned()))
 }
 
 fn member(member: &MemberStatus, id: Value) -> Value {
@@ -134,7 +134,7 @@ struct Member {
 }
 
 impl Member {
-    fn node(&self) -> Result<u64, Wrong> {
+    fn node(&self) -> Result<u64, ApiError> {
         let number = self.name.parse::<u64>().ok().filter(|number| *number > 0);
         let text = "name: give the number that the node has as `cluster.id` in its configuration";
         number.ok_or_else(|| bad(text))
@@ -142,11 +142,11 @@ impl Member {
 }
 
 async fn change(port: &Port, change: MemberChange) -> Answer {
-    let requests = port.node().await.map_err(not_done)?;
+    let requests = port.node().await.map_err(internal_error)?;
     requests
         .change_members(vec![change])
         .await
-        .map_err(not_done)?;
+        .map_err(internal_error)?;
     success(listed(&*status(port).await?))
 }
 
@@ -155,7 +155,7 @@ async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
     let (node, status) = (new.node()?, status(&port).await?);
     if status.members.iter().any(|member| member.node == node) {
         let text = format!("member {node} exists already");
-        return Err(Wrong(StatusCode::CONFLICT, text));
+        return Err(ApiError(StatusCode::CONFLICT, text));
     }
     let address = new
         .peer_url
@@ -175,7 +175,7 @@ async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
 async fn change_member() -> Answer {
     let text =
         "the address of a member cannot be changed: remove it, and add it with another number";
-    Err(Wrong(StatusCode::NOT_IMPLEMENTED, text.to_owned()))
+    Err(ApiError(StatusCode::NOT_IMPLEMENTED, text.to_owned()))
 }
 
 async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
@@ -183,7 +183,7 @@ async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
     let (node, status) = (gone.node()?, status(&port).await?);
     if !status.members.iter().any(|member| member.node == node) {
         let text = format!("there is no member {node}");
-        return Err(Wrong(StatusCode::NOT_FOUND, text));
+        return Err(ApiError(StatusCode::NOT_FOUND, text));
     }
     change(&port, MemberChange::Remove(NodeId(node))).await
 }
@@ -218,11 +218,11 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
         get_public_key: false,
     };
     let definition = definition(source, &port.keys).map_err(bad)?;
-    let requests = port.node().await.map_err(not_done)?;
+    let requests = port.node().await.map_err(internal_error)?;
     requests
         .set_source(Some(definition))
         .await
-        .map_err(not_done)?;
+        .map_err(internal_error)?;
     let until = Instant::now() + STREAMING_MAX;
     let named_at = status(&port).await?.applied;
     loop {
@@ -232,7 +232,7 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
         let state = source.map(|source| (source.state.as_str(), source.error.as_ref()));
         match state.unwrap_or_default() {
             ("streaming", None) => return success(0),
-            ("failed", Some(error)) => return Err(not_done(error.clone())),
+            ("failed", Some(error)) => return Err(internal_error(error.clone())),
             // The node keeps retrying in the background.
             (_, _) if Instant::now() >= until => return success(0),
             (_, _) => {}
@@ -241,9 +241,9 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
 }
 
 async fn stop_syncer(State(port): State<Port>) -> Answer {
-    let requests = port.node().await.map_err(not_done)?;
+    let requests = port.node().await.map_err(internal_error)?;
     if status(&port).await?.source.host.is_some() {
-        requests.follow(false).await.map_err(not_done)?;
+        requests.follow(false).await.map_err(internal_error)?;
     }
     success("")
 }
@@ -297,12 +297,12 @@ async fn start_server(State(port): State<Port>) -> Answer {
     }
     let text = "replicas are served at `replicas.listen` of the configuration as soon as the node can: see \
                 GET /binlog/server/status";
-    Err(Wrong(StatusCode::CONFLICT, text.to_owned()))
+    Err(ApiError(StatusCode::CONFLICT, text.to_owned()))
 }
 
 async fn stop_server() -> Answer {
     let text = "a node serves replicas as long as it runs: stop the node";
-    Err(Wrong(StatusCode::NOT_IMPLEMENTED, text.to_owned()))
+    Err(ApiError(StatusCode::NOT_IMPLEMENTED, text.to_owned()))
 }
 
 async fn server_status(State(port): State<Port>) -> Answer {

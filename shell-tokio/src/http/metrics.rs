@@ -11,7 +11,7 @@ use crate::metrics::counters::{
     ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVE_WAITING, ARCHIVE_WAITING_S, ARCHIVED_BYTES,
     CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS, REFUSED, SENT_BYTES,
 };
-use crate::metrics::histogram::{BUCKETS_US, COMMIT, SYNC, Times};
+use crate::metrics::histogram::{BUCKETS_US, COMMIT, Histogram, SYNC};
 use crate::metrics::history::source_lag;
 
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -20,7 +20,7 @@ const SOURCE_STATES: [&str; 5] = ["none", "connecting", "streaming", "failed", "
 
 /// Renders all metrics of a node.
 pub(super) fn text(status: &Status) -> String {
-    let mut page = Page::default();
+    let mut page = MetricsText::default();
     page.gauge(
         "build_info",
         "Version of the program; always 1",
@@ -51,7 +51,7 @@ pub(super) fn text(status: &Status) -> String {
         "Last entry that is on a majority",
         status.commit,
     );
-    findings(&mut page, status);
+    alerts(&mut page, status);
     source(&mut page, status);
     let own = status.nodes.iter().find(|node| node.node == status.node);
     if let Some(own) = own {
@@ -61,7 +61,7 @@ pub(super) fn text(status: &Status) -> String {
     consumers(&mut page, status);
     clients(&mut page);
     archive(&mut page);
-    damage(&mut page, &status.disk);
+    corruption(&mut page, &status.disk);
     members(&mut page, status);
     page.times("fdatasync_seconds", "Time to make the log durable", &SYNC);
     page.times(
@@ -72,17 +72,15 @@ pub(super) fn text(status: &Status) -> String {
     page.0
 }
 
-fn findings(page: &mut Page, status: &Status) {
-    let labels = status.findings.iter().map(|finding| {
-        let urgency = format!("{:?}", finding.urgency).to_lowercase();
-        let node = finding
-            .node
-            .map_or_else(String::new, |node| node.to_string());
+fn alerts(page: &mut MetricsText, status: &Status) {
+    let labels = status.alerts.iter().map(|alert| {
+        let severity = format!("{:?}", alert.severity).to_lowercase();
+        let node = alert.node.map_or_else(String::new, |node| node.to_string());
         [
-            ("name", finding.name.clone()),
-            ("urgency", urgency),
+            ("name", alert.name.clone()),
+            ("urgency", severity),
             ("node", node),
-            ("text", finding.text.clone()),
+            ("text", alert.text.clone()),
         ]
     });
     let labels: Vec<_> = labels.collect();
@@ -93,7 +91,7 @@ fn findings(page: &mut Page, status: &Status) {
     );
 }
 
-fn source(page: &mut Page, status: &Status) {
+fn source(page: &mut MetricsText, status: &Status) {
     if status.role != "leader" {
         return;
     }
@@ -135,11 +133,11 @@ fn source(page: &mut Page, status: &Status) {
     );
 }
 
-fn damage(page: &mut Page, disk: &DiskStatus) {
+fn corruption(page: &mut MetricsText, disk: &DiskStatus) {
     let entries: u64 = disk
-        .damage
+        .corruption
         .iter()
-        .map(|damage| damage.last + 1 - damage.first)
+        .map(|corruption| corruption.last + 1 - corruption.first)
         .sum();
     page.one(
         "damaged_entries",
@@ -163,7 +161,7 @@ fn damage(page: &mut Page, disk: &DiskStatus) {
     );
 }
 
-fn log(page: &mut Page, own: &NodeReport) {
+fn log(page: &mut MetricsText, own: &NodeReport) {
     let Some(report) = &own.report else { return };
     page.counter(
         "log_bytes_total",
@@ -189,7 +187,7 @@ fn log(page: &mut Page, own: &NodeReport) {
     }
 }
 
-fn replicas(page: &mut Page, own: &NodeReport) {
+fn replicas(page: &mut MetricsText, own: &NodeReport) {
     let all = own.report.iter().flat_map(|report| &report.replicas);
     let all = all.map(|replica| {
         let labels = [
@@ -212,7 +210,7 @@ fn replicas(page: &mut Page, own: &NodeReport) {
     );
 }
 
-fn consumers(page: &mut Page, status: &Status) {
+fn consumers(page: &mut MetricsText, status: &Status) {
     let all = status.consumers.iter();
     let all: Vec<_> = all
         .map(|one| ([("consumer", one.name.clone())], one.behind))
@@ -230,7 +228,7 @@ fn consumers(page: &mut Page, status: &Status) {
     );
 }
 
-fn archive(page: &mut Page) {
+fn archive(page: &mut MetricsText) {
     page.one(
         "archive_files_waiting",
         "Closed binlog files that are not archived yet",
@@ -258,7 +256,7 @@ fn archive(page: &mut Page) {
     );
 }
 
-fn clients(page: &mut Page) {
+fn clients(page: &mut MetricsText) {
     page.one(
         "connections",
         "Connections at the port for replicas",
@@ -294,7 +292,7 @@ fn clients(page: &mut Page) {
     );
 }
 
-fn members(page: &mut Page, status: &Status) {
+fn members(page: &mut MetricsText, status: &Status) {
     let nodes: Vec<_> = status
         .nodes
         .iter()
@@ -331,9 +329,9 @@ fn members(page: &mut Page, status: &Status) {
 
 /// Accumulates the metrics text.
 #[derive(Default)]
-struct Page(String);
+struct MetricsText(String);
 
-impl Page {
+impl MetricsText {
     fn one(&mut self, name: &str, help: &str, value: impl Display) {
         self.metric(name, help, "gauge", [(&[][..], value)]);
     }
@@ -351,7 +349,7 @@ impl Page {
         self.metric(name, help, "gauge", values);
     }
 
-    fn times(&mut self, name: &str, help: &str, times: &Times) {
+    fn times(&mut self, name: &str, help: &str, times: &Histogram) {
         let (counts, sum_us) = times.read();
         self.head(name, help, "histogram");
         let ends = BUCKETS_US.iter().map(|us| (*us as f64 / 1e6).to_string());

@@ -41,26 +41,27 @@ use tokio::sync::SetOnce;
 use tokio::time::timeout;
 use tracing::info;
 
-use super::http::auth::{Admission, admit};
-use super::http::connections::Connections;
-use super::http::operations::Operations;
+use self::auth::Admission;
+use self::auth::admit;
+use self::connections::Connections;
+use self::operations::Operations;
 use super::metrics::history::Sample;
-use super::node::handle::Requests;
+use super::node::handle::NodeHandle;
 use crate::config;
 use crate::os::TcpListener;
-use crate::replicas::own_dump::OwnDumps;
+use crate::replicas::local_dump::LocalDumps;
 use crate::secret::Keys;
 use crate::serve::ports::OPENING;
-use crate::source::schema_tracker::Historian;
+use crate::source::schema_tracker::SchemaTracker;
 
 /// Maximum request body size. GTID sets can be long.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// How long a request waits for the Raft log to open. Most logs open sooner.
-const OPENING_PATIENCE: Duration = Duration::from_secs(2);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout of the liveness check.
-const LIVE_PATIENCE: Duration = Duration::from_secs(5);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One change in the body of `POST /members`, for example `{"add": {"node": 4, "address": "h:7307"}}` or
 /// `{"promote": 4}`.
@@ -124,18 +125,18 @@ pub struct NewPurge {
 
 /// The backend that answers admin requests.
 #[derive(Clone)]
-pub enum Answerer {
+pub enum Backend {
     /// The running node.
-    Node(Arc<Requests>),
+    Node(Arc<NodeHandle>),
     /// Only a fixed status, because the log on disk cannot be trusted.
-    Damaged(Arc<Status>),
+    Corrupt(Arc<Status>),
 }
 
 /// State shared by the admin port's handlers.
 #[derive(Clone)]
 pub struct Port {
     /// Unset until the Raft log is open.
-    pub answerer: Arc<SetOnce<Answerer>>,
+    pub backend: Arc<SetOnce<Backend>>,
     /// Keys for encrypting passwords.
     pub keys: Keys,
     /// Authenticates requests.
@@ -147,15 +148,15 @@ pub struct Port {
     /// Long-running operations.
     pub operations: Arc<Operations>,
     /// Starts in-process binlog dumps.
-    pub dumps: OwnDumps,
+    pub dumps: LocalDumps,
     /// Provides the schema history.
-    pub historian: Arc<Historian>,
+    pub tracker: Arc<SchemaTracker>,
     /// The node's identity as seen by replicas.
-    pub own: Arc<Own>,
+    pub own: Arc<ReplicaIdentity>,
 }
 
 /// The identity that a node presents to its replicas.
-pub struct Own {
+pub struct ReplicaIdentity {
     /// `@@server_id`.
     pub server_id: u32,
     /// `@@server_uuid`.
@@ -179,27 +180,27 @@ impl Port {
     }
 
     /// Returns the backend, or an error if the Raft log is slow to open.
-    async fn answerer(&self) -> Result<&Answerer, &'static str> {
-        let answerer = timeout(OPENING_PATIENCE, self.answerer.wait()).await;
-        answerer.map_err(|_| OPENING)
+    async fn backend(&self) -> Result<&Backend, &'static str> {
+        let backend = timeout(OPENING_TIMEOUT, self.backend.wait()).await;
+        backend.map_err(|_| OPENING)
     }
 
     /// Returns the node's handle, or the reason why the node is unavailable.
-    pub(super) async fn node(&self) -> Result<Arc<Requests>, String> {
-        match self.answerer().await {
+    pub(super) async fn node(&self) -> Result<Arc<NodeHandle>, String> {
+        match self.backend().await {
             Err(text) => Err(text.to_owned()),
-            Ok(Answerer::Node(requests)) => Ok(requests.clone()),
-            Ok(Answerer::Damaged(_)) => {
+            Ok(Backend::Node(requests)) => Ok(requests.clone()),
+            Ok(Backend::Corrupt(_)) => {
                 Err("this node's disk cannot be trusted; ask another node".to_owned())
             }
         }
     }
 
     pub(super) async fn status(&self) -> Result<Box<Status>, Response> {
-        match self.answerer().await {
+        match self.backend().await {
             Err(text) => Err(error(StatusCode::SERVICE_UNAVAILABLE, text)),
-            Ok(Answerer::Damaged(status)) => Ok(Box::new((**status).clone())),
-            Ok(Answerer::Node(requests)) => requests
+            Ok(Backend::Corrupt(status)) => Ok(Box::new((**status).clone())),
+            Ok(Backend::Node(requests)) => requests
                 .status()
                 .await
                 .ok_or_else(|| error(StatusCode::SERVICE_UNAVAILABLE, "the node does not answer")),
@@ -207,7 +208,7 @@ impl Port {
     }
 
     /// Sends a request to the node and turns the outcome into an HTTP response.
-    pub(super) async fn done<F>(&self, request: impl FnOnce(Arc<Requests>) -> F) -> Response
+    pub(super) async fn done<F>(&self, request: impl FnOnce(Arc<NodeHandle>) -> F) -> Response
     where
         F: Future<Output = Result<(), String>>,
     {
@@ -258,11 +259,11 @@ pub(super) fn error(code: StatusCode, text: &str) -> Response {
 /// Reports whether the process is alive. Cluster state is ignored, because a restart would not fix
 /// it.
 pub(super) async fn livez(State(port): State<Port>) -> Response {
-    let Some(Answerer::Node(requests)) = port.answerer.get() else {
+    let Some(Backend::Node(requests)) = port.backend.get() else {
         // The node is opening its log, or can only report that the log is corrupt.
         return "ok\n".into_response();
     };
-    match timeout(LIVE_PATIENCE, requests.status()).await {
+    match timeout(LIVENESS_TIMEOUT, requests.status()).await {
         Ok(Some(_)) => "ok\n".into_response(),
         Ok(None) | Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "the node hangs\n").into_response(),
     }
@@ -292,17 +293,17 @@ pub(super) async fn status(State(port): State<Port>) -> Response {
 }
 
 pub(super) async fn history(State(port): State<Port>) -> Response {
-    match port.answerer().await {
-        Ok(Answerer::Node(requests)) => Json(requests.history.all()).into_response(),
-        Ok(Answerer::Damaged(_)) => Json(Vec::<Sample>::new()).into_response(),
+    match port.backend().await {
+        Ok(Backend::Node(requests)) => Json(requests.history.all()).into_response(),
+        Ok(Backend::Corrupt(_)) => Json(Vec::<Sample>::new()).into_response(),
         Err(text) => error(StatusCode::SERVICE_UNAVAILABLE, text),
     }
 }
 
 pub(super) async fn metrics(State(port): State<Port>) -> Response {
-    let seen = match port.answerer.get() {
-        Some(Answerer::Node(requests)) => requests.history.last(),
-        Some(Answerer::Damaged(_)) | None => None,
+    let seen = match port.backend.get() {
+        Some(Backend::Node(requests)) => requests.history.last(),
+        Some(Backend::Corrupt(_)) | None => None,
     };
     let status = match seen {
         Some(status) => status,
@@ -384,9 +385,9 @@ pub(super) async fn rejoin(State(port): State<Port>) -> Response {
         .await
 }
 
-pub(super) async fn hand_over(State(port): State<Port>) -> Response {
+pub(super) async fn transfer_leadership(State(port): State<Port>) -> Response {
     info!("an operator has this node hand over");
-    port.done(|requests| async move { requests.hand_over().await })
+    port.done(|requests| async move { requests.transfer_leadership().await })
         .await
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use crate::os::{self, timestamp as moment};
+use crate::os::{self, timestamp};
 
 /// Maximum number of operations that a node remembers. The oldest finished one is evicted first.
 const REMEMBERED_MAX: usize = 128;
@@ -64,7 +64,7 @@ impl Operations {
                 what,
                 state: "running".to_owned(),
                 text: None,
-                began: moment::now(),
+                began: timestamp::now(),
                 ended: None,
             };
             all.push_back(operation.clone());
@@ -83,7 +83,7 @@ impl Operations {
         let Some(one) = all.iter_mut().find(|one| one.id == id) else {
             return;
         };
-        one.ended = Some(moment::now());
+        one.ended = Some(timestamp::now());
         match result {
             Ok(text) => {
                 info!("done: {}", one.what);
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn operation_ends_with_what_came_of_it() {
+    async fn operation_records_its_result() {
         let all = Arc::<Operations>::default();
         let begin = |result: Result<String, String>| {
             let begun = all.begin("a thing".to_owned(), ready(result));

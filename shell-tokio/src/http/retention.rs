@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use clap::{Args, Subcommand};
-use kingbus_core::api::limits::{HELD_BYTES_DEFAULT, HELD_SECONDS_DEFAULT, Limits};
+use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tracing::info;
@@ -14,8 +14,8 @@ use tracing::info;
 use super::{Port, error};
 use crate::cli::client::Method;
 use crate::cli::node_args::NodeArgs;
-use crate::cli::{pretty, say, status as status_command, status_text as show};
-use crate::config::typed;
+use crate::cli::{pretty, say, status, status_text};
+use crate::config::user_input;
 
 const PATH: &str = "/v1/retention";
 
@@ -41,8 +41,8 @@ impl From<NewRetention> for Limits {
             bytes: new.bytes,
             seconds: new.seconds,
             free_bytes: new.free_bytes,
-            held_bytes: new.held_bytes.unwrap_or(HELD_BYTES_DEFAULT),
-            held_seconds: new.held_seconds.unwrap_or(HELD_SECONDS_DEFAULT),
+            held_bytes: new.held_bytes.unwrap_or(GRACE_BYTES_DEFAULT),
+            held_seconds: new.held_seconds.unwrap_or(GRACE_SECONDS_DEFAULT),
         }
     }
 }
@@ -60,7 +60,10 @@ pub(super) async fn put(State(port): State<Port>, body: Bytes) -> Response {
         Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
     };
     let limits = Limits::from(new);
-    info!("an operator sets what is kept: {}", show::limits(&limits));
+    info!(
+        "an operator sets what is kept: {}",
+        status_text::limits(&limits)
+    );
     port.done(|requests| async move { requests.set_limits(Some(limits)).await })
         .await
 }
@@ -117,11 +120,11 @@ pub struct LimitArgs {
 }
 
 fn size(text: &str) -> Result<u64, String> {
-    typed::size(text).ok_or_else(|| "no size such as 100GB or 500MiB".to_owned())
+    user_input::size(text).ok_or_else(|| "no size such as 100GB or 500MiB".to_owned())
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    let span = typed::span(text).ok_or_else(|| "no time such as 7d, 12h or 30min".to_owned());
+    let span = user_input::span(text).ok_or_else(|| "no time such as 7d, 12h or 30min".to_owned());
     span.map(|span| span.as_secs())
 }
 
@@ -134,8 +137,8 @@ impl RetentionCommand {
                 if json {
                     return say(&pretty(&client.ask(Method::Get, PATH)?));
                 }
-                let status = status_command::asked(&client)?.status;
-                say(&(show::retention(&status) + "\n"))
+                let status = status::fetch_status(&client)?.status;
+                say(&(status_text::retention(&status) + "\n"))
             }
             RetentionCommand::Set { node, limits } => {
                 let new = NewRetention {
@@ -146,7 +149,7 @@ impl RetentionCommand {
                     held_seconds: limits.held_age,
                 };
                 node.client()?.ask(Method::Put(json!(new)), PATH)?;
-                let text = show::limits(&Limits::from(new));
+                let text = status_text::limits(&Limits::from(new));
                 say(&format!("done: a majority of the nodes has it\n{text}\n"))
             }
             RetentionCommand::Unset { node } => {

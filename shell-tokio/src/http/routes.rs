@@ -7,9 +7,9 @@ use axum::http::Method;
 use axum::routing::{MethodFilter, MethodRouter, on};
 
 use super::{
-    Port, changes, consumers, databus, delete_source, failover as succession, files, hand_over,
-    healthz, history, livez, members, metrics, pause, post_members, purge, put_source, rejoin,
-    resume, retention, schema, source, status, ui as page, users, v1,
+    Port, changes, consumers, databus, delete_source, failover, files, healthz, history, livez,
+    members, metrics, pause, post_members, purge, put_source, rejoin, resume, retention, schema,
+    source, status, transfer_leadership, ui, users, v1,
 };
 
 /// One endpoint.
@@ -39,16 +39,16 @@ pub const BYTES: &str = "bytes";
 
 /// Builds the router for all endpoints.
 pub(super) fn router() -> Router<Port> {
-    let all = first().into_iter().chain(second());
-    let router = all.fold(page::routes(), |router, route| {
+    let all = unversioned().into_iter().chain(v1_routes());
+    let router = all.fold(ui::routes(), |router, route| {
         let (_, path) = route.request.split_once(' ').expect("method and path");
         router.route(path, route.handler)
     });
-    router.fallback(v1::nothing)
+    router.fallback(v1::not_found)
 }
 
 /// Returns the unversioned endpoints. They never change, because scripts depend on them.
-pub fn first() -> Vec<Route> {
+pub fn unversioned() -> Vec<Route> {
     vec![
         route(
             "GET /livez",
@@ -106,7 +106,12 @@ pub fn first() -> Vec<Route> {
             DONE,
             "Purges old binlog files, on all nodes",
         ),
-        route("POST /handover", hand_over, DONE, "Has another voter lead"),
+        route(
+            "POST /handover",
+            transfer_leadership,
+            DONE,
+            "Has another voter lead",
+        ),
         route(
             "GET /members",
             members,
@@ -126,7 +131,7 @@ pub fn first() -> Vec<Route> {
 }
 
 /// Returns the `/v1` endpoints.
-pub fn second() -> Vec<Route> {
+pub fn v1_routes() -> Vec<Route> {
     vec![
         route(
             "GET /v1/openapi.json",
@@ -142,7 +147,7 @@ pub fn second() -> Vec<Route> {
         ),
         route(
             "GET /v1/findings",
-            v1::findings,
+            v1::alerts,
             "[FindingStatus]",
             "What is wrong with the cluster, the most urgent first",
         ),
@@ -167,31 +172,31 @@ pub fn second() -> Vec<Route> {
         ),
         route(
             "GET /v1/source/candidates",
-            succession::candidates,
+            failover::candidates,
             "SuccessionStatus",
             "Who can take the source's place, as the leader sees it",
         ),
         route(
             "POST /v1/source/candidates",
-            succession::add,
+            failover::add,
             DONE,
             "Adds a server that can take the source's place, or changes how it is followed",
         ),
         route(
             "DELETE /v1/source/candidates/{server}",
-            succession::remove,
+            failover::remove,
             DONE,
             "Has a server (`HOST:PORT`) no more take the source's place",
         ),
         route(
             "PUT /v1/source/failover",
-            succession::failover,
+            failover::failover,
             DONE,
             "Says when another server takes the source's place by itself",
         ),
         route(
             "POST /v1/source/switch",
-            succession::switch,
+            failover::switch,
             "Operation",
             "Begins to have another server take the source's place",
         ),
@@ -317,7 +322,7 @@ pub fn second() -> Vec<Route> {
         ),
         route(
             "POST /v1/handover",
-            v1::hand_over,
+            v1::transfer_leadership,
             "Operation",
             "Begins to have another voter lead",
         ),

@@ -16,7 +16,7 @@ use super::{Port, error};
 use crate::cli::client::Method;
 use crate::cli::node_args::NodeArgs;
 use crate::cli::status_text::table;
-use crate::cli::{listings as look_command, pretty, say};
+use crate::cli::{listings, pretty, say};
 
 const PATH: &str = "/v1/schema";
 
@@ -47,9 +47,9 @@ pub(super) fn tables(history: &History) -> Vec<KnownTable> {
 impl Port {
     /// Returns the current schema history.
     pub(super) async fn schema(&self) -> Result<Arc<History>, Response> {
-        let cannot = |text: String| error(StatusCode::SERVICE_UNAVAILABLE, &text);
-        let requests = self.node().await.map_err(cannot)?;
-        let history = self.historian.current(&requests).await.map_err(cannot)?;
+        let unavailable = |text: String| error(StatusCode::SERVICE_UNAVAILABLE, &text);
+        let requests = self.node().await.map_err(unavailable)?;
+        let history = self.tracker.current(&requests).await.map_err(unavailable)?;
         let text = "the source's tables are not known: `kingbus schema read` reads them";
         history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))
     }
@@ -66,10 +66,7 @@ pub(super) async fn read(State(port): State<Port>) -> Response {
     info!("an operator has the source's tables read");
     let this = port.clone();
     port.begin("read the source's tables".to_owned(), async move {
-        let history = this
-            .historian
-            .read_source(&*this.node().await?, None)
-            .await?;
+        let history = this.tracker.read_source(&*this.node().await?, None).await?;
         let all = tables(&history);
         let known = all.iter().filter(|one| !one.columns.is_empty()).count();
         Ok(format!(
@@ -115,7 +112,7 @@ impl SchemaCommand {
             SchemaCommand::Read { node } => {
                 let client = node.client()?;
                 let begun = client.ask(Method::Post(json!({})), PATH)?;
-                say(&look_command::over(&client, &begun)?)
+                say(&listings::wait_for_operation(&client, &begun)?)
             }
             SchemaCommand::Show { node, json } => {
                 let value = node.client()?.ask(Method::Get, PATH)?;

@@ -1,10 +1,10 @@
 //! Parses and validates a source definition in a request body.
 
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::protocol::compression::Wanted;
+use kingbus_core::protocol::compression::CompressionSettings;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{parse_start, typed};
+use crate::config::{parse_start, user_input};
 use crate::secret::{Keys, Secret};
 use crate::tls;
 
@@ -94,10 +94,10 @@ pub fn definition(new: NewSource, keys: &Keys) -> Result<SourceDefinition, Strin
         return Err("host and user must not be empty, port must be 1 to 65535".to_owned());
     }
     let (host, port) =
-        typed::server(&new.host, new.port).map_err(|text| format!("host: {text}"))?;
+        user_input::server(&new.host, new.port).map_err(|text| format!("host: {text}"))?;
     let start = new.start.as_deref().unwrap_or_default();
     let algorithms = new.compression_algorithms.as_deref();
-    let compression = Wanted::of_settings(algorithms, new.zstd_compression_level);
+    let compression = CompressionSettings::of_settings(algorithms, new.zstd_compression_level);
     let compression = compression.map_err(|(field, text)| format!("{field}: {text}"))?;
     let tls = tls::Given {
         mode: new.ssl_mode,

@@ -8,31 +8,31 @@ use hyper::body::Frame;
 use tokio::sync::mpsc;
 
 /// A response body fed from a channel. A `None` item aborts the response.
-pub(super) struct Streamed(pub(super) mpsc::Receiver<Option<Bytes>>);
+pub(super) struct StreamingBody(pub(super) mpsc::Receiver<Option<Bytes>>);
 
 /// The error that aborts an incomplete response.
 #[derive(Debug)]
-pub(super) struct Cut;
+pub(super) struct StreamAborted;
 
-impl std::fmt::Display for Cut {
+impl std::fmt::Display for StreamAborted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("the stream ended too early")
     }
 }
 
-impl std::error::Error for Cut {}
+impl std::error::Error for StreamAborted {}
 
-impl hyper::body::Body for Streamed {
+impl hyper::body::Body for StreamingBody {
     type Data = Bytes;
-    type Error = Cut;
+    type Error = StreamAborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Cut>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, StreamAborted>>> {
         self.0.poll_recv(context).map(|buffer| match buffer {
             Some(Some(buffer)) => Some(Ok(Frame::data(buffer))),
-            Some(None) => Some(Err(Cut)),
+            Some(None) => Some(Err(StreamAborted)),
             None => None,
         })
     }

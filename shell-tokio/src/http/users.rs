@@ -5,7 +5,9 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use kingbus_core::protocol::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
+use kingbus_core::protocol::accounts::{
+    Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
+};
 use kingbus_core::protocol::auth::{Password, Plugin};
 use serde::{Deserialize, Serialize};
 use tracing::info;
@@ -108,7 +110,7 @@ pub(super) async fn remove(State(port): State<Port>, Path(name): Path<String>) -
     if !port.accounts.all().contains_key(&name) && !is_configured(&port, &name) {
         return unknown(&name);
     }
-    let what = What::Drop { if_there: false };
+    let what = AccountOperation::Drop { if_there: false };
     changed(&port, Ok(AccountChange { name, what })).await
 }
 
@@ -129,7 +131,8 @@ async fn changed(port: &Port, change: Result<AccountChange, String>) -> Response
         );
         return error(StatusCode::BAD_REQUEST, &text);
     }
-    if matches!(change.what, What::Create { .. }) && port.accounts.all().contains_key(&change.name)
+    if matches!(change.what, AccountOperation::Create { .. })
+        && port.accounts.all().contains_key(&change.name)
     {
         let text = format!("there is an account '{}' already", change.name);
         return error(StatusCode::CONFLICT, &text);
@@ -159,7 +162,7 @@ fn created(new: NewUser) -> Result<AccountChange, String> {
         })?,
     };
     let rights = match new.rights {
-        None => Rights::OF_REPLICA,
+        None => Privileges::OF_REPLICA,
         Some(names) => rights(&names)?,
     };
     let requires = match new.require.as_deref() {
@@ -174,7 +177,7 @@ fn created(new: NewUser) -> Result<AccountChange, String> {
         rights,
         requires,
     };
-    let what = What::Create {
+    let what = AccountOperation::Create {
         account,
         unless_there: false,
     };
@@ -189,7 +192,7 @@ fn altered(
 ) -> Result<AccountChange, String> {
     let plugin = plugin.unwrap_or(Plugin::CachingSha2);
     let password = new.password.map(|password| kept(plugin, &password));
-    let what = What::Alter {
+    let what = AccountOperation::Alter {
         password: password.transpose()?.map(|kept| (kept, new.keep_old)),
         discard_old: new.discard_old,
         requires: None,
@@ -197,15 +200,19 @@ fn altered(
     Ok(AccountChange { name, what })
 }
 
-fn kept(plugin: Plugin, password: &str) -> Result<Kept, String> {
+fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, String> {
     match password.is_empty() {
         true => Err("password: an empty one lets anybody read the binlog".to_owned()),
-        false => Ok(Kept::of(plugin, &Password::new(password), os::random())),
+        false => Ok(PasswordHash::of(
+            plugin,
+            &Password::new(password),
+            os::random(),
+        )),
     }
 }
 
-fn rights(names: &[String]) -> Result<Rights, String> {
-    let mut rights = Rights::default();
+fn rights(names: &[String]) -> Result<Privileges, String> {
+    let mut rights = Privileges::default();
     for name in names {
         match name.as_str() {
             "replicate" => rights.replicate = true,
@@ -222,7 +229,7 @@ fn rights(names: &[String]) -> Result<Rights, String> {
 }
 
 fn shown(name: &str, account: &Account) -> User {
-    let Rights {
+    let Privileges {
         replicate,
         monitor,
         admin,
@@ -254,10 +261,10 @@ mod tests {
     fn accounts_are_read_with_their_defaults() {
         let new = parse(br#"{"name":"dc2","password":"hunter2"}"#).expect("accepted");
         let change = created(new).expect("accepted");
-        let What::Create { account, .. } = &change.what else {
+        let AccountOperation::Create { account, .. } = &change.what else {
             panic!("{change:?}");
         };
-        assert_eq!(account.rights, Rights::OF_REPLICA);
+        assert_eq!(account.rights, Privileges::OF_REPLICA);
         assert!(account.password.is(&Password::new("hunter2")));
         let shown = shown("dc2", account);
         assert_eq!(shown.rights, ["replicate", "monitor"]);

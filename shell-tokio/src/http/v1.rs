@@ -7,7 +7,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use kingbus_core::api::report::ReplicaReport;
-use kingbus_core::api::search::Sought;
+use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::{SourceStatus, Status};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::binlog::scn::Scn;
@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tracing::info;
 
-use super::connections::Stay;
+use super::connections::ConnectionSlot;
 use super::{NewPurge, Port, error, source_body};
 use crate::cli::init::check;
-use crate::os::timestamp as moment;
+use crate::os::timestamp;
 
 /// The OpenAPI description of the admin port. A test generates it from the code.
 const OPENAPI: &str = include_str!("../../../docs/openapi.json");
@@ -45,7 +45,7 @@ impl From<ListedFile> for Binlog {
         Binlog {
             name: listed.file.name,
             bytes: listed.bytes,
-            last_commit: listed.last_commit_us.map(moment::text),
+            last_commit: listed.last_commit_us.map(timestamp::text),
             gtids: listed.gtids,
         }
     }
@@ -97,9 +97,9 @@ pub(super) async fn openapi() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response()
 }
 
-pub(super) async fn findings(State(port): State<Port>) -> Response {
+pub(super) async fn alerts(State(port): State<Port>) -> Response {
     match port.status().await {
-        Ok(status) => Json(status.findings).into_response(),
+        Ok(status) => Json(status.alerts).into_response(),
         Err(response) => response,
     }
 }
@@ -163,15 +163,15 @@ pub(super) async fn binlogs(State(port): State<Port>) -> Response {
 
 pub(super) async fn transaction(
     State(port): State<Port>,
-    Extension(stay): Extension<Stay>,
+    Extension(stay): Extension<ConnectionSlot>,
     wanted: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
 ) -> Response {
-    let sought = match wanted {
-        Ok(Query(wanted)) => wanted.sought(),
+    let search_key = match wanted {
+        Ok(Query(wanted)) => wanted.search_key(),
         Err(wrong) => Err(wrong.body_text()),
     };
-    let sought = match sought {
-        Ok(sought) => sought,
+    let search_key = match search_key {
+        Ok(search_key) => search_key,
         Err(text) => return error(StatusCode::BAD_REQUEST, &text),
     };
     let requests = match port.node().await {
@@ -179,15 +179,15 @@ pub(super) async fn transaction(
         Err(text) => return error(StatusCode::SERVICE_UNAVAILABLE, &text),
     };
     // Archived files have no index and are scanned from the start.
-    stay.as_long_as_it_takes();
-    match port.dumps.archive().find(&requests, sought).await {
+    stay.remove_deadline();
+    match port.dumps.archive().find(&requests, search_key).await {
         Ok(found) => Json(Place {
             scn: found.scn,
             gtid: found.gtid,
             file: found.file,
             position: found.position,
             bytes: found.bytes,
-            committed: moment::text(found.committed_us),
+            committed: timestamp::text(found.committed_us),
             is_first: found.is_first,
         })
         .into_response(),
@@ -196,13 +196,13 @@ pub(super) async fn transaction(
 }
 
 impl Wanted {
-    fn sought(&self) -> Result<Sought, String> {
+    fn search_key(&self) -> Result<SearchKey, String> {
         match (&self.gtid, &self.time, self.scn) {
-            (Some(gtid), None, None) => gtid.trim().parse().map(Sought::Gtid).map_err(|_| {
+            (Some(gtid), None, None) => gtid.trim().parse().map(SearchKey::Gtid).map_err(|_| {
                 format!("`{gtid}` is no GTID, such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:23")
             }),
-            (None, Some(time), None) => moment::parse(time).map(Sought::Time),
-            (None, None, Some(scn)) => Ok(Sought::Scn(Scn(scn))),
+            (None, Some(time), None) => timestamp::parse(time).map(SearchKey::Time),
+            (None, None, Some(scn)) => Ok(SearchKey::Scn(Scn(scn))),
             _ => Err("give one of gtid=..., time=... and scn=...".to_owned()),
         }
     }
@@ -252,12 +252,12 @@ pub(super) async fn purge(State(port): State<Port>, body: Bytes) -> Response {
     })
 }
 
-pub(super) async fn hand_over(State(port): State<Port>) -> Response {
+pub(super) async fn transfer_leadership(State(port): State<Port>) -> Response {
     let this = port.clone();
     info!("an operator has another node lead");
     port.begin("hand over".to_owned(), async move {
         let requests = this.node().await?;
-        requests.hand_over().await.map(|()| String::new())
+        requests.transfer_leadership().await.map(|()| String::new())
     })
 }
 
@@ -300,7 +300,7 @@ pub(super) async fn test_source(State(port): State<Port>, body: Bytes) -> Respon
 }
 
 /// Responds with 404 to an unknown path.
-pub(super) async fn nothing() -> Response {
+pub(super) async fn not_found() -> Response {
     let text = "there is no such request: GET /v1/openapi.json has all of them";
     (StatusCode::NOT_FOUND, Json(json!({ "error": text }))).into_response()
 }

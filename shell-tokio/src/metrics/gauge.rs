@@ -4,17 +4,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A guard that keeps a counter incremented until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Counted<'a>(&'a AtomicUsize);
+pub(crate) struct CountGuard<'a>(&'a AtomicUsize);
 
-impl Counted<'_> {
+impl CountGuard<'_> {
     /// Increments `count`.
-    pub(crate) fn new(count: &AtomicUsize) -> Counted<'_> {
+    pub(crate) fn new(count: &AtomicUsize) -> CountGuard<'_> {
         count.fetch_add(1, Ordering::Relaxed);
-        Counted(count)
+        CountGuard(count)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CountGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -25,11 +25,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_gone_is_not_counted() {
+    fn dropped_guard_is_not_counted() {
         let count = AtomicUsize::new(0);
-        let first = Counted::new(&count);
+        let first = CountGuard::new(&count);
         {
-            let _second = Counted::new(&count);
+            let _second = CountGuard::new(&count);
             assert_eq!(count.load(Ordering::Relaxed), 2);
         }
         assert_eq!(count.load(Ordering::Relaxed), 1);

@@ -10,28 +10,28 @@ pub(crate) const BUCKETS_US: [u64; 15] = [
 ];
 
 /// Latency of `fdatasync` on the log.
-pub(crate) static SYNC: Times = Times::new();
+pub(crate) static SYNC: Histogram = Histogram::new();
 
 /// Latency from receiving a chunk from the source until a quorum has it.
-pub(crate) static COMMIT: Times = Times::new();
+pub(crate) static COMMIT: Histogram = Histogram::new();
 
 /// A latency histogram.
 #[derive(Debug)]
-pub(crate) struct Times {
+pub(crate) struct Histogram {
     counts: [AtomicU64; BUCKETS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
-impl Times {
-    const fn new() -> Times {
-        Times {
+impl Histogram {
+    const fn new() -> Histogram {
+        Histogram {
             counts: [const { AtomicU64::new(0) }; BUCKETS_US.len() + 1],
             sum_us: AtomicU64::new(0),
         }
     }
 
     /// Records one observation.
-    pub(crate) fn took(&self, time: Duration) {
+    pub(crate) fn observe(&self, time: Duration) {
         let us = time.as_micros() as u64;
         let bucket = BUCKETS_US.partition_point(|end| *end < us);
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
@@ -54,10 +54,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_have_what_took_at_most_so_long() {
-        let times = Times::new();
+    fn buckets_are_cumulative() {
+        let times = Histogram::new();
         for us in [1, 100, 101, 250, 99_000_000] {
-            times.took(Duration::from_micros(us));
+            times.observe(Duration::from_micros(us));
         }
         let (counts, sum_us) = times.read();
         assert_eq!(counts[..3], [2, 4, 4]);

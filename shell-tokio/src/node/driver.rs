@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::disk::Disk;
-use crate::node::handle::Requests;
+use crate::node::handle::NodeHandle;
 use crate::node::recording::Recording;
 use crate::node::serving::ServingState;
 use crate::os;
@@ -101,7 +101,7 @@ pub fn queues() -> (Inbox, mpsc::UnboundedSender<DiskInput>, Inputs) {
 }
 
 /// The destinations of the node's effects.
-pub struct Outlets {
+pub struct EffectSinks {
     pub peers: Peers,
     pub source: Connector,
     /// Client connections.
@@ -112,14 +112,14 @@ pub struct Outlets {
     pub accounts: Arc<StoredAccounts>,
     pub disk: Disk,
     /// Pending admin requests.
-    pub requests: Arc<Requests>,
+    pub requests: Arc<NodeHandle>,
 }
 
 /// The node and its queues.
 pub struct Driver {
     node: Node,
     inputs: Inputs,
-    outlets: Outlets,
+    outlets: EffectSinks,
     /// Inputs produced by executing effects.
     own: VecDeque<Input>,
     recording: Option<Recording>,
@@ -147,7 +147,7 @@ impl Driver {
     pub fn new(
         node: Node,
         inputs: Inputs,
-        outlets: Outlets,
+        outlets: EffectSinks,
         recording: Option<Recording>,
     ) -> Driver {
         Driver {
@@ -203,7 +203,7 @@ impl Driver {
     fn ticks(&mut self, mut due: Instant) -> Result<Instant, DriverError> {
         let now = Instant::now();
         if due + Duration::from_millis(CONFIRM_MS) < now {
-            self.step(Input::Woken)?;
+            self.step(Input::Resumed)?;
         }
         for _ in 0..TICKS_BEHIND_MAX {
             if due > now {
@@ -272,7 +272,7 @@ impl Driver {
                 self.outlets.serving.set(serving);
             }
             Effect::Members(members) => self.outlets.peers.set(&members),
-            Effect::Speaks(version) => self.outlets.peers.speak(version),
+            Effect::ClusterVersion(version) => self.outlets.peers.set_cluster_version(version),
             Effect::Accounts(all) => self.outlets.accounts.set(all),
         }
         Ok(())

@@ -7,13 +7,13 @@ use kingbus_core::api::status::{DiskStatus, Status};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use crate::node::handle::Requests;
+use crate::node::handle::NodeHandle;
 
 /// Polling interval.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Polls the status until the node stops.
-pub async fn write(requests: Arc<Requests>) {
+pub async fn write(requests: Arc<NodeHandle>) {
     let mut last: Option<Arc<Status>> = None;
     while let Some(now) = requests.status().await {
         let now = Arc::from(now);
@@ -66,7 +66,7 @@ fn compare(last: Option<&Status>, now: &Status) {
         info!("binlog before {first} is purged");
     }
     source(last, now);
-    damage(last.map(|last| &last.disk), &now.disk);
+    corruption(last.map(|last| &last.disk), &now.disk);
     if changed(|status| &status.disk.state) {
         match (now.disk.state.as_str(), &now.disk.error) {
             ("damaged", text) => error!("disk: {}", text.as_deref().unwrap_or("damaged")),
@@ -83,23 +83,23 @@ fn compare(last: Option<&Status>, now: &Status) {
     }
 }
 
-fn damage(last: Option<&DiskStatus>, now: &DiskStatus) {
+fn corruption(last: Option<&DiskStatus>, now: &DiskStatus) {
     match now
-        .damage
+        .corruption
         .iter()
-        .find(|damage| last.is_none_or(|last| !last.damage.contains(damage)))
+        .find(|corruption| last.is_none_or(|last| !last.corruption.contains(corruption)))
     {
-        Some(damage) if damage.lost => error!(
-            "disk: no copy is left of {damage}; lost: '{}'",
-            damage.gtids
+        Some(corruption) if corruption.lost => error!(
+            "disk: no copy is left of {corruption}; lost: '{}'",
+            corruption.gtids
         ),
-        Some(damage) => warn!("disk: damage in {damage}"),
+        Some(corruption) => warn!("disk: damage in {corruption}"),
         None => {}
     }
-    if let Some(damage) = &now.last_repaired
+    if let Some(corruption) = &now.last_repaired
         && last.is_none_or(|last| last.repaired != now.repaired)
     {
-        warn!("disk: repaired {damage}");
+        warn!("disk: repaired {corruption}");
     }
 }
 

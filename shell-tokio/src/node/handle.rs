@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use kingbus_core::api::limits::Limits;
-use kingbus_core::api::search::{FoundTransaction, Sought};
+use kingbus_core::api::retention::Limits;
+use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
-use kingbus_core::log::Spare;
+use kingbus_core::log::RepairCopy;
 use kingbus_core::log::members::MemberChange;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::log::state::consumers::ConsumerChange;
+use kingbus_core::log::state::failover_state::{FailoverChange, Server};
 use kingbus_core::log::state::index::{BinlogFile, Row};
 use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
-use kingbus_core::log::state::succession::{Server, SuccessionChange};
-use kingbus_core::node::config::Conduct;
+use kingbus_core::node::config::NodeOptions;
 use kingbus_core::node::port::{AdminEffect, AdminInput, ListedFile};
 use kingbus_core::protocol::accounts::AccountChange;
 use tokio::sync::{oneshot, watch};
@@ -24,13 +24,13 @@ use tokio::time::timeout;
 
 use crate::metrics::history::History;
 use crate::node::driver::Inbox;
-use crate::node::rejoin::Number;
+use crate::node::rejoin::RejoinedId;
 
 /// How long to wait for the node's response. The node's own timeout is shorter.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The error for a node that has stopped or hangs.
-pub(crate) const SILENT: &str = "the node does not answer";
+pub(crate) const NODE_UNRESPONSIVE: &str = "the node does not answer";
 
 /// The node's response to an admin request.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub enum Answer {
 
 /// A handle for sending requests to the node. Errors give the reason and a suggested fix.
 #[derive(Debug)]
-pub struct Requests {
+pub struct NodeHandle {
     inbox: Inbox,
     last: AtomicU64,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Answer>>>,
@@ -59,12 +59,12 @@ pub struct Requests {
     /// The node's latest request for repair copies from the archive.
     pub wanted: watch::Sender<Option<(Index, BinlogFile, Vec<Row>)>>,
     /// The new node ID to restart with.
-    pub renumbered: watch::Sender<Option<Number>>,
+    pub renumbered: watch::Sender<Option<RejoinedId>>,
 }
 
-impl Requests {
-    pub fn new(inbox: Inbox) -> Requests {
-        Requests {
+impl NodeHandle {
+    pub fn new(inbox: Inbox) -> NodeHandle {
+        NodeHandle {
             inbox,
             last: AtomicU64::new(0),
             waiting: Mutex::default(),
@@ -107,7 +107,7 @@ impl Requests {
                 }
                 Some(Answer::Refused(text)) => return Err(text),
                 Some(_) | None => {
-                    return Err(SILENT.to_owned());
+                    return Err(NODE_UNRESPONSIVE.to_owned());
                 }
             }
             if all.len() > files_max {
@@ -147,8 +147,9 @@ impl Requests {
     }
 
     /// Transfers leadership to another voter.
-    pub async fn hand_over(&self) -> Result<(), String> {
-        self.request(|token| AdminInput::HandOver { token }).await
+    pub async fn transfer_leadership(&self) -> Result<(), String> {
+        self.request(|token| AdminInput::TransferLeadership { token })
+            .await
     }
 
     /// Transfers leadership away from this node. Fails if it is not the leader or no other voter
@@ -158,11 +159,14 @@ impl Requests {
     }
 
     /// Locates a transaction.
-    pub async fn find(&self, sought: Sought) -> Result<FoundTransaction, String> {
-        match self.ask(|token| AdminInput::Find { token, sought }).await {
+    pub async fn find(&self, search_key: SearchKey) -> Result<FoundTransaction, String> {
+        match self
+            .ask(|token| AdminInput::Find { token, search_key })
+            .await
+        {
             Some(Answer::Found(found)) => Ok(*found),
             Some(Answer::Refused(text)) => Err(text),
-            Some(_) | None => Err(SILENT.to_owned()),
+            Some(_) | None => Err(NODE_UNRESPONSIVE.to_owned()),
         }
     }
 
@@ -179,8 +183,8 @@ impl Requests {
     }
 
     /// Changes the failover candidates or the failover policy.
-    pub async fn change_succession(&self, change: SuccessionChange) -> Result<(), String> {
-        self.request(|token| AdminInput::ChangeSuccession { token, change })
+    pub async fn change_failover(&self, change: FailoverChange) -> Result<(), String> {
+        self.request(|token| AdminInput::ChangeFailover { token, change })
             .await
     }
 
@@ -194,7 +198,7 @@ impl Requests {
     pub async fn schemas(&self) -> Result<Schemas, String> {
         match self.ask(|token| AdminInput::Schemas { token }).await {
             Some(Answer::Schemas(schemas)) => Ok(*schemas),
-            Some(_) | None => Err(SILENT.to_owned()),
+            Some(_) | None => Err(NODE_UNRESPONSIVE.to_owned()),
         }
     }
 
@@ -211,22 +215,28 @@ impl Requests {
     }
 
     /// Passes reloaded configuration to the node.
-    pub async fn configured(&self, limits: Limits, conduct: Conduct) {
+    pub async fn configured(&self, limits: Limits, options: NodeOptions) {
         // Irrelevant if the node has stopped.
-        let configured = AdminInput::Configured { limits, conduct };
+        let configured = AdminInput::Configured { limits, options };
         let _ = self.inbox.admin(configured).await;
     }
 
     /// Reports why archiving fails, or `None` once it works again.
-    pub async fn archive_trouble(&self, trouble: Option<String>) {
+    pub async fn report_archive_error(&self, trouble: Option<String>) {
         // Irrelevant if the node has stopped.
         let _ = self.inbox.admin(AdminInput::Archive { trouble }).await;
     }
 
     /// Delivers the archive's repair copies of the entries that the node requested.
-    pub async fn spares(&self, first: Index, spares: Option<Vec<Spare>>) {
+    pub async fn repair_copies(&self, first: Index, repair_copies: Option<Vec<RepairCopy>>) {
         // Irrelevant if the node has stopped.
-        let _ = self.inbox.admin(AdminInput::Spares { first, spares }).await;
+        let _ = self
+            .inbox
+            .admin(AdminInput::RepairCopies {
+                first,
+                repair_copies,
+            })
+            .await;
     }
 
     /// Lets this node rejoin the cluster with a new node ID.
@@ -238,7 +248,7 @@ impl Requests {
         match self.ask(request).await {
             Some(Answer::Done) => Ok(()),
             Some(Answer::Refused(text)) => Err(text),
-            Some(_) | None => Err(SILENT.to_owned()),
+            Some(_) | None => Err(NODE_UNRESPONSIVE.to_owned()),
         }
     }
 
@@ -267,12 +277,13 @@ impl Requests {
             AdminEffect::Schemas { token, schemas } => (token, Answer::Schemas(schemas)),
             AdminEffect::Done { token } => (token, Answer::Done),
             AdminEffect::Refused { token, text } => (token, Answer::Refused(text)),
-            AdminEffect::Want { first, file, rows } => {
+            AdminEffect::RequestRepairCopies { first, file, rows } => {
                 self.wanted.send_replace(Some((first, *file, rows)));
                 return;
             }
             AdminEffect::Renumber { node } => {
-                self.renumbered.send_replace(Some(Number { node: node.0 }));
+                self.renumbered
+                    .send_replace(Some(RejoinedId { node: node.0 }));
                 return;
             }
         };

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::config::{Cluster, Config};
-use crate::disk::data_dir::Folder;
+use crate::disk::data_dir::Directory;
 use crate::os;
 use crate::secret::{Secret, mac};
 
 /// The `server_id` of a standalone node whose data was initialized by version 0.1.
-const SERVER_ID_OF_FIRST: u32 = 33_070;
+const SERVER_ID_V0_1: u32 = 33_070;
 
 /// A node's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,17 +40,17 @@ struct Owner {
 impl Identity {
     /// Determines the identity and stores it in the directory on first start. Rejects a directory
     /// that belongs to another node or cluster.
-    pub fn find(config: &Config, folder: &Folder) -> Result<Identity, String> {
-        let owner = owner(config, folder)?;
+    pub fn find(config: &Config, directory: &Directory) -> Result<Identity, String> {
+        let owner = owner(config, directory)?;
         let secret = match &config.cluster {
-            None => own_secret(folder)?,
+            None => own_secret(directory)?,
             Some(cluster) if owner.server_id.is_some() => cluster.secret.clone(),
             Some(cluster) => literal_secret(cluster),
         };
         let unless_configured = match (owner.server_id, &config.cluster) {
             (Some(server_id), _) => server_id,
             (None, Some(_)) => server_id(owner.server_uuid),
-            (None, None) => SERVER_ID_OF_FIRST,
+            (None, None) => SERVER_ID_V0_1,
         };
         Ok(Identity {
             server_id: config.identity.server_id.unwrap_or(unless_configured),
@@ -64,8 +64,8 @@ impl Identity {
     }
 }
 
-fn owner(config: &Config, folder: &Folder) -> Result<Owner, String> {
-    let note = folder.note("node.toml");
+fn owner(config: &Config, directory: &Directory) -> Result<Owner, String> {
+    let note = directory.note("node.toml");
     let (node, configured) = (config.node(), config.identity.server_uuid);
     let Some(text) = note.read()? else {
         let server_uuid = configured.unwrap_or_else(|| match &config.cluster {
@@ -87,7 +87,7 @@ fn owner(config: &Config, folder: &Folder) -> Result<Owner, String> {
         return Err(format!(
             "data = {}: belongs to node {} with server_uuid {}, the configuration says node {} with \
              server_uuid {}. Give each node its own folder, and keep identity.server_uuid",
-            folder.path().display(),
+            directory.path().display(),
             owner.node,
             owner.server_uuid,
             wanted.0,
@@ -98,8 +98,8 @@ fn owner(config: &Config, folder: &Folder) -> Result<Owner, String> {
 }
 
 /// Returns a standalone node's secret, generating it on first start.
-fn own_secret(folder: &Folder) -> Result<Secret, String> {
-    let note = folder.note("secret");
+fn own_secret(directory: &Directory) -> Result<Secret, String> {
+    let note = directory.note("secret");
     if let Some(text) = note.read()? {
         return Ok(Secret::new(text.trim_end()));
     }
@@ -161,20 +161,20 @@ mod tests {
     }
 
     /// Returns the identity of a node started in `folder`.
-    fn find(folder: &Path, config: &Config) -> Result<Identity, String> {
-        Identity::find(config, &Folder::open(folder).expect("opened"))
+    fn find(directory: &Path, config: &Config) -> Result<Identity, String> {
+        Identity::find(config, &Directory::open(directory).expect("opened"))
     }
 
     fn new(config: &Config) -> Identity {
-        let folder = tempfile::tempdir().expect("a folder");
-        find(folder.path(), config).expect("found")
+        let directory = tempfile::tempdir().expect("a folder");
+        find(directory.path(), config).expect("found")
     }
 
     #[test]
     fn node_alone_makes_its_identity_once() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let first = find(folder.path(), &config("")).expect("made");
-        assert_eq!(find(folder.path(), &config("")), Ok(first.clone()));
+        let directory = tempfile::tempdir().expect("a folder");
+        let first = find(directory.path(), &config("")).expect("made");
+        assert_eq!(find(directory.path(), &config("")), Ok(first.clone()));
         let other = new(&config(""));
         assert_ne!(other.server_uuid, first.server_uuid);
         assert_ne!(other.server_id, first.server_id);
@@ -193,33 +193,38 @@ mod tests {
     #[test]
     fn data_of_the_first_version_keep_their_identity() {
         let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         let note = format!("node = 1\nserver_uuid = \"{uuid}\"\n");
-        std::fs::write(folder.path().join("node.toml"), note).expect("written");
-        let found = find(folder.path(), &config("")).expect("found");
+        std::fs::write(directory.path().join("node.toml"), note).expect("written");
+        let found = find(directory.path(), &config("")).expect("found");
         assert_eq!(
             (found.server_id, found.server_uuid.to_string().as_str()),
             (33_070, uuid)
         );
         let id = format!("[identity]\nserver_id = 7\nserver_uuid = \"{uuid}\"");
         assert_eq!(
-            find(folder.path(), &config(&id)).expect("found").server_id,
+            find(directory.path(), &config(&id))
+                .expect("found")
+                .server_id,
             7
         );
         // The secret keeps its version 0.1 form, because passwords are encrypted with it.
         let mut config = cluster(1, "0123456789abcdef");
         let literal = Secret::new("0123456789abcdef\n");
         config.cluster.as_mut().expect("one").secret_literal = literal.clone();
-        assert_eq!(find(folder.path(), &config).expect("found").secret, literal);
+        assert_eq!(
+            find(directory.path(), &config).expect("found").secret,
+            literal
+        );
         assert_ne!(new(&config).secret, literal);
     }
 
     #[test]
-    fn folder_of_another_cluster_is_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
-        find(folder.path(), &config("")).expect("made");
+    fn directory_of_another_cluster_is_refused() {
+        let directory = tempfile::tempdir().expect("a folder");
+        find(directory.path(), &config("")).expect("made");
         let other = "[identity]\nserver_uuid = \"3e11fa47-71ca-11e1-9e33-c80aa9429562\"";
-        let error = find(folder.path(), &config(other)).expect_err("refused");
+        let error = find(directory.path(), &config(other)).expect_err("refused");
         assert!(error.contains("3e11fa47") && error.contains("identity.server_uuid"));
     }
 }

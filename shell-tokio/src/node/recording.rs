@@ -40,9 +40,9 @@ pub struct Recording {
 }
 
 /// A handle to the writer thread.
-pub struct Writing(JoinHandle<()>);
+pub struct WriterThread(JoinHandle<()>);
 
-impl Writing {
+impl WriterThread {
     /// Waits until everything recorded is in the file.
     pub fn finish(self) {
         // A panic in the thread has already been reported.
@@ -56,7 +56,7 @@ impl Recording {
         record: &Record,
         config: &Config,
         recovered: &Recovered,
-    ) -> Result<(Recording, Writing), String> {
+    ) -> Result<(Recording, WriterThread), String> {
         let (path, file) = create(&record.file).map_err(|error| {
             let file = record.file.display();
             format!(
@@ -78,7 +78,7 @@ impl Recording {
             left: record.bytes_max,
         };
         recording.put(head);
-        Ok((recording, Writing(thread)))
+        Ok((recording, WriterThread(thread)))
     }
 
     /// Records an input, before the node receives it.
@@ -183,7 +183,7 @@ mod tests {
     use kingbus_core::base::types::NodeId;
     use kingbus_core::binlog::gtid::Uuid;
     use kingbus_core::log::members::{Member, Members};
-    use kingbus_core::node::recording::{Part, Reading};
+    use kingbus_core::node::recording::{Part, RecordingReader};
 
     use super::*;
 
@@ -200,8 +200,8 @@ mod tests {
             checkpoint_bytes: 1 << 20,
             recent_rows_max: 16,
             limits: Default::default(),
-            conduct: Default::default(),
-            knows: kingbus_core::base::version::Version::LAST,
+            options: Default::default(),
+            supported_version: kingbus_core::base::version::Version::LAST,
         }
     }
 
@@ -230,7 +230,7 @@ mod tests {
             let from = (offset as usize).min(bytes.len());
             Ok(bytes.slice(from..(from + len).min(bytes.len())))
         };
-        let mut reading = Reading::default();
+        let mut reading = RecordingReader::default();
         let parts = std::iter::from_fn(|| reading.next(&mut read).expect("readable"));
         let parts = parts.collect();
         assert_eq!(reading.offset(), bytes.len() as u64);
@@ -239,8 +239,8 @@ mod tests {
 
     #[test]
     fn a_recording_ends_with_the_node() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("node1.rec");
+        let directory = tempfile::tempdir().expect("a folder");
+        let file = directory.path().join("node1.rec");
         record(&file, 1 << 20, 2_000).expect("recorded");
         let parts = parts(&file);
         // The header, the ticks, two intermediate states, the final state and the end marker.
@@ -250,18 +250,21 @@ mod tests {
 
     #[test]
     fn a_recording_that_is_there_is_kept() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("node1.rec");
+        let directory = tempfile::tempdir().expect("a folder");
+        let file = directory.path().join("node1.rec");
         record(&file, 1 << 20, 3).expect("recorded");
         record(&file, 1 << 20, 5).expect("recorded");
         assert_eq!(parts(&file).len(), 1 + 3 + 2);
-        assert_eq!(parts(&folder.path().join("node1.rec.1")).len(), 1 + 5 + 2);
+        assert_eq!(
+            parts(&directory.path().join("node1.rec.1")).len(),
+            1 + 5 + 2
+        );
     }
 
     #[test]
     fn a_recording_that_is_long_enough_ends() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("node1.rec");
+        let directory = tempfile::tempdir().expect("a folder");
+        let file = directory.path().join("node1.rec");
         record(&file, 4_096, 2_000).expect("recorded");
         let len = std::fs::metadata(&file).expect("a file").len();
         assert!(len <= 4_096, "{len}");

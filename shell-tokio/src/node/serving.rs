@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_is_heard_by_all_who_wait_in_their_order() {
+    async fn waiters_are_woken_in_order() {
         let state = ServingState::not("it begins");
         assert_eq!(state.ended().await, "it begins");
         state.set(yes());

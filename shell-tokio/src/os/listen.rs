@@ -10,7 +10,7 @@ use tracing::warn;
 use crate::os::TcpListener;
 
 /// How long to wait for another process to release a port, and the retry interval.
-const BIND_PATIENCE: Duration = Duration::from_secs(2);
+const BIND_TIMEOUT: Duration = Duration::from_secs(2);
 const BIND_PAUSE: Duration = Duration::from_millis(20);
 
 /// Binds a listener, retrying briefly because the kernel may still be cleaning up a killed process.
@@ -20,7 +20,7 @@ pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 if let Ok(to) = listener.local_addr()
-                    && is_hidden(address, to)
+                    && resolves_to_loopback(address, to)
                 {
                     warn!(
                         "{key} = {address} is {to} to this machine, and no other one gets there: \
@@ -31,7 +31,7 @@ pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
                 return Ok(listener);
             }
             Err(error)
-                if error.kind() == ErrorKind::AddrInUse && began.elapsed() < BIND_PATIENCE =>
+                if error.kind() == ErrorKind::AddrInUse && began.elapsed() < BIND_TIMEOUT =>
             {
                 sleep(BIND_PAUSE).await;
             }
@@ -46,7 +46,7 @@ pub async fn bind(key: &str, address: &str) -> Result<TcpListener, String> {
 }
 
 /// Whether a host name resolved to loopback, as many systems' own names do in /etc/hosts.
-fn is_hidden(address: &str, to: SocketAddr) -> bool {
+fn resolves_to_loopback(address: &str, to: SocketAddr) -> bool {
     let is_name = address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:");
     is_name && to.ip().is_loopback()
 }
@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn names_that_mean_this_machine_alone_are_noticed() {
-        let hidden = |address, to: &str| is_hidden(address, to.parse().expect("an address"));
+        let hidden =
+            |address, to: &str| resolves_to_loopback(address, to.parse().expect("an address"));
         assert!(hidden("db1:7307", "127.0.1.1:7307"));
         assert!(!hidden("db1:7307", "10.0.0.1:7307"));
         // An explicit loopback address is intentional.

@@ -23,9 +23,9 @@ use tokio::sync::oneshot;
 
 use super::Thread;
 
-/// The time slice requested by [`take_short_turns`]. The kernel's default is 0.7 ms or more. At 0.1
+/// The time slice requested by [`set_short_time_slice`]. The kernel's default is 0.7 ms or more. At 0.1
 /// ms, such threads preempt each other in the middle of their work.
-const TURN: Duration = Duration::from_micros(500);
+const TIME_SLICE: Duration = Duration::from_micros(500);
 
 /// Locks the file exclusively. Fails with `WouldBlock` if another process holds the lock.
 pub fn lock(file: &File) -> io::Result<()> {
@@ -33,13 +33,13 @@ pub fn lock(file: &File) -> io::Result<()> {
 }
 
 /// Syncs a directory.
-pub fn sync_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+pub fn sync_directory(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }
 
 /// Syncs what another process wrote to a file, and drops its cached pages if possible so that the
 /// next read comes from disk.
-pub fn settle(file: &File) -> io::Result<()> {
+pub fn sync_and_uncache(file: &File) -> io::Result<()> {
     file.sync_all()?;
     // Advisory: if it is ignored, reads use the cached pages.
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
@@ -122,13 +122,13 @@ pub fn allocate(file: &File, len: u64) -> io::Result<()> {
 }
 
 /// Returns the bytes available to this user on a directory's file system.
-pub fn free_bytes(folder: &Path) -> io::Result<u64> {
-    let system = rustix::fs::statvfs(folder)?;
+pub fn free_bytes(directory: &Path) -> io::Result<u64> {
+    let system = rustix::fs::statvfs(directory)?;
     Ok(system.f_bavail.saturating_mul(system.f_frsize))
 }
 
 /// Sets the umask so that only this user and its group can read new files.
-pub fn keep_files_private() {
+pub fn set_private_umask() {
     rustix::process::umask(Mode::from_raw_mode(0o027));
 }
 
@@ -148,7 +148,7 @@ pub async fn sync_data(file: &File) -> io::Result<()> {
 }
 
 /// Makes the kernel drop a connection whose data stays unacknowledged for `silence`.
-pub fn give_up_after(stream: &TcpStream, silence: Duration) -> io::Result<()> {
+pub fn set_user_timeout(stream: &TcpStream, silence: Duration) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_user_timeout(Some(silence))
 }
 
@@ -162,7 +162,7 @@ pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// Limits the unsent data that the kernel queues for a connection to about `bytes`.
-pub fn queue_at_most(stream: &OwnedWriteHalf, bytes: u32) -> io::Result<()> {
+pub fn limit_send_queue(stream: &OwnedWriteHalf, bytes: u32) -> io::Result<()> {
     socket2::SockRef::from(stream.as_ref()).set_tcp_notsent_lowat(bytes)
 }
 
@@ -182,35 +182,35 @@ pub fn http(listener: TcpListener) -> impl Listener<Io = TcpStream, Addr = Socke
 }
 
 /// A thread's scheduling policy and time slice. A zero slice means the kernel's default.
-type Turns = (libc::c_int, Duration);
+type Scheduling = (libc::c_int, Duration);
 
-const USUAL: Turns = (libc::SCHED_OTHER, Duration::ZERO);
+const DEFAULT_SCHEDULING: Scheduling = (libc::SCHED_OTHER, Duration::ZERO);
 
 thread_local! {
     /// The scheduling that this thread last requested.
-    static TURNS: Cell<Turns> = const { Cell::new(USUAL) };
+    static SCHEDULING: Cell<Scheduling> = const { Cell::new(DEFAULT_SCHEDULING) };
 }
 
 /// Requests a short time slice, which makes the kernel run this thread ahead of others when it
 /// wakes (`sched_setattr`, sched(7); Linux 6.12 and later).
-pub fn take_short_turns() {
-    take_turns((libc::SCHED_OTHER, TURN));
+pub fn set_short_time_slice() {
+    set_scheduling((libc::SCHED_OTHER, TIME_SLICE));
 }
 
 /// Requests a short time slice without wakeup preemption (`SCHED_BATCH`), for a thread whose waker
 /// has more to do.
-pub fn take_next_turns() {
-    take_turns((libc::SCHED_BATCH, TURN));
+pub fn set_batch_time_slice() {
+    set_scheduling((libc::SCHED_BATCH, TIME_SLICE));
 }
 
 /// Restores default scheduling for this thread.
-pub fn take_usual_turns() {
-    take_turns(USUAL);
+pub fn reset_time_slice() {
+    set_scheduling(DEFAULT_SCHEDULING);
 }
 
 #[allow(unsafe_code, reason = "no safe library has these calls by themselves")]
-fn take_turns(turns: Turns) {
-    let before = TURNS.replace(turns);
+fn set_scheduling(turns: Scheduling) {
+    let before = SCHEDULING.replace(turns);
     if before == turns {
         return;
     }
@@ -232,14 +232,14 @@ fn take_turns(turns: Turns) {
 
 /// Runs this thread, and the threads it starts, at low priority: on idle CPUs, or for about a
 /// thirtieth of the time under contention. Linux keeps a nice value per thread (setpriority(2)).
-pub fn work_in_background() {
-    take_turns((libc::SCHED_BATCH, Duration::ZERO));
+pub fn set_background_priority() {
+    set_scheduling((libc::SCHED_BATCH, Duration::ZERO));
     // A failure is harmless.
     let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 15);
 }
 
 /// Yields the CPU to waiting threads.
-pub fn let_others_run() {
+pub fn yield_cpu() {
     std::thread::yield_now();
 }
 
@@ -256,7 +256,7 @@ pub fn raise_open_files() -> u64 {
 }
 
 /// Disables core dumps, which would contain secrets.
-pub fn dump_no_core() {
+pub fn disable_core_dumps() {
     let none = Rlimit {
         current: Some(0),
         maximum: Some(0),
@@ -296,7 +296,7 @@ pub fn blocking<T: Send + 'static>(
 }
 
 /// The same for CPU-intensive work.
-pub use self::blocking as computing;
+pub use self::blocking as cpu_bound;
 
 /// Starts a named thread that may block on the disk. Tasks that it spawns run on it and end with
 /// it.

@@ -71,8 +71,12 @@ pub fn durable() -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 /// Discards the unsynced writes to the files in `folder`.
-pub fn crashed(folder: &Path) {
-    draw(|state| state.unsynced.retain(|file, _| !file.starts_with(folder)));
+pub fn crashed(directory: &Path) {
+    draw(|state| {
+        state
+            .unsynced
+            .retain(|file, _| !file.starts_with(directory))
+    });
 }
 
 fn draw<T>(draw: impl FnOnce(&mut State) -> T) -> T {
@@ -91,12 +95,12 @@ pub fn lock(_file: &File) -> io::Result<()> {
 }
 
 /// Syncs a directory.
-pub fn sync_folder(folder: &Path) -> io::Result<()> {
-    turmoil::fs::shim::std::fs::sync_dir(folder)
+pub fn sync_directory(directory: &Path) -> io::Result<()> {
+    turmoil::fs::shim::std::fs::sync_dir(directory)
 }
 
 /// Syncs what another process wrote to a file. Simulated files have no page cache to drop.
-pub fn settle(file: &File) -> io::Result<()> {
+pub fn sync_and_uncache(file: &File) -> io::Result<()> {
     file.sync_all()?;
     became_durable(file);
     Ok(())
@@ -130,12 +134,12 @@ pub fn allocate(file: &File, len: u64) -> io::Result<()> {
 }
 
 /// Simulated disks never fill up.
-pub fn free_bytes(_folder: &Path) -> io::Result<u64> {
+pub fn free_bytes(_directory: &Path) -> io::Result<u64> {
     Ok(u64::MAX)
 }
 
 /// Does nothing, because simulated hosts have a single user.
-pub fn keep_files_private() {}
+pub fn set_private_umask() {}
 
 /// Reads from `offset` and returns the number of bytes read, which is 0 at the end of the file.
 pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -177,7 +181,7 @@ fn became_durable(file: &File) {
 }
 
 /// Does nothing. Simulated connections end only through their users' timeouts.
-pub fn give_up_after(_stream: &TcpStream, _silence: Duration) -> io::Result<()> {
+pub fn set_user_timeout(_stream: &TcpStream, _silence: Duration) -> io::Result<()> {
     Ok(())
 }
 
@@ -187,7 +191,7 @@ pub fn keep_alive(_stream: &TcpStream) -> io::Result<()> {
 }
 
 /// Does nothing. Simulated connections have their own limits.
-pub fn queue_at_most(_stream: &OwnedWriteHalf, _bytes: u32) -> io::Result<()> {
+pub fn limit_send_queue(_stream: &OwnedWriteHalf, _bytes: u32) -> io::Result<()> {
     Ok(())
 }
 
@@ -223,19 +227,19 @@ impl Listener for Http {
 }
 
 /// Does nothing, because simulated tasks do not compete for a CPU.
-pub fn take_short_turns() {}
+pub fn set_short_time_slice() {}
 
 /// Does nothing in the simulation.
-pub fn take_next_turns() {}
+pub fn set_batch_time_slice() {}
 
 /// Does nothing in the simulation.
-pub fn take_usual_turns() {}
+pub fn reset_time_slice() {}
 
 /// Does nothing in the simulation.
-pub fn work_in_background() {}
+pub fn set_background_priority() {}
 
 /// Does nothing in the simulation.
-pub fn let_others_run() {}
+pub fn yield_cpu() {}
 
 /// Simulated hosts have no open file limit.
 pub fn raise_open_files() -> u64 {
@@ -243,7 +247,7 @@ pub fn raise_open_files() -> u64 {
 }
 
 /// Simulated hosts write no core dumps.
-pub fn dump_no_core() {}
+pub fn disable_core_dumps() {}
 
 /// Returns a fixed host name.
 pub fn hostname() -> String {
@@ -275,7 +279,7 @@ pub fn blocking<T: Send + 'static>(
 }
 
 /// Runs CPU-intensive work in zero simulated time.
-pub async fn computing<T>(work: impl FnOnce() -> T) -> Option<T> {
+pub async fn cpu_bound<T>(work: impl FnOnce() -> T) -> Option<T> {
     Some(work())
 }
 

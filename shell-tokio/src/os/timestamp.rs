@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_read_as_people_write_them() {
+    fn common_timestamp_formats_are_parsed() {
         let ten = 1_797_933_600_000_000;
         for said in [
             "2026-12-22T10:00:00Z",

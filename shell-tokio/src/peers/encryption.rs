@@ -45,7 +45,7 @@ pub struct Encryption {
     connectors: Vec<TlsConnector>,
     names: Names,
     /// Whether version 0.1 nodes, which have no TLS, may still be members.
-    with_plain: AtomicBool,
+    allows_plaintext: AtomicBool,
     /// Members' addresses, from the Raft log and this node's configuration.
     hosts: Mutex<BTreeMap<NodeId, String>>,
 }
@@ -69,8 +69,8 @@ fn provider() -> Arc<CryptoProvider> {
 
 impl Encryption {
     /// Uses certificates that this node issues for itself from the cluster secret.
-    pub fn by_secret(keys: &Keys, node: NodeId) -> Encryption {
-        let authorities = Authority::of_each(keys);
+    pub fn from_secret(keys: &Keys, node: NodeId) -> Encryption {
+        let authorities = Authority::for_each_secret(keys);
         let mut roots = RootCertStore::empty();
         let mut shown = ResolvesServerCertUsingSni::new();
         let mut issued = Vec::new();
@@ -94,13 +94,16 @@ impl Encryption {
             connectors: connectors.collect(),
             acceptor: acceptor(server(roots).with_cert_resolver(Arc::new(shown))),
             names: Names::Numbers(marks.collect()),
-            with_plain: AtomicBool::new(false),
+            allows_plaintext: AtomicBool::new(false),
             hosts: Mutex::default(),
         }
     }
 
     /// Uses operator-provided certificates. The error holds the setting and the problem.
-    pub fn by_given(given: &Given, keys: &Keys) -> Result<Encryption, (&'static str, String)> {
+    pub fn from_certificates(
+        given: &Given,
+        keys: &Keys,
+    ) -> Result<Encryption, (&'static str, String)> {
         let mut roots = RootCertStore::empty();
         for certificate in certificates(&given.ca).map_err(|text| ("ssl_ca", text))? {
             let added = roots.add(certificate);
@@ -120,25 +123,25 @@ impl Encryption {
             connectors: keys.each().map(|_| connector.clone()).collect(),
             acceptor: acceptor(server),
             names: Names::Hosts,
-            with_plain: AtomicBool::new(false),
+            allows_plaintext: AtomicBool::new(false),
             hosts: Mutex::default(),
         })
     }
 
     /// Sets the cluster version.
-    pub fn speaks(&self, version: Version) {
+    pub fn cluster_version(&self, version: Version) {
         let plain = version == Version::FIRST;
-        self.with_plain.store(plain, Ordering::Relaxed);
+        self.allows_plaintext.store(plain, Ordering::Relaxed);
     }
 
     /// Whether a peer may be running version 0.1.
-    pub fn with_plain(&self) -> bool {
-        self.with_plain.load(Ordering::Relaxed)
+    pub fn allows_plaintext(&self) -> bool {
+        self.allows_plaintext.load(Ordering::Relaxed)
     }
 
     /// Sets the members' addresses. Those in `own`, from this node's configuration, take
     /// precedence.
-    pub fn members_are(&self, members: &Members, own: &BTreeMap<NodeId, String>) {
+    pub fn set_members(&self, members: &Members, own: &BTreeMap<NodeId, String>) {
         let in_log = members.iter().map(|one| (one.id, one.address.clone()));
         let own = own.iter().map(|(id, address)| (*id, address.clone()));
         *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = in_log.chain(own).collect();
@@ -157,7 +160,7 @@ impl Encryption {
         match self.connectors[secret].connect(name, stream).await {
             Ok(stream) => Ok(Some(Stream::Encrypted(Box::new(stream.into())))),
             // That version mistakes the TLS handshake for an unknown greeting and hangs up.
-            Err(error) if has_hung_up(&error) && self.with_plain() => Ok(None),
+            Err(error) if has_hung_up(&error) && self.allows_plaintext() => Ok(None),
             Err(error) => Err(self.reason(&error)),
         }
     }

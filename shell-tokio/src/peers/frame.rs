@@ -21,7 +21,7 @@ use kingbus_core::node::peer::MESSAGE_ENTRIES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::SILENCE_MAX;
+use super::IDLE_TIMEOUT;
 use crate::disk::Stored;
 
 /// Maximum frame size. A message holds up to 1 MiB of entries, or a single larger entry.
@@ -47,7 +47,7 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// Adds a keepalive frame.
-    pub fn alive(&mut self) {
+    pub fn keepalive(&mut self) {
         self.add(&[]);
     }
 
@@ -115,10 +115,10 @@ pub struct Incoming {
     pub crcs: Vec<u32>,
 }
 
-/// Reads a frame. Fails with `TimedOut` if nothing arrives for [`SILENCE_MAX`]. A long frame on a
+/// Reads a frame. Fails with `TimedOut` if nothing arrives for [`IDLE_TIMEOUT`]. A long frame on a
 /// slow link may take longer than that in total.
 pub async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) -> io::Result<Incoming> {
-    read_within(SILENCE_MAX, from, buffers).await
+    read_within(IDLE_TIMEOUT, from, buffers).await
 }
 
 async fn read_within<R: AsyncRead + Unpin>(
@@ -264,7 +264,7 @@ mod tests {
         let mut out = Outgoing::default();
         for parts in frames {
             match parts {
-                [] => out.alive(),
+                [] => out.keepalive(),
                 [head, payloads @ ..] => {
                     let payloads = payloads.iter().map(|part| Bytes::from_static(part));
                     let head = Bytes::from_static(head);

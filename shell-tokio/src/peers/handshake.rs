@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::encryption::Encryption;
 use crate::os;
-use crate::secret::{Keys, KeysOfSecret, mac, mac_is};
+use crate::secret::{DerivedKeys, Keys, mac, verify_mac};
 
 const MAGIC: &[u8; 8] = b"KBPEER2\n";
 const HELLO_LEN: usize = 72;
@@ -46,7 +46,7 @@ pub enum HandshakeError {
     /// The connection failed.
     Io(std::io::Error),
     /// The peer does not speak this protocol.
-    Stranger,
+    UnknownProtocol,
     /// The peer belongs to another cluster.
     Cluster(Uuid),
     /// The peer is, or is dialing, a different node than the addresses indicate.
@@ -72,7 +72,7 @@ impl std::fmt::Display for HandshakeError {
                 )
             }
             HandshakeError::Io(error) => error.fmt(f),
-            HandshakeError::Stranger => f.write_str(
+            HandshakeError::UnknownProtocol => f.write_str(
                 "not a kingbus node, or of an incompatible version; check cluster.nodes",
             ),
             HandshakeError::Cluster(other) => write!(
@@ -97,7 +97,7 @@ impl std::fmt::Display for HandshakeError {
 pub async fn call<S>(
     stream: &mut S,
     own: &Credentials,
-    keys: &KeysOfSecret,
+    keys: &DerivedKeys,
     peer: NodeId,
 ) -> Result<(), HandshakeError>
 where
@@ -121,7 +121,7 @@ where
     stream.flush().await?;
     let mut proof = [0; PROOF_LEN];
     stream.read_exact(&mut proof).await?;
-    if mac_is(key, &[b"answerer", &caller, &answerer], &proof) {
+    if verify_mac(key, &[b"answerer", &caller, &answerer], &proof) {
         Ok(())
     } else {
         Err(HandshakeError::Secret)
@@ -141,7 +141,7 @@ where
     let mut proof = [0; PROOF_LEN];
     stream.read_exact(&mut proof).await?;
     let shown =
-        |keys: &&KeysOfSecret| mac_is(keys.peer(), &[b"caller", &caller, &answerer], &proof);
+        |keys: &&DerivedKeys| verify_mac(keys.peer(), &[b"caller", &caller, &answerer], &proof);
     let key = own
         .keys
         .each()
@@ -174,7 +174,7 @@ where
     let mut hello = [0; HELLO_LEN];
     stream.read_exact(&mut hello).await?;
     if &hello[..8] != MAGIC {
-        return Err(HandshakeError::Stranger);
+        return Err(HandshakeError::UnknownProtocol);
     }
     let mut cluster = [0; 16];
     cluster.copy_from_slice(&hello[8..24]);
@@ -211,7 +211,7 @@ mod tests {
         Credentials {
             cluster: Uuid([cluster; 16]),
             node: NodeId(id),
-            encryption: Arc::new(Encryption::by_secret(&keys, NodeId(id))),
+            encryption: Arc::new(Encryption::from_secret(&keys, NodeId(id))),
             keys,
         }
     }
@@ -231,14 +231,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_with_one_secret_know_each_other() {
+    async fn nodes_with_the_same_secret_authenticate() {
         let (called, answered) = meet(node(1, 9, "s"), 2, node(2, 9, "s")).await;
         assert!(called.is_ok());
         assert_eq!(answered.expect("believed"), NodeId(1));
     }
 
     #[tokio::test]
-    async fn nobody_without_the_secret_is_believed() {
+    async fn peer_without_the_secret_is_rejected() {
         let (called, answered) = meet(node(1, 9, "s"), 2, node(2, 9, "t")).await;
         assert!(called.is_err());
         assert!(matches!(answered, Err(HandshakeError::Secret)));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answerer_that_only_repeats_is_not_believed() {
+    async fn reflected_handshake_is_rejected() {
         let own = node(1, 9, "s");
         let (mut a, mut b) = tokio::io::duplex(1024);
         let mirror = async move {

@@ -14,9 +14,9 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::advertised_addresses::AdvertisedAddresses;
 use super::handshake::{self, Credentials};
-use super::heard::Heard;
-use super::unknown::Unknown;
+use super::pending_handshakes::PendingHandshakes;
 use super::{CONNECT_TIMEOUT, frame};
 use crate::node::driver::Inbox;
 use crate::os::{self, TcpListener, TcpStream};
@@ -32,22 +32,27 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// State shared by all incoming connections.
-struct Listening {
+struct ListenerState {
     own: Credentials,
-    heard: Arc<Heard>,
+    heard: Arc<AdvertisedAddresses>,
     inbox: Inbox,
-    unknown: Unknown,
+    unknown: PendingHandshakes,
     places: Arc<Semaphore>,
 }
 
 /// Accepts connections forever from nodes that have the secret. Membership is not checked, because
 /// a node with an incomplete log may not know it.
-pub async fn listen(listener: TcpListener, own: Credentials, heard: Arc<Heard>, inbox: Inbox) {
-    let all = Arc::new(Listening {
+pub async fn listen(
+    listener: TcpListener,
+    own: Credentials,
+    heard: Arc<AdvertisedAddresses>,
+    inbox: Inbox,
+) {
+    let all = Arc::new(ListenerState {
         own,
         heard,
         inbox,
-        unknown: Unknown::default(),
+        unknown: PendingHandshakes::default(),
         places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     });
     let mut number = 0;
@@ -72,21 +77,21 @@ pub async fn listen(listener: TcpListener, own: Credentials, heard: Arc<Heard>, 
             listening.unknown.leave(one);
         });
         all.unknown
-            .come(number, address.ip(), connection.abort_handle());
+            .register(number, address.ip(), connection.abort_handle());
         // The send fails only if the connection was aborted.
         let _ = placed.send(());
         sleep(ACCEPT_PAUSE).await;
     }
 }
 
-impl Listening {
+impl ListenerState {
     async fn serve(
         &self,
         stream: TcpStream,
         address: SocketAddr,
         number: u64,
     ) -> Result<(), String> {
-        let known = timeout(CONNECT_TIMEOUT, self.know(stream)).await;
+        let known = timeout(CONNECT_TIMEOUT, self.authenticate(stream)).await;
         let (stream, peer) = known.map_err(|_| "no handshake in time".to_owned())??;
         let place = self.places.try_acquire();
         let _place = place.map_err(|_| "too many nodes are connected".to_owned())?;
@@ -96,13 +101,13 @@ impl Listening {
     }
 
     /// Authenticates the caller.
-    async fn know(&self, mut stream: TcpStream) -> Result<(Stream, NodeId), String> {
+    async fn authenticate(&self, mut stream: TcpStream) -> Result<(Stream, NodeId), String> {
         let text = |error: io::Error| error.to_string();
         super::prepare(&stream).map_err(text)?;
         let encryption = &self.own.encryption;
         let mut stream = match os::first_byte(&mut stream).await.map_err(text)? {
             HANDSHAKE => encryption.answer(stream).await?,
-            _ if encryption.with_plain() => Stream::Plain(stream),
+            _ if encryption.allows_plaintext() => Stream::Plain(stream),
             _ => {
                 let text =
                     "it does not encrypt: it is of version 0.1, and this cluster is not any more";
@@ -122,10 +127,10 @@ impl Listening {
         if let Err(text) = checked {
             let what = format!("{from} says that it is node {peer}: {text}");
             // The send fails only if the node has stopped.
-            let _ = self.inbox.peer(PeerInput::Impostor(what)).await;
+            let _ = self.inbox.peer(PeerInput::IdentityMismatch(what)).await;
             return Err(wrong(text));
         }
-        if !self.heard.says(peer, address) {
+        if !self.heard.record(peer, address) {
             let text = "it does not say where it is; is it of another version?";
             return Err(wrong(text));
         }

@@ -4,13 +4,13 @@
 //! Sending never blocks: a message that does not fit in a peer's queue is dropped, and Raft is
 //! notified.
 
+mod advertised_addresses;
 mod encryption;
 mod frame;
 mod handshake;
-mod heard;
 mod incoming;
 mod outgoing;
-mod unknown;
+mod pending_handshakes;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,9 +26,9 @@ use kingbus_core::node::peer::{Envelope, Frame};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+pub use self::advertised_addresses::AdvertisedAddresses;
 pub use self::encryption::{Encryption, Given};
 pub use self::handshake::Credentials;
-pub use self::heard::Heard;
 pub use self::incoming::listen;
 use crate::disk::Reader;
 use crate::os::{self, TcpStream};
@@ -46,26 +46,26 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An idle connection sends a keepalive after this long.
-const ALIVE_PAUSE: Duration = Duration::from_millis(500);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Either side drops a connection that transfers nothing for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The outgoing peer connections. They run on the node's thread, so sending a message wakes no
 /// other thread. The default value is for a node without peers.
 #[derive(Default)]
 pub struct Peers {
     peers: BTreeMap<NodeId, Peer>,
-    caller: Option<Caller>,
+    caller: Option<Dialer>,
 }
 
 /// The state needed to dial a peer.
-struct Caller {
+struct Dialer {
     own: Credentials,
     /// Peer addresses from this node's configuration, including its own. They override the Raft
     /// log, because one node may reach a member by a different route than the others.
     nodes: BTreeMap<NodeId, String>,
-    heard: Arc<Heard>,
+    heard: Arc<AdvertisedAddresses>,
     reader: Reader,
 }
 
@@ -93,12 +93,12 @@ impl Peers {
     pub fn new(
         own: Credentials,
         nodes: BTreeMap<NodeId, String>,
-        heard: Arc<Heard>,
+        heard: Arc<AdvertisedAddresses>,
         reader: Reader,
     ) -> Peers {
         Peers {
             peers: BTreeMap::new(),
-            caller: Some(Caller {
+            caller: Some(Dialer {
                 own,
                 nodes,
                 heard,
@@ -112,11 +112,11 @@ impl Peers {
         let Some(caller) = &self.caller else {
             return;
         };
-        caller.own.encryption.members_are(members, &caller.nodes);
+        caller.own.encryption.set_members(members, &caller.nodes);
         self.peers.retain(|id, peer| {
             members
                 .get(*id)
-                .is_some_and(|member| *caller.way_to(*id, &member.address) == *peer.address)
+                .is_some_and(|member| *caller.dial_address(*id, &member.address) == *peer.address)
         });
         for member in members.iter().filter(|member| member.id != caller.own.node) {
             self.peers
@@ -127,9 +127,9 @@ impl Peers {
     }
 
     /// Sets the cluster version.
-    pub fn speak(&self, version: Version) {
+    pub fn set_cluster_version(&self, version: Version) {
         if let Some(caller) = &self.caller {
-            caller.own.encryption.speaks(version);
+            caller.own.encryption.cluster_version(version);
         }
     }
 
@@ -156,7 +156,7 @@ impl Peers {
             is_member, state, ..
         } = &self.peers[&id];
         if configured(id) != id && *is_member && state.connected.load(Ordering::Relaxed) {
-            self.stop_calling_before(id);
+            self.drop_former_id(id);
         }
         let peer = self.peers.get_mut(&id)?;
         assert!(!peer.queue.is_closed(), "a link ends when nobody queues");
@@ -174,7 +174,7 @@ impl Peers {
     }
 
     /// Stops dialing the former node ID at the address of a rejoined member that has connected.
-    fn stop_calling_before(&mut self, member: NodeId) {
+    fn drop_former_id(&mut self, member: NodeId) {
         let address = &self.peers[&member].address;
         let is_former =
             |id: NodeId, peer: &Peer| !peer.is_member && id < member && peer.address == *address;
@@ -185,14 +185,14 @@ impl Peers {
     }
 }
 
-impl Caller {
+impl Dialer {
     /// Returns the address to dial: the configured one, otherwise `address`.
-    fn way_to<'a>(&'a self, peer: NodeId, address: &'a str) -> &'a str {
+    fn dial_address<'a>(&'a self, peer: NodeId, address: &'a str) -> &'a str {
         self.nodes.get(&peer).map_or(address, String::as_str)
     }
 
     fn call(&self, peer: NodeId, address: &str) -> Peer {
-        let address = self.way_to(peer, address);
+        let address = self.dial_address(peer, address);
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let state = Arc::new(State::default());
         let link = outgoing::Link {
@@ -234,7 +234,7 @@ impl Peer {
 /// data.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    os::give_up_after(stream, SILENCE_MAX)
+    os::set_user_timeout(stream, IDLE_TIMEOUT)
 }
 
 #[cfg(test)]

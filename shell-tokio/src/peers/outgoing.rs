@@ -15,10 +15,10 @@ use tracing::{debug, info, warn};
 
 use super::frame::Outgoing;
 use super::handshake::{self, Credentials};
-use super::{ALIVE_PAUSE, CONNECT_TIMEOUT, SILENCE_MAX, State};
+use super::{CONNECT_TIMEOUT, IDLE_TIMEOUT, KEEPALIVE_INTERVAL, State};
 use crate::disk::{Reader, Stored};
 use crate::os::TcpStream;
-use crate::secret::KeysOfSecret;
+use crate::secret::DerivedKeys;
 use crate::tls::Stream;
 
 /// Minimum and maximum reconnect delay.
@@ -106,7 +106,7 @@ impl Link {
         Err(refused.expect("there is a secret"))
     }
 
-    async fn call(&self, secret: usize, keys: &KeysOfSecret) -> Result<Stream, String> {
+    async fn call(&self, secret: usize, keys: &DerivedKeys) -> Result<Stream, String> {
         let (own, peer) = (&self.own, self.peer);
         let encrypted = own
             .encryption
@@ -149,9 +149,9 @@ impl Link {
         let address = Bytes::copy_from_slice(self.own_address.as_bytes());
         out.frame(address, Vec::new());
         loop {
-            match timeout(ALIVE_PAUSE, frames.recv()).await {
+            match timeout(KEEPALIVE_INTERVAL, frames.recv()).await {
                 Ok(None) => return Ok(()),
-                Err(_) => out.alive(),
+                Err(_) => out.keepalive(),
                 Ok(Some(first)) => {
                     let mut bytes = first.len();
                     self.add(first, &mut out).await;
@@ -166,10 +166,10 @@ impl Link {
                 }
             }
             while !out.is_empty() {
-                let written = timeout(SILENCE_MAX, out.write_some(&mut stream)).await;
+                let written = timeout(IDLE_TIMEOUT, out.write_some(&mut stream)).await;
                 written.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
             }
-            let flushed = timeout(SILENCE_MAX, stream.flush()).await;
+            let flushed = timeout(IDLE_TIMEOUT, stream.flush()).await;
             flushed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         }
     }

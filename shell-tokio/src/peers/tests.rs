@@ -16,7 +16,7 @@ const NEW: &str = "the present secret";
 
 fn keys(secret: &str, before: Option<&str>) -> Keys {
     let before = before.map(Secret::new);
-    Keys::new(&Secret::new(secret)).and_before(before.as_ref())
+    Keys::new(&Secret::new(secret)).with_previous(before.as_ref())
 }
 
 fn with(node: u64, keys: Keys, encryption: Encryption) -> Credentials {
@@ -29,7 +29,7 @@ fn with(node: u64, keys: Keys, encryption: Encryption) -> Credentials {
 }
 
 fn credentials(node: u64, keys: Keys) -> Credentials {
-    let encryption = Encryption::by_secret(&keys, NodeId(node));
+    let encryption = Encryption::from_secret(&keys, NodeId(node));
     with(node, keys, encryption)
 }
 
@@ -43,9 +43,9 @@ fn envelope(from: u64, commit: u64) -> Envelope {
         gone: false,
         nearly_full: false,
         disk: None,
-        disk_known: None,
+        receiver_disk: None,
         founder: None,
-        knows: Version::LAST,
+        supported_version: Version::LAST,
         needs: Index(u64::MAX),
         message,
     }
@@ -62,8 +62,8 @@ async fn listening(own: Credentials) -> (String, Inputs) {
 
 /// Returns connections to node 2, at its configured address or else the one in the log.
 fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
-    let folder = tempfile::tempdir().expect("a folder");
-    let files = Arc::new(Files::open(folder.path()).expect("opened"));
+    let directory = tempfile::tempdir().expect("a folder");
+    let files = Arc::new(Files::open(directory.path()).expect("opened"));
     let (_inbox, answers, _inputs) = driver::queues();
     let reader = Reader::new(files, Arc::new(Cache::new(0)), answers);
     let file = in_file.map(|address| (NodeId(2), address)).into_iter();
@@ -110,7 +110,7 @@ fn is_message(input: Option<PeerInput>) -> bool {
 }
 
 #[tokio::test]
-async fn message_arrives_and_the_lack_of_a_connection_is_told() {
+async fn message_arrives_and_unreachable_peer_is_reported() {
     let (address, mut inputs) = listening(credentials(2, keys(NEW, None))).await;
     let mut peers = calling(credentials(1, keys(NEW, None)), None, &address);
     let unreachable = peers.send(envelope(1, 1));
@@ -120,7 +120,7 @@ async fn message_arrives_and_the_lack_of_a_connection_is_told() {
 }
 
 #[tokio::test]
-async fn the_own_file_says_where_a_node_is_called() {
+async fn configured_address_overrides_the_log() {
     let (address, mut inputs) = listening(credentials(2, keys(NEW, None))).await;
     let mut peers = calling(
         credentials(1, keys(NEW, None)),
@@ -131,7 +131,7 @@ async fn the_own_file_says_where_a_node_is_called() {
 }
 
 #[tokio::test]
-async fn member_that_comes_back_is_called_under_its_former_numbers() {
+async fn rejoining_member_is_dialed_under_its_former_ids() {
     for (runs_as, member) in [(2, 1_002), (2, 2_002), (1_002, 2_002)] {
         let (address, mut inputs) = listening(credentials(runs_as, keys(NEW, None))).await;
         let mut peers = calling(credentials(1, keys(NEW, None)), None, "127.0.0.1:1");
@@ -151,7 +151,7 @@ async fn nothing_of_a_node_with_another_secret_is_taken() {
 }
 
 #[tokio::test]
-async fn nodes_hear_each_other_while_the_secret_is_changed() {
+async fn nodes_stay_connected_during_secret_rotation() {
     for [caller, answerer] in [
         [keys(NEW, Some(OLD)), keys(OLD, None)],
         [keys(OLD, None), keys(NEW, Some(OLD))],
@@ -174,7 +174,7 @@ fn given(host: &str, authority: &Issuer<'_, KeyPair>, ca: &str) -> Encryption {
         certificate: certificate.pem(),
         key: Secret::new(key.serialize_pem()),
     };
-    Encryption::by_given(&given, &keys(NEW, None)).expect("certificates")
+    Encryption::from_certificates(&given, &keys(NEW, None)).expect("certificates")
 }
 
 #[tokio::test]
@@ -192,7 +192,7 @@ async fn given_certificates_say_which_node_it_is() {
     assert!(is_message(heard));
     // Node 3 also has the secret, and claims to be node 1.
     match meet(node(1, "c.example"), node(2, "127.0.0.1")).await {
-        Some(PeerInput::Impostor(text)) => {
+        Some(PeerInput::IdentityMismatch(text)) => {
             assert!(
                 text.contains("node 1") && text.contains("c.example"),
                 "{text}"
@@ -209,9 +209,9 @@ async fn given_certificates_say_which_node_it_is() {
 }
 
 /// Whether node 2 accepts a version 0.1 node 1, which connects without TLS.
-async fn plain_caller_is_known(speaks: Version) -> bool {
+async fn plain_caller_is_known(cluster_version: Version) -> bool {
     let node = credentials(2, keys(NEW, None));
-    node.encryption.speaks(speaks);
+    node.encryption.cluster_version(cluster_version);
     let (address, _inputs) = listening(node).await;
     let mut stream = TcpStream::connect(address).await.expect("connected");
     let own = credentials(1, keys(NEW, None));
@@ -222,11 +222,11 @@ async fn plain_caller_is_known(speaks: Version) -> bool {
 }
 
 /// Whether node 1 authenticates without TLS to a version 0.1 node 2.
-async fn plain_answerer_is_called(speaks: Version) -> bool {
+async fn plain_answerer_is_called(cluster_version: Version) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let own = credentials(1, keys(NEW, None));
-    own.encryption.speaks(speaks);
+    own.encryption.cluster_version(cluster_version);
     let _peers = calling(own, None, &address);
     let node = credentials(2, keys(NEW, None));
     let answering = async {
@@ -245,8 +245,8 @@ async fn plain_answerer_is_called(speaks: Version) -> bool {
 
 #[tokio::test]
 async fn nodes_without_tls_belong_to_a_cluster_of_the_first_version_alone() {
-    for (speaks, expected) in [(Version::FIRST, true), (Version::SECOND, false)] {
-        assert_eq!(plain_caller_is_known(speaks).await, expected);
-        assert_eq!(plain_answerer_is_called(speaks).await, expected);
+    for (cluster_version, expected) in [(Version::FIRST, true), (Version::SECOND, false)] {
+        assert_eq!(plain_caller_is_known(cluster_version).await, expected);
+        assert_eq!(plain_answerer_is_called(cluster_version).await, expected);
     }
 }

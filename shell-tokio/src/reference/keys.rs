@@ -69,7 +69,7 @@ fn section(path: &str, kind: &str) -> String {
             format!("`{}`", key.name),
             fields::shown(&key.kind).to_owned(),
             default(&name, key),
-            if counts_at_once(&name) {
+            if is_reloadable(&name) {
                 "SIGHUP"
             } else {
                 "restart"
@@ -138,8 +138,8 @@ fn read(all: &Table) -> (Result<Config, String>, BTreeSet<String>) {
     (read.map_err(|error| error.to_string()), asked.into_inner())
 }
 
-fn counts_at_once(name: &str) -> bool {
+fn is_reloadable(name: &str) -> bool {
     let section = name.split('.').next().unwrap_or_default();
     let is = |fixed: &str| fixed == name || fixed == format!("[{section}]");
-    !reload::FIXED.iter().any(|(fixed, _)| is(fixed))
+    !reload::RESTART_REQUIRED.iter().any(|(fixed, _)| is(fixed))
 }

@@ -37,7 +37,7 @@ fn pages_say_what_the_code_does() {
 }
 
 #[test]
-fn programs_are_told_what_the_code_does() {
+fn openapi_matches_the_code() {
     is(OPENAPI, &openapi::text());
 }
 

@@ -18,9 +18,9 @@ struct Types(BTreeMap<String, Value>);
 pub fn text() -> String {
     let mut types = Types::default();
     let mut paths = Map::new();
-    let all: Vec<Route> = routes::first()
+    let all: Vec<Route> = routes::unversioned()
         .into_iter()
-        .chain(routes::second())
+        .chain(routes::v1_routes())
         .collect();
     for route in &all {
         let (method, path) = route.request.split_once(' ').expect("method and path");
@@ -171,7 +171,7 @@ impl Types {
                 json!({ "type": "integer", "minimum": 0 })
             }
             "Urgency" => json!({ "enum": ["critical", "warning", "notice"] }),
-            // Exchanged only between nodes. Operators see it as `FindingStatus`.
+            // Exchanged only between nodes. Operators see it as `AlertStatus`.
             "Kind" => json!({ "type": "string" }),
             name => {
                 if !self.0.contains_key(name) {

@@ -15,7 +15,7 @@ pub const SOURCES: [&str; 19] = [
     include_str!("../http/users.rs"),
     include_str!("../http/retention.rs"),
     include_str!("../http/failover.rs"),
-    include_str!("../../../core/api/src/limits.rs"),
+    include_str!("../../../core/api/src/retention.rs"),
     include_str!("../http/v1.rs"),
     include_str!("../http/changes.rs"),
     include_str!("../http/consumers.rs"),
@@ -23,7 +23,7 @@ pub const SOURCES: [&str; 19] = [
     include_str!("../metrics/history.rs"),
     include_str!("../../../core/api/src/status.rs"),
     include_str!("../../../core/api/src/search.rs"),
-    include_str!("../../../core/api/src/finding.rs"),
+    include_str!("../../../core/api/src/alert.rs"),
     include_str!("../../../core/api/src/report.rs"),
     include_str!("../../../core/base/src/types.rs"),
 ];
@@ -65,9 +65,9 @@ const STATUS: &str = "\
 
 /// Renders the HTTP page.
 pub fn page() -> String {
-    let all: Vec<Route> = routes::first()
+    let all: Vec<Route> = routes::unversioned()
         .into_iter()
-        .chain(routes::second())
+        .chain(routes::v1_routes())
         .collect();
     let rows = all.iter().map(|route| {
         let is_open = OPEN.iter().any(|path| route.request.ends_with(path));

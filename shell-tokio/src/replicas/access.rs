@@ -43,7 +43,7 @@ impl Access {
             compression: config.compression.clone(),
             acceptor: Some(acceptor.expect("it was checked when the configuration was read")),
             tls: match (config.requires_certificate, config.requires_tls) {
-                (true, _) => Tls::Certified,
+                (true, _) => Tls::ClientCertRequired,
                 (false, true) => Tls::Required,
                 (false, false) => Tls::Offered,
             },

@@ -31,14 +31,14 @@ struct Entry {
 
 /// A connection's entry in the process list, removed on drop.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ClientEntry {
     number: u32,
     all: Clients,
     /// Whether the client has been sent everything.
     pub(super) has_all: Arc<AtomicBool>,
 }
 
-impl Drop for Place {
+impl Drop for ClientEntry {
     fn drop(&mut self) {
         self.all.lock().connected.remove(&self.number);
     }
@@ -55,7 +55,12 @@ impl Clients {
     }
 
     /// Registers a connection served by `task`.
-    pub(super) fn connected(&self, number: u32, address: SocketAddr, task: AbortHandle) -> Place {
+    pub(super) fn connected(
+        &self,
+        number: u32,
+        address: SocketAddr,
+        task: AbortHandle,
+    ) -> ClientEntry {
         let has_all = Arc::<AtomicBool>::default();
         let client = Client {
             id: number,
@@ -71,7 +76,7 @@ impl Clients {
         let mut all = self.lock();
         all.connections += 1;
         all.connected.insert(number, entry);
-        Place {
+        ClientEntry {
             number,
             all: self.clone(),
             has_all,
@@ -117,7 +122,7 @@ impl Clients {
     }
 }
 
-impl Place {
+impl ClientEntry {
     /// Returns the connection ID.
     pub(super) fn number(&self) -> u32 {
         self.number

@@ -11,9 +11,9 @@ use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
 use tokio::sync::{oneshot, watch};
 
 use super::Registry;
-use crate::archive::{self, Archive, Trouble};
+use crate::archive::{self, Archive, ArchiveError};
 use crate::node::driver::{Inbox, NodeGone};
-use crate::node::handle::Requests;
+use crate::node::handle::NodeHandle;
 
 /// MySQL's ER_SERVER_SHUTDOWN, after which a replica reconnects.
 const TRY_AGAIN: (u16, &str) = (1053, "08S01");
@@ -23,21 +23,21 @@ const TRY_AGAIN: (u16, &str) = (1053, "08S01");
 pub(super) struct Feeds {
     pub(super) registry: Registry,
     pub(super) inbox: Inbox,
-    pub(super) requests: Arc<OnceLock<Arc<Requests>>>,
+    pub(super) requests: Arc<OnceLock<Arc<NodeHandle>>>,
     pub(super) archive: Arc<Archive>,
     pub(super) server_id: u32,
 }
 
 /// The client's end of a dump. The node is notified when it is dropped.
 pub(super) struct Feed {
-    outlet: Outlet,
+    outlet: ArchiveSink,
     inbox: Inbox,
     _alive: oneshot::Sender<()>,
 }
 
 /// The archive's end of a dump.
 #[derive(Clone)]
-pub struct Outlet {
+pub struct ArchiveSink {
     replica: ReplicaId,
     registry: Registry,
     /// Bytes from the archive that the client has not consumed yet.
@@ -47,7 +47,7 @@ pub struct Outlet {
 impl Feeds {
     /// Starts the dump of a client that is in the registry.
     pub(super) fn begin(&self, replica: ReplicaId, request: DumpRequest) -> Feed {
-        let outlet = Outlet {
+        let outlet = ArchiveSink {
             replica,
             registry: self.registry.clone(),
             undrained: watch::Sender::new(0),
@@ -58,7 +58,7 @@ impl Feeds {
             tokio::select! {
                 biased;
                 _ = dropped => {}
-                Err(NodeGone) = all.attend(request, &to) => {
+                Err(NodeGone) = all.route(request, &to) => {
                     all.registry.carry_out(ReplicaEffect::Close { replica });
                 }
             }
@@ -72,12 +72,12 @@ impl Feeds {
     }
 
     /// Returns once the node is serving the dump or the dump has been rejected.
-    async fn attend(&self, mut request: DumpRequest, to: &Outlet) -> Result<(), NodeGone> {
+    async fn route(&self, mut request: DumpRequest, to: &ArchiveSink) -> Result<(), NodeGone> {
         let replica = to.replica;
         let Some(requests) = self
             .requests
             .get()
-            .filter(|_| self.archive.given().is_some())
+            .filter(|_| self.archive.settings().is_some())
         else {
             return self
                 .inbox
@@ -103,13 +103,18 @@ impl Feeds {
                 state,
                 text,
             };
-            request = match archive::recall(&self.archive, requests, (request, self.server_id), to)
-                .await
+            request = match archive::serve_archived(
+                &self.archive,
+                requests,
+                (request, self.server_id),
+                to,
+            )
+            .await
             {
                 Ok(Some(rest)) => rest,
                 Ok(None) => break refusal,
-                Err(Trouble::Away(text)) => break refuse(TRY_AGAIN, text),
-                Err(Trouble::Lost(text)) => {
+                Err(ArchiveError::Unavailable(text)) => break refuse(TRY_AGAIN, text),
+                Err(ArchiveError::Lost(text)) => {
                     break refuse((FATAL_ERROR_READING_BINLOG, "HY000"), text);
                 }
             };
@@ -119,7 +124,7 @@ impl Feeds {
     }
 }
 
-impl Outlet {
+impl ArchiveSink {
     /// Sends events as soon as the client has credit.
     pub async fn send(&self, events: Vec<u8>) {
         if events.is_empty() {

@@ -2,17 +2,17 @@
 //! replica moves on to its next source only when it is refused.
 
 pub mod access;
+mod client_writer;
 mod clients;
 mod connection;
-mod denials;
 pub mod feed;
-mod halves;
-mod line;
+pub mod local_dump;
+mod login_throttle;
 mod outbox;
-pub mod own_dump;
-mod questions;
-mod shared;
-mod strangers;
+mod pending_logins;
+mod shared_packets;
+mod split_stream;
+mod statements;
 mod threads;
 
 use std::collections::BTreeMap;
@@ -31,20 +31,24 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use self::access::Access;
-use self::clients::{Clients, Place};
-use self::denials::{Denials, Refused};
+use self::client_writer::EffectSender;
+use self::clients::ClientEntry;
+use self::clients::Clients;
 use self::feed::Feeds;
-use self::line::Way;
-use self::own_dump::OwnDumps;
-use self::shared::Shared;
-use self::strangers::{Stranger, Strangers};
-use self::threads::{Accepted, Threads};
+use self::local_dump::LocalDumps;
+use self::login_throttle::LoginThrottle;
+use self::login_throttle::Refused;
+use self::pending_logins::PendingLogin;
+use self::pending_logins::PendingLogins;
+use self::shared_packets::Shared;
+use self::threads::Accepted;
+use self::threads::Threads;
 use crate::archive::Archive;
 use crate::disk::Reader;
 use crate::metrics::counters::CLIENTS;
-use crate::metrics::gauge::Counted;
+use crate::metrics::gauge::CountGuard;
 use crate::node::driver::Inbox;
-use crate::node::handle::Requests;
+use crate::node::handle::NodeHandle;
 use crate::node::serving::ServingState;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::secret::Keys;
@@ -52,7 +56,7 @@ use crate::secret::Keys;
 /// Clients with a running dump, by the ID that the node knows them by.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
-    dumps: Arc<Mutex<BTreeMap<ReplicaId, Way>>>,
+    dumps: Arc<Mutex<BTreeMap<ReplicaId, EffectSender>>>,
     /// Number of clients that are caught up.
     waiting: Arc<AtomicUsize>,
 }
@@ -85,7 +89,7 @@ impl Registry {
     }
 
     /// Whether any client is waiting for the next commit.
-    fn somebody_waits(&self) -> bool {
+    fn has_caught_up_client(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
@@ -94,7 +98,7 @@ impl Registry {
         self.dumps().len() == 1
     }
 
-    fn dumps(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Way>> {
+    fn dumps(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, EffectSender>> {
         self.dumps.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -108,9 +112,9 @@ pub struct Port {
     /// Connection slots for authenticated clients.
     places: Arc<Semaphore>,
     /// Connections that have not logged in yet.
-    strangers: Strangers,
+    strangers: PendingLogins,
     /// Throttles and logs failed logins.
-    denials: Denials,
+    denials: LoginThrottle,
     /// Whether clients are currently served.
     pub serving: ServingState,
     /// Reads stored bytes. Unset until the log is open.
@@ -118,9 +122,9 @@ pub struct Port {
     feeds: Feeds,
     /// Clients with a running dump.
     pub registry: Registry,
-    own_dumps: OwnDumps,
+    local_dumps: LocalDumps,
     /// The handle for admin requests. Unset until the log is open.
-    pub requests: Arc<OnceLock<Arc<Requests>>>,
+    pub requests: Arc<OnceLock<Arc<NodeHandle>>>,
     /// Keys for encrypting a source's password.
     keys: Keys,
     /// The RSA key with which clients without TLS encrypt their passwords. Generated on first use.
@@ -151,12 +155,12 @@ impl Port {
             server_id: identity.server_id,
         };
         Port {
-            own_dumps: OwnDumps::new(Arc::clone(&reader), feeds.clone()),
+            local_dumps: LocalDumps::new(Arc::clone(&reader), feeds.clone()),
             identity,
             access,
             places: Arc::new(Semaphore::new(connections_max)),
-            strangers: Strangers::default(),
-            denials: Denials::default(),
+            strangers: PendingLogins::default(),
+            denials: LoginThrottle::default(),
             serving: ServingState::not("it begins"),
             reader,
             registry: feeds.registry.clone(),
@@ -207,12 +211,12 @@ impl Port {
     }
 
     /// Returns the handle for in-process dumps.
-    pub fn own_dumps(&self) -> OwnDumps {
-        self.own_dumps.clone()
+    pub fn local_dumps(&self) -> LocalDumps {
+        self.local_dumps.clone()
     }
 
     /// Admits an unauthenticated connection. Returns `None` if there are too many.
-    fn enter(&self, address: SocketAddr) -> Option<Stranger> {
+    fn enter(&self, address: SocketAddr) -> Option<PendingLogin> {
         let places_free = self.places.available_permits();
         if places_free == 0 {
             let text = "replicas.connections_max is reached";
@@ -235,13 +239,13 @@ impl Port {
         &self,
         stream: TcpStream,
         address: SocketAddr,
-        (place, stranger): (Place, Stranger),
+        (place, stranger): (ClientEntry, PendingLogin),
         shared: Shared,
     ) {
         if let Err(error) = prepare(&stream) {
             return info!("client {address}: {error}");
         }
-        let _counted = Counted::new(&CLIENTS);
+        let _counted = CountGuard::new(&CLIENTS);
         let key = self.password_key().await;
         connection::Connection::new(self, stream, address, (place, stranger), shared, key)
             .run()
@@ -250,7 +254,7 @@ impl Port {
 
     /// Returns the RSA key, or `None` if no account needs it.
     async fn password_key(&self) -> Option<Arc<ServerKey>> {
-        if !self.access.borrow().account.stored().need_exchange() {
+        if !self.access.borrow().account.stored().needs_full_auth() {
             return None;
         }
         let seed = self.keys.rsa_seed();
@@ -387,7 +391,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn strangers_wait_after_wrong_passwords_and_are_few() {
+    async fn failed_logins_are_delayed_and_pending_logins_limited() {
         let (port, _inputs) = serving_port(1);
         let (address, stop, listening) = listen(port).await;
         let began = Instant::now();
@@ -413,7 +417,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn places_are_for_those_who_log_in() {
+    async fn only_authenticated_clients_use_slots() {
         let (port, _inputs) = serving_port(1);
         let (address, stop, listening) = listen(port).await;
         let mut stranger = TcpStream::connect(address).await.expect("a connection");

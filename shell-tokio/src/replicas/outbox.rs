@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 
-use super::halves::ToClient;
+use super::split_stream::ToClient;
 use crate::metrics::counters::SENT_BYTES;
 use crate::os;
 
@@ -18,11 +18,11 @@ pub(super) const HOLD_MAX: Duration = Duration::from_millis(10);
 
 /// Maximum bytes buffered before a write. Larger writes mean fewer system calls and fewer client
 /// wakeups.
-const GATHERED_BYTES_MAX: usize = 512 << 10;
+const BUFFER_BYTES_MAX: usize = 512 << 10;
 /// With many clients the buffers shrink, so that their total stays near this size.
-const GATHERED_BYTES_OF_ALL: usize = 8 << 20;
+const BUFFER_BYTES_TOTAL: usize = 8 << 20;
 /// Minimum buffer size.
-const GATHERED_BYTES_MIN: usize = 64 << 10;
+const BUFFER_BYTES_MIN: usize = 64 << 10;
 /// This many clients get the kernel's full send buffer, up to 4 MiB on most systems.
 const QUEUES_UNBOUND: usize = 64;
 /// Each further client may queue about this much beyond what is in flight. Hundreds of full buffers
@@ -35,7 +35,7 @@ const LONG_WRITE_BYTES: usize = 32 << 10;
 /// Maximum number of buffers pooled per thread.
 const SPARE_MAX: usize = 8;
 /// A buffer that a long compressed packet has grown beyond this size is not pooled.
-const SPARE_BYTES_MAX: usize = 2 * GATHERED_BYTES_MAX;
+const REPAIR_COPY_BYTES_MAX: usize = 2 * BUFFER_BYTES_MAX;
 
 thread_local! {
     /// The buffer pool. The most recently used buffer is reused first, while it is still in the CPU
@@ -46,7 +46,7 @@ thread_local! {
 /// Limits the kernel's send queue for the newest of `clients` clients, if there are many.
 pub(super) fn bound_queue(stream: &ToClient, clients: usize) -> io::Result<()> {
     if clients > QUEUES_UNBOUND {
-        stream.queue_at_most(QUEUE_BYTES_MAX)?;
+        stream.limit_send_queue(QUEUE_BYTES_MAX)?;
     }
     Ok(())
 }
@@ -55,14 +55,14 @@ pub(super) fn bound_queue(stream: &ToClient, clients: usize) -> io::Result<()> {
 pub(super) fn after_write(written: usize) {
     SENT_BYTES.fetch_add(written as u64, Ordering::Relaxed);
     if written >= LONG_WRITE_BYTES {
-        let_others_go_first();
+        reset_time_slice_and_yield();
     }
 }
 
 /// Resets the time slice and yields, for a thread that has run for a long time and has more to do.
-pub(super) fn let_others_go_first() {
-    os::take_usual_turns();
-    os::let_others_run();
+pub(super) fn reset_time_slice_and_yield() {
+    os::reset_time_slice();
+    os::yield_cpu();
 }
 
 /// The output buffer of a socket.
@@ -79,13 +79,13 @@ pub(super) struct Outbox {
 
 impl Outbox {
     /// Creates an outbox sized for one of `clients` clients.
-    pub(super) fn of_one_among(clients: usize) -> Outbox {
-        let room = GATHERED_BYTES_OF_ALL / clients.max(1);
-        Outbox::with_room(room.clamp(GATHERED_BYTES_MIN, GATHERED_BYTES_MAX))
+    pub(super) fn for_client_count(clients: usize) -> Outbox {
+        let room = BUFFER_BYTES_TOTAL / clients.max(1);
+        Outbox::with_capacity(room.clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX))
     }
 
     /// Creates an outbox with a capacity of `room` bytes.
-    pub(super) fn with_room(room: usize) -> Outbox {
+    pub(super) fn with_capacity(room: usize) -> Outbox {
         Outbox {
             bytes: Vec::new(),
             room,
@@ -114,10 +114,13 @@ impl Outbox {
         }
     }
 
-    fn let_go(&mut self) {
+    fn release_buffer(&mut self) {
         let bytes = mem::take(&mut self.bytes);
         SPARE.with_borrow_mut(|spare| {
-            if !bytes.is_empty() && bytes.capacity() <= SPARE_BYTES_MAX && spare.len() < SPARE_MAX {
+            if !bytes.is_empty()
+                && bytes.capacity() <= REPAIR_COPY_BYTES_MAX
+                && spare.len() < SPARE_MAX
+            {
                 spare.push(bytes);
             }
         });
@@ -147,7 +150,7 @@ impl Outbox {
         assert!(self.written == 0, "what was begun is to be written");
         to(&self.bytes[..self.filled]);
         self.filled = 0;
-        self.let_go();
+        self.release_buffer();
     }
 
     /// Returns the free space to fill. Call [`added`](Self::added) afterwards.
@@ -190,7 +193,7 @@ impl Outbox {
         self.written += of_gathered;
         if self.written == self.filled {
             (self.filled, self.written) = (0, 0);
-            self.let_go();
+            self.release_buffer();
         }
         after_write(written);
         Ok(written - of_gathered)
@@ -242,7 +245,7 @@ pub(super) mod tests {
     #[tokio::test]
     async fn clients_of_a_thread_use_the_same_memory_in_turn() {
         let (mut stream, _client) = connection().await;
-        let mut all = [Outbox::of_one_among(1), Outbox::of_one_among(64)];
+        let mut all = [Outbox::for_client_count(1), Outbox::for_client_count(64)];
         for out in &mut all {
             out.push(b"abc");
             let room = out.room;
@@ -256,7 +259,7 @@ pub(super) mod tests {
     #[tokio::test]
     async fn what_is_gathered_does_not_wait_for_the_disk() {
         let (mut stream, mut client) = connection().await;
-        let mut out = Outbox::of_one_among(1);
+        let mut out = Outbox::for_client_count(1);
         let nothing = out.write_while(&mut stream, ready(1)).await;
         assert_eq!(nothing.expect("there"), 1);
         out.push(b"abc");
@@ -310,7 +313,7 @@ pub(super) mod tests {
                 thread::yield_now();
             }
         });
-        let mut out = Outbox::of_one_among(1);
+        let mut out = Outbox::for_client_count(1);
         let before = runs.load(Ordering::Relaxed);
         for _ in 0..32 {
             out.push(&[1; 2 * LONG_WRITE_BYTES]);
@@ -346,12 +349,12 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn short_turns_end_with_a_long_write() {
+    async fn long_write_resets_the_time_slice() {
         let Some(usual) = turn() else { return };
         let (mut stream, _client) = connection().await;
-        let mut out = Outbox::of_one_among(1);
+        let mut out = Outbox::for_client_count(1);
         for (len, as_before) in [(LONG_WRITE_BYTES - 1, false), (LONG_WRITE_BYTES, true)] {
-            os::take_short_turns();
+            os::set_short_time_slice();
             out.push(&vec![1; len]);
             let written = out.write_some(&mut stream, &[]).await;
             written.expect("what the kernel has room for");
@@ -361,7 +364,7 @@ pub(super) mod tests {
 
     #[test]
     fn few_clients_gather_much_and_many_not_too_much_together() {
-        let room = |clients| Outbox::of_one_among(clients).room().len();
+        let room = |clients| Outbox::for_client_count(clients).room().len();
         assert_eq!(
             [1, 16, 32, 64, 128, 5000].map(room),
             [512, 512, 256, 128, 64, 64].map(|kib| kib << 10)

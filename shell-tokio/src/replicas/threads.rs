@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tracing::info;
 
 use super::Port;
-use super::shared::Shared;
-use super::strangers::Stranger;
+use super::pending_logins::PendingLogin;
+use super::shared_packets::Shared;
 use crate::os::{self, TcpStream};
 
 /// Enough to saturate any network. Each thread also uses a few file descriptors.
@@ -24,7 +24,7 @@ pub(super) struct Accepted {
     pub(super) address: SocketAddr,
     pub(super) number: u32,
     /// Held until the client logs in or disconnects.
-    pub(super) stranger: Stranger,
+    pub(super) stranger: PendingLogin,
 }
 
 /// The pool of client threads.

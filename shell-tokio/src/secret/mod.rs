@@ -67,13 +67,13 @@ impl std::fmt::Display for WrongSecret {
 /// made with either is accepted.
 #[derive(Clone)]
 pub struct Keys {
-    present: KeysOfSecret,
-    before: Option<KeysOfSecret>,
+    present: DerivedKeys,
+    before: Option<DerivedKeys>,
 }
 
 /// The keys derived from one secret, one per purpose.
 #[derive(Clone)]
-pub(crate) struct KeysOfSecret {
+pub(crate) struct DerivedKeys {
     seal: [u8; 32],
     peer: [u8; 32],
     authority: [u8; 32],
@@ -90,21 +90,21 @@ impl Keys {
     /// Derives the keys from the cluster secret.
     pub fn new(secret: &Secret) -> Keys {
         Keys {
-            present: KeysOfSecret::new(secret),
+            present: DerivedKeys::new(secret),
             before: None,
         }
     }
 
     /// Adds the keys of the previous secret, if one is being rotated out.
-    pub fn and_before(self, secret: Option<&Secret>) -> Keys {
+    pub fn with_previous(self, secret: Option<&Secret>) -> Keys {
         Keys {
-            before: secret.map(KeysOfSecret::new),
+            before: secret.map(DerivedKeys::new),
             ..self
         }
     }
 
     /// Returns the keys of each secret, the current one first.
-    pub(crate) fn each(&self) -> impl Iterator<Item = &KeysOfSecret> {
+    pub(crate) fn each(&self) -> impl Iterator<Item = &DerivedKeys> {
         iter::once(&self.present).chain(&self.before)
     }
 
@@ -167,10 +167,10 @@ impl Keys {
     }
 }
 
-impl KeysOfSecret {
-    fn new(secret: &Secret) -> KeysOfSecret {
+impl DerivedKeys {
+    fn new(secret: &Secret) -> DerivedKeys {
         let key = |purpose: &[u8]| mac(secret.0.as_bytes(), &[b"kingbus 1 ", purpose]);
-        KeysOfSecret {
+        DerivedKeys {
             seal: key(b"seal"),
             peer: key(b"peer"),
             authority: key(b"authority"),
@@ -233,7 +233,7 @@ pub(crate) fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
 }
 
 /// Verifies in constant time that `tag` is the [`mac`] of the parts.
-pub(crate) fn mac_is(key: &[u8], parts: &[&[u8]], tag: &[u8]) -> bool {
+pub(crate) fn verify_mac(key: &[u8], parts: &[&[u8]], tag: &[u8]) -> bool {
     keyed(key, parts).verify_slice(tag).is_ok()
 }
 
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn what_is_sealed_during_a_change_opens_under_either_secret() {
         let [old, new] = ["a secret of sixteen", "another secret here"].map(Secret::new);
-        let both = Keys::new(&new).and_before(Some(&old));
+        let both = Keys::new(&new).with_previous(Some(&old));
         let password = Ok(Secret::new("hunter2"));
         let sealed = both.seal(&Secret::new("hunter2"));
         for keys in [Keys::new(&old), Keys::new(&new), both.clone()] {

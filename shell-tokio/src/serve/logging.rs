@@ -17,7 +17,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 use crate::config::Log;
-use crate::os::timestamp as moment;
+use crate::os::timestamp;
 
 /// Capacity of the line queue.
 const LINES_MAX: usize = 8_192;
@@ -123,14 +123,14 @@ impl Write for Lines {
 }
 
 fn queue(lines: Option<&SyncSender<Job>>, lost: &AtomicU64, line: &[u8]) {
-    let job = Job::Line(String::from_utf8_lossy(line).into_owned(), moment::now());
+    let job = Job::Line(String::from_utf8_lossy(line).into_owned(), timestamp::now());
     if lines.is_none_or(|lines| lines.try_send(job).is_err()) {
         lost.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// A recently written line.
-struct Known {
+struct RecentLine {
     line: String,
     written: Instant,
     /// Times it has been written.
@@ -140,22 +140,27 @@ struct Known {
 }
 
 fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Duration) {
-    let mut known = VecDeque::<Known>::new();
+    let mut known = VecDeque::<RecentLine>::new();
     loop {
         let job = jobs.recv_timeout(Duration::from_secs(1));
         let lost = LOST.swap(0, Ordering::Relaxed);
         if lost > 0 {
             let text =
                 format!("{lost} lines of this log are lost: standard error did not take them");
-            put(&mut out, json, &moment::now(), &said(json, &text));
+            put(&mut out, json, &timestamp::now(), &said(json, &text));
         }
         let ends = matches!(job, Ok(Job::Flush(_)));
         while let Some(first) = known.front()
             && (ends || first.written.elapsed() >= again_after || known.len() > KNOWN_MAX)
         {
-            let Known { line, again, .. } = known.pop_front().expect("it is there");
+            let RecentLine { line, again, .. } = known.pop_front().expect("it is there");
             if again > 0 {
-                put(&mut out, json, &moment::now(), &counted(json, &line, again));
+                put(
+                    &mut out,
+                    json,
+                    &timestamp::now(),
+                    &counted(json, &line, again),
+                );
             }
         }
         match job {
@@ -167,7 +172,7 @@ fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Dur
                 Some(known) => known.again += 1,
                 None => {
                     put(&mut out, json, &at, &line);
-                    known.push_back(Known {
+                    known.push_back(RecentLine {
                         line,
                         written: Instant::now(),
                         times: 1,
@@ -245,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_again_is_counted() {
+    fn repeated_lines_are_counted() {
         assert_eq!(counted(false, " INFO a\n", 3), " INFO a (again, 3 times)\n");
         let json = counted(true, "{\"message\":\"a\"}\n", 3);
         let read: serde_json::Value = serde_json::from_str(&json).expect("JSON");
@@ -273,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn who_logs_never_waits() {
+    fn logging_never_blocks() {
         // Nothing drains the queue, as when standard error is blocked.
         let (to, jobs) = sync_channel(2);
         let lost = AtomicU64::new(0);

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kingbus_core::api::finding::{Finding, FindingStatus, Kind};
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::alert::{Alert, AlertStatus, Kind};
+use kingbus_core::api::retention::Limits;
 use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
 use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
-use kingbus_core::log::Damage;
+use kingbus_core::log::Corruption;
 use kingbus_core::log::members::{Member, Members};
 use kingbus_core::node::{self, Node, words};
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,69 +25,70 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
+use self::ports::Ports;
+use self::ports::STOP_TIMEOUT;
+use self::systemd::ServiceManager;
 use crate::config::Config;
-use crate::disk::data_dir::{Folder, Note};
+use crate::disk::data_dir::{Directory, StateFile};
 use crate::disk::files::Files;
-use crate::disk::open::{self as opening, Opened, Trouble};
-use crate::disk::{self, Answers, Cache, Disk, Reader, log_folder};
+use crate::disk::open::{self, OpenError, Opened};
+use crate::disk::{self, Cache, Disk, DiskResponses, Reader, log_directory};
 use crate::metrics::counters::SOURCES;
-use crate::node::driver::{self, Driver, Inbox, Inputs, Outlets};
-use crate::node::handle::Requests;
+use crate::node::driver::{self, Driver, EffectSinks, Inbox, Inputs};
+use crate::node::handle::NodeHandle;
 use crate::node::identity::Identity;
 use crate::node::recording::Recording;
-use crate::node::{event_log as journal, rejoin};
+use crate::node::{event_log, rejoin};
 use crate::os::listen::bind;
 use crate::os::{self, TcpListener, open_files};
-use crate::peers::{self, Credentials, Encryption, Heard, Peers};
+use crate::peers::{self, AdvertisedAddresses, Credentials, Encryption, Peers};
 use crate::secret::Keys;
-use crate::serve::ports::{Ports, STOP_TIMEOUT};
-use crate::serve::systemd::ServiceManager;
-use crate::source::configured::OwnSource;
+use crate::source::configured::ConfiguredSource;
 use crate::tls::Authority;
 use crate::{archive, source};
 
 /// Interval at which a node that cannot open its log reports that to its peers.
-const TOLD_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polling interval while another node takes over the source connection.
 const SOURCE_LEFT_PAUSE: Duration = Duration::from_millis(5);
 
 /// Runs a node until it is stopped. The error is a message for the operator.
 pub fn run(config: &Config) -> Result<(), String> {
-    os::keep_files_private();
-    os::dump_no_core();
+    os::set_private_umask();
+    os::disable_core_dumps();
     open_files::check(config.replicas.connections_max, os::raise_open_files())?;
-    let folder = Folder::open(&config.data)?;
+    let directory = Directory::open(&config.data)?;
     let config = &config.clone().with_token()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| format!("the runtime cannot be started: {error}"))?;
     let (changed, changes) = watch::channel(Arc::new(config.clone()));
-    let manager = ServiceManager::of_environment();
+    let manager = ServiceManager::from_environment();
     runtime.spawn(reload::keep(changed, manager.clone()));
-    let stop = asked_to_stop(&manager);
-    let ended = runtime.block_on(serve(changes, &folder, &manager, stop));
+    let stop = shutdown_signal(&manager);
+    let ended = runtime.block_on(serve(changes, &directory, &manager, stop));
     runtime.shutdown_timeout(Duration::from_millis(100));
-    log_lines::flush();
+    logging::flush();
     match config.clone().renumbered().node() == config.node() {
         true => ended,
-        false => ended.and_then(|()| Err(rejoin::start_again())),
+        false => ended.and_then(|()| Err(rejoin::reexec())),
     }
 }
 
 /// A node's state before its log is open.
-struct Base<'a> {
+struct Startup<'a> {
     config: &'a Config,
     identity: Identity,
     keys: Keys,
     encryption: Arc<Encryption>,
     /// Holds the fingerprint of `[source]` at the previous start.
-    source_before: Note,
+    source_before: StateFile,
     ports: Ports,
     inbox: Inbox,
     peers: Option<TcpListener>,
-    heard: Arc<Heard>,
+    heard: Arc<AdvertisedAddresses>,
     changes: watch::Receiver<Arc<Config>>,
 }
 
@@ -95,13 +96,13 @@ struct Base<'a> {
 /// configuration changes. The error is a message for the operator.
 pub async fn serve(
     changes: watch::Receiver<Arc<Config>>,
-    folder: &Folder,
+    directory: &Directory,
     manager: &ServiceManager,
     stop: impl Future<Output = ()>,
 ) -> Result<(), String> {
     let config = changes.borrow().clone();
     let config = &*config;
-    let identity = Identity::find(config, folder)?;
+    let identity = Identity::find(config, directory)?;
     let uuid = identity.server_uuid;
     let peers = match &config.cluster {
         Some(cluster) => Some(bind("cluster.listen", &cluster.listen).await?),
@@ -109,27 +110,27 @@ pub async fn serve(
     };
     let replicas = bind("replicas.listen", &config.replicas.listen).await?;
     let admin = bind("admin.listen", &config.admin.listen.to_string()).await?;
-    let keys = Keys::new(&identity.secret).and_before(identity.secret_before.as_ref());
-    let mut authorities = Authority::of_each(&keys);
+    let keys = Keys::new(&identity.secret).with_previous(identity.secret_before.as_ref());
+    let mut authorities = Authority::for_each_secret(&keys);
     let pem: String = authorities.iter().map(Authority::pem).collect();
     // During a rotation the ports keep using the previous CA, which gives replicas that verify
     // against it time to get the new one.
     let authority = authorities.pop().expect("there is a secret");
-    let known = folder.note("ca.pem");
+    let known = directory.note("ca.pem");
     if known.read()?.as_ref() != Some(&pem) {
         known.keep(&pem)?;
     }
     let (inbox, answers, inputs) = driver::queues();
-    let base = Base {
+    let base = Startup {
         config,
         changes: changes.clone(),
         ports: Ports::open(
             changes, &identity, &keys, replicas, admin, &inbox, authority,
         ),
         identity,
-        encryption: Arc::new(between_nodes(config, &keys)),
+        encryption: Arc::new(peer_tls(config, &keys)),
         keys,
-        source_before: folder.note("source.last"),
+        source_before: directory.note("source.last"),
         inbox,
         peers,
         heard: Arc::default(),
@@ -140,38 +141,38 @@ pub async fn serve(
     }
     manager.ready();
     tokio::spawn(manager.clone().keep_alive(base.ports.requests.clone()));
-    let data = folder.path().to_owned();
-    let opened = os::blocking(move || opening::open_soon(&data, uuid)).await;
+    let data = directory.path().to_owned();
+    let opened = os::blocking(move || open::open_deferring_index(&data, uuid)).await;
     match opened.ok_or("the log cannot be opened; see above")? {
         Ok(opened) => base.run_node(opened, answers, inputs, stop).await,
-        Err(Trouble::Damaged(damage)) => {
-            base.run_damaged(&damage, stop).await;
+        Err(OpenError::Corrupt(corruption)) => {
+            base.run_corrupt(&corruption, stop).await;
             Ok(())
         }
-        Err(Trouble::Failed(text)) => Err(text),
+        Err(OpenError::Failed(text)) => Err(text),
     }
 }
 
-impl Base<'_> {
+impl Startup<'_> {
     async fn run_node(
         mut self,
         opened: Opened,
-        answers: Answers,
+        answers: DiskResponses,
         inputs: Inputs,
         stop: impl Future<Output = ()>,
     ) -> Result<(), String> {
         let config = self.config;
         let cache = Arc::new(Cache::new(disk::CACHE_BYTES_MAX));
-        let reader = Reader::new(opened.shelf.files.clone(), cache, answers.clone());
-        let requests = Arc::new(Requests::new(self.inbox.clone()));
-        self.ports.node_begins(reader.clone(), requests.clone());
-        let outlets = Outlets {
+        let reader = Reader::new(opened.storage.files.clone(), cache, answers.clone());
+        let requests = Arc::new(NodeHandle::new(self.inbox.clone()));
+        self.ports.attach_node(reader.clone(), requests.clone());
+        let outlets = EffectSinks {
             peers: self.peers(&reader),
             source: source::Connector::new(self.source_identity(), self.inbox.clone()),
             replicas: self.ports.registry.clone(),
             serving: self.ports.serving.clone(),
             accounts: self.ports.accounts.clone(),
-            disk: Disk::start(opened.shelf, &reader, answers),
+            disk: Disk::start(opened.storage, &reader, answers),
             requests: requests.clone(),
         };
         let node_config = node_config(self.config, &self.identity);
@@ -182,28 +183,28 @@ impl Base<'_> {
         let (ended_to, mut ended) = oneshot::channel();
         let node = Node::new(node_config, opened.recovered);
         let driver = Driver::new(node, inputs, outlets, recording);
-        let hears = self.hear_peers();
+        let hears = self.accept_peers();
         let thread = os::spawn("node", async move {
-            os::take_short_turns();
+            os::set_short_time_slice();
             tokio::spawn(hears);
             // The receiver is gone once the process is shutting down.
             let _ = ended_to.send(driver.run(stopped).await);
         });
-        let own_source = config.source.clone().map(|source| OwnSource {
+        let own_source = config.source.clone().map(|source| ConfiguredSource {
             source,
             keys: self.keys.clone(),
             before: self.source_before.clone(),
             requests: requests.clone(),
         });
         let own_source = own_source.map(|source| tokio::spawn(source.offer()));
-        tokio::spawn(journal::write(requests.clone()));
+        tokio::spawn(event_log::write(requests.clone()));
         tokio::spawn(archive::watch(
             self.ports.dumps(),
             requests.clone(),
             self.identity.server_uuid,
         ));
-        tokio::spawn(do_as_configured(self.changes.clone(), requests.clone()));
-        tokio::spawn(archive::give_spares(
+        tokio::spawn(apply_config_changes(self.changes.clone(), requests.clone()));
+        tokio::spawn(archive::serve_repair_copies(
             self.ports.dumps().archive().clone(),
             requests.clone(),
         ));
@@ -218,7 +219,7 @@ impl Base<'_> {
             }),
         };
         if result.is_ok() {
-            hand_over(&requests).await;
+            transfer_leadership(&requests).await;
         }
         self.ports.close().await;
         if let Some(task) = own_source {
@@ -235,21 +236,21 @@ impl Base<'_> {
     }
 
     /// Reports the corruption on all ports, without voting or serving.
-    async fn run_damaged(self, damage: &Damage, stop: impl Future<Output = ()>) {
+    async fn run_corrupt(self, corruption: &Corruption, stop: impl Future<Output = ()>) {
         let text = format!(
-            "{damage}. This node neither votes nor serves; the others go on without it while they are \
+            "{corruption}. This node neither votes nor serves; the others go on without it while they are \
              a majority. Put back an intact copy of that file, then restart. If the others are a majority, \
              you can also move the data folder aside, start the node, and run `kingbus members rejoin`"
         );
         error!("{text}");
-        let status = damaged_status(self.config.node(), damage, &text);
-        let refusal = format!("the disk of this node cannot be trusted: {damage}");
-        self.ports.node_is_damaged(refusal, status);
+        let status = corrupt_status(self.config.node(), corruption, &text);
+        let refusal = format!("the disk of this node cannot be trusted: {corruption}");
+        self.ports.node_is_corrupt(refusal, status);
         let (node, data) = (NodeId(self.config.node()), &self.config.data);
         let others = node_config(self.config, &self.identity).members;
         // Nothing is read from the log in this state.
         let (answers, _unheard) = unbounded_channel();
-        let peers = Files::open(&log_folder(data)).map(|files| {
+        let peers = Files::open(&log_directory(data)).map(|files| {
             let cache = Arc::new(Cache::new(0));
             self.peers(&Reader::new(Arc::new(files), cache, answers))
         });
@@ -261,10 +262,10 @@ impl Base<'_> {
             loop {
                 let others = others.iter().map(|member| member.id);
                 let others = others.filter(|other| *other != node);
-                for word in words::of_damaged(node, &damage.to_string(), others) {
+                for word in words::for_corrupt_node(node, &corruption.to_string(), others) {
                     peers.send(word);
                 }
-                sleep(TOLD_EVERY).await;
+                sleep(REPORT_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -295,7 +296,7 @@ impl Base<'_> {
     }
 
     /// Returns the task that accepts peer connections, if there is a peer port.
-    fn hear_peers(&mut self) -> impl Future<Output = ()> + Send + use<> {
+    fn accept_peers(&mut self) -> impl Future<Output = ()> + Send + use<> {
         let listener = self.peers.take();
         let (own, heard, inbox) = (self.credentials(), self.heard.clone(), self.inbox.clone());
         async move {
@@ -315,11 +316,11 @@ impl Base<'_> {
     }
 }
 
-fn between_nodes(config: &Config, keys: &Keys) -> Encryption {
+fn peer_tls(config: &Config, keys: &Keys) -> Encryption {
     let cluster = config.cluster.as_ref();
     match cluster.and_then(|cluster| cluster.certificates.as_ref()) {
-        None => Encryption::by_secret(keys, NodeId(config.node())),
-        Some(given) => Encryption::by_given(given, keys)
+        None => Encryption::from_secret(keys, NodeId(config.node())),
+        Some(given) => Encryption::from_certificates(given, keys)
             .expect("they were checked when the configuration was read"),
     }
 }
@@ -346,24 +347,27 @@ pub fn node_config(config: &Config, identity: &Identity) -> node::Config {
         checkpoint_bytes: node::config::CHECKPOINT_BYTES_DEFAULT,
         recent_rows_max: node::config::RECENT_ROWS_MAX_DEFAULT,
         limits: config.limits,
-        conduct: config.conduct,
-        knows: Version::LAST,
+        options: config.options,
+        supported_version: Version::LAST,
     }
 }
 
 /// Passes each reloaded configuration to the node.
-async fn do_as_configured(mut changes: watch::Receiver<Arc<Config>>, requests: Arc<Requests>) {
+async fn apply_config_changes(
+    mut changes: watch::Receiver<Arc<Config>>,
+    requests: Arc<NodeHandle>,
+) {
     while changes.changed().await.is_ok() {
-        let (limits, conduct) = {
+        let (limits, options) = {
             let config = changes.borrow_and_update();
-            (config.limits, config.conduct)
+            (config.limits, config.options)
         };
-        requests.configured(limits, conduct).await;
+        requests.configured(limits, options).await;
     }
 }
 
 /// Transfers leadership before shutdown, so that the cluster does not wait for an election.
-async fn hand_over(requests: &Requests) {
+async fn transfer_leadership(requests: &NodeHandle) {
     match timeout(STOP_TIMEOUT, requests.step_down()).await {
         Ok(Ok(())) => {
             info!("another node leads now");
@@ -381,7 +385,7 @@ async fn hand_over(requests: &Requests) {
     }
 }
 
-async fn asked_to_stop(manager: &ServiceManager) {
+async fn shutdown_signal(manager: &ServiceManager) {
     let signals = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
     let [Ok(mut terminate), Ok(mut interrupt)] = signals else {
         warn!("signals cannot be waited for; stop this process with SIGKILL");
@@ -395,10 +399,10 @@ async fn asked_to_stop(manager: &ServiceManager) {
     manager.stopping();
 }
 
-fn damage_found(node: u64, text: &str) -> FindingStatus {
-    let kind = Kind::DiskDamaged;
+fn corruption_found(node: u64, text: &str) -> AlertStatus {
+    let kind = Kind::DiskCorrupt;
     let text = format!("node {node}: {text}");
-    Finding {
+    Alert {
         kind,
         node,
         for_ms: 0,
@@ -407,7 +411,7 @@ fn damage_found(node: u64, text: &str) -> FindingStatus {
     .into()
 }
 
-pub(crate) fn damaged_status(node: u64, damage: &Damage, text: &str) -> Status {
+pub(crate) fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
     Status {
         node,
         role: "damaged".to_owned(),
@@ -420,7 +424,7 @@ pub(crate) fn damaged_status(node: u64, damage: &Damage, text: &str) -> Status {
         not_serving_because: Some(text.to_owned()),
         retention: Limits::default(),
         retention_agreed: false,
-        findings: vec![damage_found(node, text)],
+        alerts: vec![corruption_found(node, text)],
         nodes: Vec::new(),
         executed: Default::default(),
         purged: Default::default(),
@@ -443,19 +447,19 @@ pub(crate) fn damaged_status(node: u64, damage: &Damage, text: &str) -> Status {
             encrypted: false,
             waits: None,
             behind_ms: None,
-            succession: None,
+            failover_state: None,
         },
         stranger: None,
         impostor: None,
         members: Vec::new(),
         replicas: Vec::new(),
         consumers: Vec::new(),
-        speaks: Version::FIRST.0,
-        knows: Version::LAST.0,
+        cluster_version: Version::FIRST.0,
+        supported_version: Version::LAST.0,
         disk: DiskStatus {
             state: "damaged".to_owned(),
             error: Some(text.to_owned()),
-            segment: damage.segment.0,
+            segment: corruption.segment.0,
             ..DiskStatus::default()
         },
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kingbus_core::api::status::Status;
 use kingbus_core::node::port::Serving;
-use kingbus_core::server::{self as replica, StoredAccounts};
+use kingbus_core::server::{self, StoredAccounts};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -15,19 +15,19 @@ use tracing::{info, warn};
 use crate::archive::Archive;
 use crate::config::Config;
 use crate::disk::Reader;
-use crate::http::auth::{Admission, Terms};
-use crate::http::{self, Answerer, legacy as predecessor};
+use crate::http::auth::{AccessPolicy, Admission};
+use crate::http::{self, Backend, legacy};
 use crate::node::driver::Inbox;
-use crate::node::handle::Requests;
+use crate::node::handle::NodeHandle;
 use crate::node::identity::Identity;
 use crate::node::serving::ServingState;
 use crate::os::TcpListener;
 use crate::replicas::access::Access;
-use crate::replicas::own_dump::OwnDumps;
+use crate::replicas::local_dump::LocalDumps;
 use crate::replicas::{self, Registry};
 use crate::secret::Keys;
 use crate::source;
-use crate::source::schema_tracker::Historian;
+use crate::source::schema_tracker::SchemaTracker;
 use crate::tls::Authority;
 
 /// The error that clients get until the log is open.
@@ -48,7 +48,7 @@ pub struct Ports {
     /// Accounts stored in the Raft log.
     pub accounts: Arc<StoredAccounts>,
     /// The node, once it has started.
-    pub requests: Arc<OnceLock<Arc<Requests>>>,
+    pub requests: Arc<OnceLock<Arc<NodeHandle>>>,
     reader: Arc<OnceLock<Reader>>,
     operators: http::Port,
     stop: watch::Sender<bool>,
@@ -73,7 +73,7 @@ impl Ports {
         let archive = Archive::new(changes.clone());
         let access = move |config: &Config| {
             let access = Access::new(&config.replicas, &authority, stored.clone());
-            let terms = Terms::new(config, &authority);
+            let terms = AccessPolicy::new(config, &authority);
             (Arc::new(access), Arc::new(terms))
         };
         let (access_now, terms) = access(&config);
@@ -87,7 +87,7 @@ impl Ports {
                 terms_to.send_replace(terms);
             }
         });
-        let shown = replica::Identity {
+        let shown = server::Identity {
             server_id: identity.server_id,
             server_uuid: identity.server_uuid,
         };
@@ -105,15 +105,15 @@ impl Ports {
             text: OPENING.to_owned(),
         });
         let operators = http::Port {
-            answerer: Arc::default(),
+            backend: Arc::default(),
             keys: keys.clone(),
             admission: Admission::new(terms),
             accounts: accounts.clone(),
             clustered: config.cluster.is_some(),
             operations: Arc::default(),
-            dumps: port.own_dumps(),
-            historian: Arc::new(Historian::new(
-                port.own_dumps(),
+            dumps: port.local_dumps(),
+            tracker: Arc::new(SchemaTracker::new(
+                port.local_dumps(),
                 source::Identity {
                     server_id: identity.server_id,
                     server_uuid: identity.server_uuid,
@@ -122,7 +122,7 @@ impl Ports {
                     means: None,
                 },
             )),
-            own: Arc::new(http::Own {
+            own: Arc::new(http::ReplicaIdentity {
                 server_id: identity.server_id,
                 server_uuid: identity.server_uuid,
                 replicas: config.replicas.listen.clone(),
@@ -153,34 +153,34 @@ impl Ports {
 
     /// Also serves the kingbus 0.8 API on `listener`.
     pub fn listen_08(&self, listener: TcpListener) {
-        tokio::spawn(predecessor::listen(self.operators.clone(), listener));
+        tokio::spawn(legacy::listen(self.operators.clone(), listener));
     }
 
     /// Hands the ports over to the node once the log is open. The node then decides whether to
     /// serve.
-    pub fn node_begins(&self, reader: Reader, requests: Arc<Requests>) {
+    pub fn attach_node(&self, reader: Reader, requests: Arc<NodeHandle>) {
         let text = "this node has only just begun".to_owned();
         self.serving.set(Serving::No { text });
         assert!(self.reader.set(reader).is_ok(), "one log");
         assert!(self.requests.set(requests.clone()).is_ok(), "one node");
-        tokio::spawn(self.operators.historian.clone().keep(requests.clone()));
-        self.answer(Answerer::Node(requests));
+        tokio::spawn(self.operators.tracker.clone().keep(requests.clone()));
+        self.answer(Backend::Node(requests));
     }
 
     /// Marks the log as untrustworthy: clients get `refusal` and the admin port reports `status`.
-    pub fn node_is_damaged(&self, refusal: String, status: Status) {
+    pub fn node_is_corrupt(&self, refusal: String, status: Status) {
         self.serving.set(Serving::No { text: refusal });
-        self.answer(Answerer::Damaged(Arc::new(status)));
+        self.answer(Backend::Corrupt(Arc::new(status)));
     }
 
     /// Returns the handle for in-process dumps.
-    pub fn dumps(&self) -> OwnDumps {
+    pub fn dumps(&self) -> LocalDumps {
         self.operators.dumps.clone()
     }
 
-    fn answer(&self, answerer: Answerer) {
-        let answerer = self.operators.answerer.set(answerer);
-        assert!(answerer.is_ok(), "said once");
+    fn answer(&self, backend: Backend) {
+        let backend = self.operators.backend.set(backend);
+        assert!(backend.is_ok(), "said once");
     }
 
     /// Disconnects the replicas, so that they move to another node immediately.

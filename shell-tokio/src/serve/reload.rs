@@ -1,7 +1,7 @@
 //! Reloads the configuration on SIGHUP, and warns about expiring certificates.
 //!
 //! Each port applies its part of the published configuration. Other changes take effect at the next
-//! restart and are logged: see [`FIXED`].
+//! restart and are logged: see [`RESTART_REQUIRED`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tracing::{error, info, warn};
 
 use crate::config::Config;
 use crate::os;
-use crate::serve::logging as log_lines;
+use crate::serve::logging;
 use crate::serve::systemd::ServiceManager;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -31,7 +31,7 @@ pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
             () = sleep(DAY) => {}
             _ = asked.recv() => {
                 manager.reloading();
-                read_again(&began, &config).await;
+                reload_config(&began, &config).await;
                 manager.ready();
             }
         }
@@ -45,7 +45,7 @@ fn warn_of_certificates(config: &Config) {
     }
 }
 
-async fn read_again(began: &Config, config: &watch::Sender<Arc<Config>>) {
+async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>) {
     let file = began.file.clone();
     let load = move || {
         let read = Config::load(&file).map_err(|error| error.to_string());
@@ -59,7 +59,7 @@ async fn read_again(began: &Config, config: &watch::Sender<Arc<Config>>) {
         None => return,
     };
     let fixed = fixed(began, &read);
-    log_lines::choose(&read.log);
+    logging::choose(&read.log);
     config.send_replace(Arc::new(read));
     info!("the configuration was read again: new connections and logins go by it");
     if !fixed.is_empty() {
@@ -74,7 +74,7 @@ async fn read_again(began: &Config, config: &watch::Sender<Arc<Config>>) {
 type Differ = fn(&Config, &Config) -> bool;
 
 /// Keys and sections that require a restart. The ports apply all others on reload.
-pub const FIXED: [(&str, Differ); 10] = [
+pub const RESTART_REQUIRED: [(&str, Differ); 10] = [
     ("data", |a, b| a.data != b.data),
     ("segment_mib", |a, b| a.segment_bytes != b.segment_bytes),
     ("replicas.listen", |a, b| {
@@ -95,7 +95,9 @@ pub const FIXED: [(&str, Differ); 10] = [
 
 /// Returns the changed settings that require a restart.
 fn fixed(began: &Config, read: &Config) -> Vec<&'static str> {
-    let changed = FIXED.iter().filter(|(_, differ)| differ(began, read));
+    let changed = RESTART_REQUIRED
+        .iter()
+        .filter(|(_, differ)| differ(began, read));
     changed.map(|(key, _)| *key).collect()
 }
 
@@ -114,11 +116,11 @@ mod tests {
         let (config, mut seen) = watch::channel(began.clone());
 
         write("data = ");
-        read_again(&began, &config).await;
+        reload_config(&began, &config).await;
         assert!(!seen.has_changed().expect("open"));
 
         write(&right.replace("\"p\"", "\"q\"").replace("/d", "/e"));
-        read_again(&began, &config).await;
+        reload_config(&began, &config).await;
         let read = seen.borrow_and_update().clone();
         assert!(read.replicas.password.is("q"));
         assert_eq!(fixed(&began, &read), ["data"]);

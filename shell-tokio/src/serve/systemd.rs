@@ -13,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::node::handle::Requests;
+use crate::node::handle::NodeHandle;
 
 /// A notification that is not accepted within this time is dropped.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,12 +23,12 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct ServiceManager {
     socket: Option<SocketAddr>,
     /// The watchdog timeout, after which the service manager kills the process.
-    patience: Option<Duration>,
+    watchdog_timeout: Option<Duration>,
 }
 
 impl ServiceManager {
     /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
-    pub fn of_environment() -> ServiceManager {
+    pub fn from_environment() -> ServiceManager {
         let Some(name) = env::var_os("NOTIFY_SOCKET") else {
             return ServiceManager::default();
         };
@@ -42,7 +42,7 @@ impl ServiceManager {
         let is_meant = number("WATCHDOG_PID").is_none_or(|id| id == u64::from(std::process::id()));
         ServiceManager {
             socket: socket.ok(),
-            patience: number("WATCHDOG_USEC")
+            watchdog_timeout: number("WATCHDOG_USEC")
                 .filter(|_| is_meant)
                 .map(Duration::from_micros),
         }
@@ -66,8 +66,8 @@ impl ServiceManager {
     }
 
     /// Pings the watchdog while the log is being opened, and then for as long as the node responds.
-    pub async fn keep_alive(self, node: Arc<OnceLock<Arc<Requests>>>) {
-        let Some(patience) = self.patience else {
+    pub async fn keep_alive(self, node: Arc<OnceLock<Arc<NodeHandle>>>) {
+        let Some(watchdog_timeout) = self.watchdog_timeout else {
             return;
         };
         loop {
@@ -80,7 +80,7 @@ impl ServiceManager {
             } else {
                 warn!("the node does not answer; the service manager is not told that it lives");
             }
-            sleep(patience / 3).await;
+            sleep(watchdog_timeout / 3).await;
         }
     }
 
@@ -124,7 +124,7 @@ mod tests {
             .expect("set");
         let manager = ServiceManager {
             socket: Some(socket),
-            patience: Some(Duration::from_millis(30)),
+            watchdog_timeout: Some(Duration::from_millis(30)),
         };
         (manager, heard)
     }
@@ -137,8 +137,8 @@ mod tests {
 
     #[test]
     fn each_state_is_one_message_at_a_path_or_a_name() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("notify").display().to_string();
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("notify").display().to_string();
         for name in [path, format!("@kingbus-test-{}", std::process::id())] {
             let (manager, heard) = listens(&name);
             manager.ready();
@@ -176,7 +176,8 @@ mod tests {
         }
         // A node that never reads its queue, so the pings stop.
         let (inbox, _answers, _inputs) = driver::queues();
-        node.set(Arc::new(Requests::new(inbox))).expect("one node");
+        node.set(Arc::new(NodeHandle::new(inbox)))
+            .expect("one node");
         while hear().await.is_some() {}
         alive.abort();
     }

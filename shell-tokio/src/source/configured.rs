@@ -15,8 +15,8 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::config::Source;
-use crate::disk::data_dir::Note;
-use crate::node::handle::Requests;
+use crate::disk::data_dir::StateFile;
+use crate::node::handle::NodeHandle;
 use crate::os;
 use crate::secret::{Keys, Secret};
 
@@ -28,14 +28,14 @@ const PAUSE: Duration = Duration::from_millis(250);
 const LOOKS_MIN: u32 = 4;
 
 /// The configured source, waiting to be applied to the store.
-pub struct OwnSource {
+pub struct ConfiguredSource {
     /// The source from the configuration file.
     pub source: Source,
     /// Keys for encrypting its password.
     pub keys: Keys,
     /// Holds the fingerprint of the section at the previous start.
-    pub before: Note,
-    pub requests: Arc<Requests>,
+    pub before: StateFile,
+    pub requests: Arc<NodeHandle>,
 }
 
 /// Whether the configured source is applied.
@@ -66,7 +66,7 @@ impl Source {
     }
 }
 
-impl OwnSource {
+impl ConfiguredSource {
     /// Applies the source to the store if appropriate.
     pub async fn offer(self) {
         let print = self.fingerprint();
@@ -162,20 +162,20 @@ fn judge(own: &Source, changed: Option<bool>, status: &Status) -> Verdict {
 #[cfg(test)]
 mod tests {
     use kingbus_core::base::types::SegmentId;
-    use kingbus_core::log::Damage;
+    use kingbus_core::log::Corruption;
     use kingbus_core::log::state::catalog::Start;
 
     use super::*;
-    use crate::serve::damaged_status;
+    use crate::serve::corrupt_status;
 
     fn status(host: &str, state: &str, binlog: &str) -> Status {
-        let damage = Damage {
+        let corruption = Corruption {
             segment: SegmentId(1),
             offset: 0,
             what: String::new(),
             later: false,
         };
-        let mut status = damaged_status(1, &damage, "");
+        let mut status = corrupt_status(1, &corruption, "");
         status.source.host = Some(host.to_owned());
         status.source.port = Some(3306);
         status.source.state = state.to_owned();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn file_counts_when_it_was_changed_and_never_moves_a_store() {
+    fn changed_section_applies_but_never_moves_a_store() {
         let own = Source {
             host: "db1".to_owned(),
             port: 3306,

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::log::state::succession::Server;
-use kingbus_core::node::port::{Order, Outcome};
+use kingbus_core::log::state::failover_state::Server;
+use kingbus_core::node::port::{Action, Outcome};
 use serde_json::json;
 use tokio::process::Command;
 use tokio::sync::watch;
@@ -29,17 +29,17 @@ const PROMOTION_NEEDS: &str =
     "Its account needs REPLICATION_SLAVE_ADMIN and SYSTEM_VARIABLES_ADMIN";
 
 /// The release that introduced SOURCE and REPLICA in replication statements.
-const NEW_WORDS: [u32; 3] = [8, 0, 23];
+const REPLICA_KEYWORDS_SINCE: [u32; 3] = [8, 0, 23];
 
 /// The current configuration, which holds the replication account and the hooks. With `None`, no
 /// actions are executed.
-pub type Means = Option<watch::Receiver<Arc<Config>>>;
+pub type ConfigHandle = Option<watch::Receiver<Arc<Config>>>;
 
 /// Executes a failover action against a server.
-pub async fn obey(
+pub async fn execute(
     identity: &Identity,
     definition: &SourceDefinition,
-    order: &Order,
+    order: &Action,
 ) -> Result<Outcome, String> {
     let config = identity
         .means
@@ -48,12 +48,15 @@ pub async fn obey(
     let config = config.ok_or("this process takes no orders")?;
     let to = definition.server();
     let statements = |facts: &SourceFacts, own: IpAddr| match order {
-        Order::Look | Order::Resolve | Order::Begins { .. } | Order::Ends { .. } => Vec::new(),
-        Order::Retire => retire(),
-        Order::Stay => stay().into(),
-        Order::Promote { semi_sync } => promote(has_new_words(&facts.version), *semi_sync),
-        Order::CatchUp => catch_up(
-            has_new_words(&facts.version),
+        Action::Probe
+        | Action::Resolve
+        | Action::BeforeSwitch { .. }
+        | Action::AfterSwitch { .. } => Vec::new(),
+        Action::Fence => fence_statements(),
+        Action::Unfence => unfence_statements().into(),
+        Action::Promote { semi_sync } => promote(uses_replica_keywords(&facts.version), *semi_sync),
+        Action::CatchUp => catch_up(
+            uses_replica_keywords(&facts.version),
             &Server {
                 host: own.to_string(),
                 port: identity.port,
@@ -62,30 +65,30 @@ pub async fn obey(
         ),
     };
     match order {
-        Order::Begins { from } => hook(&config.hooks, "before", from.as_ref(), &to).await?,
-        Order::Ends { from } => {
+        Action::BeforeSwitch { from } => hook(&config.hooks, "before", from.as_ref(), &to).await?,
+        Action::AfterSwitch { from } => {
             info!("the source is {to} now");
             hook(&config.hooks, "after", from.as_ref(), &to).await?;
         }
-        Order::Look => {
-            let facts = source::told(identity, definition, None).await?.facts;
+        Action::Probe => {
+            let facts = source::query(identity, definition, None).await?.facts;
             return Ok(Outcome::Facts(Box::new(facts)));
         }
-        Order::Resolve => {
+        Action::Resolve => {
             return srv::resolve(&to.host, &config.name_servers)
                 .await
                 .map(Outcome::Targets);
         }
-        Order::Promote { .. } if config.hooks.promote => {
+        Action::Promote { .. } if config.hooks.promote => {
             info!("{to}: is made writable by the hook");
             promoted_by_hook(identity, definition, &config.hooks).await?;
         }
-        Order::Retire | Order::Stay | Order::Promote { .. } | Order::CatchUp => {
+        Action::Fence | Action::Unfence | Action::Promote { .. } | Action::CatchUp => {
             info!("{to}: {}", what(order));
-            let told = source::told(identity, definition, Some(&statements)).await;
-            let told = told.inspect_err(|text| warn!("{to}: {text}"));
-            told.map_err(|text| match order {
-                Order::Promote { .. } => format!("{text}. {PROMOTION_NEEDS}"),
+            let query = source::query(identity, definition, Some(&statements)).await;
+            let query = query.inspect_err(|text| warn!("{to}: {text}"));
+            query.map_err(|text| match order {
+                Action::Promote { .. } => format!("{text}. {PROMOTION_NEEDS}"),
                 _ => text,
             })?;
         }
@@ -101,7 +104,7 @@ async fn promoted_by_hook(
     hooks: &Hooks,
 ) -> Result<(), String> {
     hook(hooks, "promote", None, &definition.server()).await?;
-    match source::told(identity, definition, None)
+    match source::query(identity, definition, None)
         .await?
         .facts
         .read_only
@@ -111,21 +114,22 @@ async fn promoted_by_hook(
     }
 }
 
-fn what(order: &Order) -> &'static str {
+fn what(order: &Action) -> &'static str {
     match order {
-        Order::Retire => "is made read-only",
-        Order::Stay => "is made writable again",
-        Order::Promote { .. } => "is made writable, and replicates from nobody",
-        Order::CatchUp => "gets from this node what it lacks",
-        Order::Look | Order::Resolve | Order::Begins { .. } | Order::Ends { .. } => {
-            "is asked how it is"
-        }
+        Action::Fence => "is made read-only",
+        Action::Unfence => "is made writable again",
+        Action::Promote { .. } => "is made writable, and replicates from nobody",
+        Action::CatchUp => "gets from this node what it lacks",
+        Action::Probe
+        | Action::Resolve
+        | Action::BeforeSwitch { .. }
+        | Action::AfterSwitch { .. } => "is asked how it is",
     }
 }
 
 /// Returns the statements that fence a server. One that sets a variable the server does not have is
 /// skipped.
-fn retire() -> Vec<String> {
+fn fence_statements() -> Vec<String> {
     let all = [
         "SET GLOBAL super_read_only = ON",
         "SET GLOBAL read_only = ON",
@@ -133,20 +137,20 @@ fn retire() -> Vec<String> {
     all.map(str::to_owned).into()
 }
 
-fn promote(new_words: bool, semi_sync: bool) -> Vec<String> {
-    let replica = if new_words { "REPLICA" } else { "SLAVE" };
+fn promote(replica_keywords: bool, semi_sync: bool) -> Vec<String> {
+    let replica = if replica_keywords { "REPLICA" } else { "SLAVE" };
     let mut all = vec![format!("STOP {replica}"), format!("RESET {replica} ALL")];
     if semi_sync {
         // Each release and plugin has only one of these variables.
         let names = ["source", "master"];
         all.extend(names.map(|name| format!("SET GLOBAL rpl_semi_sync_{name}_enabled = ON")));
     }
-    all.extend(stay());
+    all.extend(unfence_statements());
     all
 }
 
 /// Returns the statements that unfence a server. Any replication into it continues.
-fn stay() -> [String; 2] {
+fn unfence_statements() -> [String; 2] {
     let all = [
         "SET GLOBAL super_read_only = OFF",
         "SET GLOBAL read_only = OFF",
@@ -154,12 +158,16 @@ fn stay() -> [String; 2] {
     all.map(str::to_owned)
 }
 
-fn catch_up(new_words: bool, from: &Server, (user, password): (&str, &Secret)) -> Vec<String> {
-    let (replica, source) = match new_words {
+fn catch_up(
+    replica_keywords: bool,
+    from: &Server,
+    (user, password): (&str, &Secret),
+) -> Vec<String> {
+    let (replica, source) = match replica_keywords {
         true => ("REPLICA", "SOURCE"),
         false => ("SLAVE", "MASTER"),
     };
-    let verb = match new_words {
+    let verb = match replica_keywords {
         true => "CHANGE REPLICATION SOURCE TO",
         false => "CHANGE MASTER TO",
     };
@@ -182,11 +190,11 @@ fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-fn has_new_words(version: &str) -> bool {
+fn uses_replica_keywords(version: &str) -> bool {
     let numbers = version.split(|c: char| !c.is_ascii_digit());
     let mut numbers = numbers.map(|number| number.parse().unwrap_or(0));
     let release = [(); 3].map(|()| numbers.next().unwrap_or(0));
-    release >= NEW_WORDS
+    release >= REPLICA_KEYWORDS_SINCE
 }
 
 /// Runs the hook command and posts to the webhook. An error from either vetoes the change.
@@ -250,10 +258,10 @@ mod tests {
             ("8.4.3-azure", true),
             ("9.7.4", true),
         ] {
-            assert_eq!(has_new_words(version), new, "{version}");
+            assert_eq!(uses_replica_keywords(version), new, "{version}");
         }
         let resets = |all: &[String]| all.iter().any(|statement| statement.starts_with("RESET"));
-        assert!(resets(&promote(true, false)) && !resets(&stay()));
+        assert!(resets(&promote(true, false)) && !resets(&unfence_statements()));
         assert!(promote(false, false).contains(&"RESET SLAVE ALL".to_owned()));
         let from = Server {
             host: "10.0.0.1".to_owned(),

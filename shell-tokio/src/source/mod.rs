@@ -2,9 +2,9 @@
 //! `source::Session`, and passes the session's output to the node. The node decides when to connect
 //! and reconnect.
 
-mod asked;
 pub mod configured;
 pub mod failover_actions;
+mod queries;
 pub mod schema_tracker;
 
 use std::collections::VecDeque;
@@ -24,15 +24,15 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout};
 use tracing::warn;
 
-use self::asked::look;
-pub use self::asked::{told, try_out};
+use self::failover_actions::ConfigHandle;
+use self::queries::fetch_facts;
+pub use self::queries::{query, test_connection};
 use crate::metrics::counters::SOURCES;
-use crate::metrics::gauge::Counted;
-use crate::metrics::histogram as times;
+use crate::metrics::gauge::CountGuard;
+use crate::metrics::histogram;
 use crate::node::driver::{Inbox, NodeGone};
 use crate::os::{self, TcpStream};
 use crate::secret::Keys;
-use crate::source::failover_actions::{self as orders, Means};
 use crate::tls::{self, Stream};
 
 /// Connect timeout.
@@ -65,7 +65,7 @@ pub struct Identity {
     /// Keys for decrypting the password.
     pub keys: Keys,
     /// The configuration needed to execute failover actions.
-    pub means: Means,
+    pub means: ConfigHandle,
 }
 
 /// Interval and maximum count of the wakeup packets that a released connection sends to the source.
@@ -122,7 +122,7 @@ impl Connector {
                     inbox: self.inbox.clone(),
                     orders: received,
                     given: VecDeque::new(),
-                    _counted: Counted::new(&SOURCES),
+                    _counted: CountGuard::new(&SOURCES),
                 };
                 let run = connection.run(self.identity.clone(), definition);
                 let task = Task(tokio::spawn(run));
@@ -145,30 +145,30 @@ impl Connector {
                     stored,
                 },
             ),
-            SourceEffect::Look { epoch, definition } => {
+            SourceEffect::Probe { epoch, definition } => {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
                 self.looking = Some(Task(tokio::spawn(async move {
                     // Ignore failures, which the replication connection detects.
-                    let mut looked = look(epoch, &identity, &definition).await;
-                    if let (Err(Over::NotEncrypted(_)), Some(definition)) =
+                    let mut looked = fetch_facts(epoch, &identity, &definition).await;
+                    if let (Err(CloseReason::NotEncrypted(_)), Some(definition)) =
                         (&looked, unencrypted(&definition))
                     {
-                        looked = look(epoch, &identity, &definition).await;
+                        looked = fetch_facts(epoch, &identity, &definition).await;
                     }
                     if let Ok(facts) = looked {
-                        let _ = inbox.source(SourceInput::Looked { epoch, facts }).await;
+                        let _ = inbox.source(SourceInput::Probed { epoch, facts }).await;
                     }
                 })));
             }
-            SourceEffect::Order {
+            SourceEffect::Action {
                 number,
                 definition,
                 order,
             } => {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
                 tokio::spawn(async move {
-                    let result = orders::obey(&identity, &definition, &order).await;
-                    let _ = inbox.source(SourceInput::Obeyed { number, result }).await;
+                    let result = failover_actions::execute(&identity, &definition, &order).await;
+                    let _ = inbox.source(SourceInput::Executed { number, result }).await;
                 });
             }
             SourceEffect::Committed { epoch, seq } => self.order(epoch, Input::Committed { seq }),
@@ -200,7 +200,7 @@ struct Connection {
     orders: mpsc::UnboundedReceiver<Input>,
     /// When each uncommitted chunk was passed to the node.
     given: VecDeque<(u64, Instant)>,
-    _counted: Counted<'static>,
+    _counted: CountGuard<'static>,
 }
 
 impl Drop for Connection {
@@ -218,7 +218,7 @@ impl Drop for Connection {
 }
 
 /// Why a connection ended.
-enum Over {
+enum CloseReason {
     /// The node already knows, or has stopped.
     Told,
     /// The node has not been notified yet.
@@ -227,36 +227,36 @@ enum Over {
     NotEncrypted(String),
 }
 
-impl Over {
+impl CloseReason {
     /// Returns the error message of a connection that does not report to a node.
     fn text(self) -> String {
         match self {
-            Over::Lost(failure) => failure.text,
-            Over::NotEncrypted(text) => format!("no encrypted connection: {text}"),
-            Over::Told => unreachable!("no node is told"),
+            CloseReason::Lost(failure) => failure.text,
+            CloseReason::NotEncrypted(text) => format!("no encrypted connection: {text}"),
+            CloseReason::Told => unreachable!("no node is told"),
         }
     }
 }
 
-impl From<NodeGone> for Over {
-    fn from(_: NodeGone) -> Over {
-        Over::Told
+impl From<NodeGone> for CloseReason {
+    fn from(_: NodeGone) -> CloseReason {
+        CloseReason::Told
     }
 }
 
 impl Connection {
     async fn run(mut self, identity: Identity, definition: SourceDefinition) {
         let mut over = self.attempt(&identity, &definition).await;
-        if let Over::NotEncrypted(text) = &over
+        if let CloseReason::NotEncrypted(text) = &over
             && let Some(definition) = unencrypted(&definition)
         {
             warn!("{}: the connection is not encrypted: {text}", self.address);
             over = self.attempt(&identity, &definition).await;
         }
         let failure = match over {
-            Over::Told => return,
-            Over::Lost(failure) => failure,
-            Over::NotEncrypted(text) => Failure {
+            CloseReason::Told => return,
+            CloseReason::Lost(failure) => failure,
+            CloseReason::NotEncrypted(text) => Failure {
                 retry: Retry::Seldom,
                 ..format!("no encrypted connection: {text}").into()
             },
@@ -267,17 +267,17 @@ impl Connection {
         let _ = self.inbox.source(failed).await;
     }
 
-    async fn attempt(&mut self, identity: &Identity, definition: &SourceDefinition) -> Over {
+    async fn attempt(&mut self, identity: &Identity, definition: &SourceDefinition) -> CloseReason {
         let session = session(self.epoch, identity, definition);
         match (session, connect(&self.address).await) {
             (Err(over), _) | (Ok(_), Err(over)) => over,
             (Ok(session), Ok(stream)) => {
-                let mut wire = Wire {
+                let mut wire = SourceStream {
                     stream: Stream::Plain(stream),
                     definition,
                     keys: &identity.keys,
                 };
-                match self.converse(session, &mut wire).await {
+                match self.run_session(session, &mut wire).await {
                     Ok(never) => match never {},
                     Err(over) => over,
                 }
@@ -285,11 +285,11 @@ impl Connection {
         }
     }
 
-    async fn converse(
+    async fn run_session(
         &mut self,
         mut session: Session,
-        wire: &mut Wire<'_>,
-    ) -> Result<std::convert::Infallible, Over> {
+        wire: &mut SourceStream<'_>,
+    ) -> Result<std::convert::Infallible, CloseReason> {
         let began = Instant::now();
         let mut ticks = interval(TICK);
         loop {
@@ -320,17 +320,23 @@ impl Connection {
     /// Records the commit latency of all chunks up to `seq`.
     fn committed(&mut self, seq: u64) {
         while let Some((_, at)) = self.given.pop_front_if(|(given, _)| *given <= seq) {
-            times::COMMIT.took(at.elapsed());
+            histogram::COMMIT.observe(at.elapsed());
         }
     }
 
-    async fn carry_out(&mut self, output: Output, wire: &mut Wire<'_>) -> Result<(), Over> {
+    async fn carry_out(
+        &mut self,
+        output: Output,
+        wire: &mut SourceStream<'_>,
+    ) -> Result<(), CloseReason> {
         let epoch = self.epoch;
         match output {
             Output::Send(bytes) => {
                 let sent = timeout(WRITE_TIMEOUT, wire.send(&bytes)).await;
                 let sent = sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-                sent.map_err(|error| Over::Lost(format!("the connection is lost: {error}").into()))
+                sent.map_err(|error| {
+                    CloseReason::Lost(format!("the connection is lost: {error}").into())
+                })
             }
             Output::Encrypt => wire.encrypt().await,
             Output::Established(facts) => Ok(self
@@ -350,7 +356,7 @@ impl Connection {
             Output::Rows(_) | Output::Ran => {
                 unreachable!("a connection for binlog runs no statements")
             }
-            Output::Failed(failure) => Err(Over::Lost(failure)),
+            Output::Failed(failure) => Err(CloseReason::Lost(failure)),
         }
     }
 }
@@ -359,9 +365,9 @@ fn session(
     epoch: Epoch,
     identity: &Identity,
     definition: &SourceDefinition,
-) -> Result<Session, Over> {
+) -> Result<Session, CloseReason> {
     let password = identity.keys.open(&definition.password);
-    let password = password.map_err(|wrong| Over::Lost(wrong.to_string().into()))?;
+    let password = password.map_err(|wrong| CloseReason::Lost(wrong.to_string().into()))?;
     let password = Password::new(password.reveal().as_bytes());
     Ok(Session::new(
         settings(identity, definition, password),
@@ -372,7 +378,7 @@ fn session(
 /// Releases a connection. The source's acknowledgement receiver thread sleeps for up to a second
 /// and notices the next leader's connection only when an existing one wakes it, so commits would
 /// stall. The source closes this connection itself once the next one requests a dump.
-async fn leave(mut session: Session, wire: &mut Wire<'_>) -> Over {
+async fn leave(mut session: Session, wire: &mut SourceStream<'_>) -> CloseReason {
     let mut unread = BytesMut::new();
     let mut reminds = interval(REMIND);
     for _ in 0..REMINDS_MAX {
@@ -388,7 +394,7 @@ async fn leave(mut session: Session, wire: &mut Wire<'_>) -> Over {
             break;
         }
     }
-    Over::Told
+    CloseReason::Told
 }
 
 /// Returns the same source with TLS disabled, as a fallback when the handshake fails, as it may
@@ -401,19 +407,19 @@ fn unencrypted(definition: &SourceDefinition) -> Option<SourceDefinition> {
 }
 
 /// A connection and the settings needed to upgrade it to TLS.
-struct Wire<'a> {
+struct SourceStream<'a> {
     stream: Stream,
     definition: &'a SourceDefinition,
     keys: &'a Keys,
 }
 
-impl Wire<'_> {
+impl SourceStream<'_> {
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await
     }
 
-    async fn encrypt(&mut self) -> Result<(), Over> {
+    async fn encrypt(&mut self) -> Result<(), CloseReason> {
         let Stream::Plain(stream) = std::mem::replace(&mut self.stream, Stream::Gone) else {
             unreachable!("a connection is encrypted once");
         };
@@ -421,22 +427,22 @@ impl Wire<'_> {
             host, encryption, ..
         } = self.definition;
         let encrypted = tls::encrypt(stream, host, encryption, self.keys).await;
-        self.stream = encrypted.map_err(Over::NotEncrypted)?;
+        self.stream = encrypted.map_err(CloseReason::NotEncrypted)?;
         Ok(())
     }
 }
 
-async fn connect(address: &str) -> Result<TcpStream, Over> {
+async fn connect(address: &str) -> Result<TcpStream, CloseReason> {
     let connect = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
     let connected = connect.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let stream = connected.map_err(|error| {
         let text =
             format!("cannot be connected to: {error}; check host and port, and that it runs");
-        Over::Lost(text.into())
+        CloseReason::Lost(text.into())
     })?;
     stream
         .set_nodelay(true)
-        .map_err(|error| Over::Lost(error.to_string().into()))?;
+        .map_err(|error| CloseReason::Lost(error.to_string().into()))?;
     Ok(stream)
 }
 
@@ -481,7 +487,7 @@ mod tests {
             inbox,
             orders,
             given: VecDeque::new(),
-            _counted: Counted::new(&SOURCES),
+            _counted: CountGuard::new(&SOURCES),
         };
         let task = tokio::spawn(async move {
             let _connection = connection;

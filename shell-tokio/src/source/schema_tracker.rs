@@ -12,14 +12,14 @@ use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::catalog::{Command, SourceDefinition};
 use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
 use kingbus_core::rows::schema::{History, Name};
-use kingbus_core::rows::{Changes, place};
+use kingbus_core::rows::{Changes, resume};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::http::changes::after_scn;
-use crate::node::handle::{Requests, SILENT};
-use crate::replicas::own_dump::{OwnDumps, Piece};
+use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use crate::replicas::local_dump::{LocalDumps, Piece};
 use crate::source::{self, Identity};
 
 /// Interval between checks whether the history must be rewritten, and the delay after a failure.
@@ -41,17 +41,17 @@ const LISTS: [&str; 3] = [
 ];
 
 /// Loads the schema history and keeps it current.
-pub struct Historian {
-    dumps: OwnDumps,
+pub struct SchemaTracker {
+    dumps: LocalDumps,
     identity: Identity,
     /// The last entry loaded, and its history with later changes applied.
     known: Mutex<Option<(Index, Arc<History>)>>,
 }
 
-impl Historian {
+impl SchemaTracker {
     /// Creates a tracker that logs in to the source as `identity`.
-    pub fn new(dumps: OwnDumps, identity: Identity) -> Historian {
-        Historian {
+    pub fn new(dumps: LocalDumps, identity: Identity) -> SchemaTracker {
+        SchemaTracker {
             dumps,
             identity,
             known: Mutex::default(),
@@ -59,7 +59,7 @@ impl Historian {
     }
 
     /// Returns the history up to the end of the store, or `None` if none is kept.
-    pub async fn current(&self, requests: &Requests) -> Result<Option<Arc<History>>, String> {
+    pub async fn current(&self, requests: &NodeHandle) -> Result<Option<Arc<History>>, String> {
         let mut known = self.known.lock().await;
         let schemas = requests.schemas().await?;
         let Some(kept) = schemas.kept.filter(|_| !schemas.is_lost) else {
@@ -84,11 +84,11 @@ impl Historian {
 
     async fn catch_up(
         &self,
-        requests: &Requests,
+        requests: &NodeHandle,
         history: Arc<History>,
         doubts: bool,
     ) -> Result<Arc<History>, String> {
-        let status = requests.status().await.ok_or(SILENT)?;
+        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
         if history.until >= status.scn.number() {
             return Ok(history);
         }
@@ -97,8 +97,8 @@ impl Historian {
             .await
             .map_err(|(_, text)| text)?;
         executed.union(&status.purged);
-        let request = place::request("schema history", executed, true);
-        let mut dump = self.dumps.begin(request).ok_or(SILENT)?;
+        let request = resume::request("schema history", executed, true);
+        let mut dump = self.dumps.begin(request).ok_or(NODE_UNRESPONSIVE)?;
         let mut changes = Changes::for_history(history, doubts);
         while let Piece::Events { head, body, .. } =
             dump.next().await.map_err(|ended| ended.to_string())?
@@ -119,14 +119,14 @@ impl Historian {
     /// Reads the source's table definitions and has the cluster track them from this point on.
     pub async fn read_source(
         &self,
-        requests: &Requests,
+        requests: &NodeHandle,
         replaces: Option<Index>,
     ) -> Result<Arc<History>, String> {
         let source = requests.schemas().await?.source;
         let source = source.ok_or("no source is named: kingbus source set names one")?;
         let executed = async || {
             Ok::<_, String>(
-                source::told(&self.identity, &source, None)
+                source::query(&self.identity, &source, None)
                     .await?
                     .facts
                     .executed,
@@ -153,7 +153,8 @@ impl Historian {
         history: &mut History,
     ) -> Result<(), String> {
         let ask = async |statements: Vec<String>| {
-            let said = source::told(&self.identity, source, Some(&|_, _| statements.clone())).await;
+            let said =
+                source::query(&self.identity, source, Some(&|_, _| statements.clone())).await;
             said.map(|said| said.answers)
                 .map_err(|text| format!("{}: {text}", source.server()))
         };
@@ -202,7 +203,7 @@ impl Historian {
     }
 
     /// Rewrites the history whenever the node reports that this is due.
-    pub async fn keep(self: Arc<Self>, requests: Arc<Requests>) {
+    pub async fn keep(self: Arc<Self>, requests: Arc<NodeHandle>) {
         loop {
             sleep(PAUSE).await;
             if let Ok(schemas @ Schemas { is_due: true, .. }) = requests.schemas().await
@@ -214,9 +215,9 @@ impl Historian {
         }
     }
 
-    async fn renew(&self, requests: &Requests, schemas: &Schemas) -> Result<(), String> {
+    async fn renew(&self, requests: &NodeHandle, schemas: &Schemas) -> Result<(), String> {
         let replaces = schemas.kept.map(|kept| kept.entry);
-        let status = requests.status().await.ok_or(SILENT)?;
+        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
         match self.current(requests).await? {
             Some(history) => write(requests, &history, &status, replaces).await,
             None => self.read_source(requests, replaces).await.map(drop),
@@ -225,10 +226,10 @@ impl Historian {
 }
 
 /// Waits until the store has `executed` and returns the status.
-async fn wait_for(requests: &Requests, executed: &GtidSet) -> Result<Box<Status>, String> {
+async fn wait_for(requests: &NodeHandle, executed: &GtidSet) -> Result<Box<Status>, String> {
     let began = Instant::now();
     while began.elapsed() < CURRENT_TIMEOUT {
-        let status = requests.status().await.ok_or(SILENT)?;
+        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
         if status.serving && status.executed.contains_set(executed) {
             return Ok(status);
         }
@@ -242,7 +243,7 @@ async fn wait_for(requests: &Requests, executed: &GtidSet) -> Result<Box<Status>
 
 /// Stores the history, which must cover everything applied as of `status`.
 async fn write(
-    requests: &Requests,
+    requests: &NodeHandle,
     history: &History,
     status: &Status,
     replaces: Option<Index>,

@@ -11,7 +11,7 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha2::{Digest, Sha256};
 
-use crate::secret::{Keys, KeysOfSecret};
+use crate::secret::{DerivedKeys, Keys};
 
 const NAME: &str = "kingbus CA";
 
@@ -51,11 +51,11 @@ impl rcgen::SigningKey for Key {
 
 impl Authority {
     /// Returns the CA of each secret, the current one first.
-    pub fn of_each(keys: &Keys) -> Vec<Authority> {
+    pub fn for_each_secret(keys: &Keys) -> Vec<Authority> {
         keys.each().map(Authority::new).collect()
     }
 
-    fn new(keys: &KeysOfSecret) -> Authority {
+    fn new(keys: &DerivedKeys) -> Authority {
         // About one in 2^32 candidates is not a valid key.
         let private = (0_u8..=255).find_map(|n| SigningKey::from_slice(&keys.authority(n)).ok());
         let private = private.expect("one of 256 is a key");
@@ -149,8 +149,9 @@ mod tests {
     use crate::secret::Secret;
 
     #[test]
-    fn all_nodes_of_a_cluster_have_the_same_authority() {
-        let of = |secret: &str| Authority::of_each(&Keys::new(&Secret::new(secret))).remove(0);
+    fn all_nodes_of_a_cluster_have_the_same_ca() {
+        let of =
+            |secret: &str| Authority::for_each_secret(&Keys::new(&Secret::new(secret))).remove(0);
         let pem = of("0123456789abcdef").pem();
         assert_eq!(of("0123456789abcdef").pem(), pem);
         assert_ne!(of("0123456789abcdeF").pem(), pem);

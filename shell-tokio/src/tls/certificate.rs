@@ -17,16 +17,16 @@ const NOTICE_S: u64 = 30 * DAY_S;
 
 /// The validity period of the certificates in a file, in Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Good {
+pub struct Validity {
     /// Configuration key and file.
     name: String,
     from_s: u64,
     until_s: u64,
 }
 
-impl Good {
+impl Validity {
     /// Reads the validity from a file's content. Returns `None` if it has no readable certificates.
-    pub fn of_file(key: &str, file: &Path, text: &str) -> Option<Good> {
+    pub fn of_file(key: &str, file: &Path, text: &str) -> Option<Validity> {
         let all = certificates(text).ok()?;
         let all = all.iter().filter_map(dates);
         let (from_s, until_s) = match key.ends_with("ssl_ca") {
@@ -35,7 +35,7 @@ impl Good {
             // Every certificate in a chain must be valid.
             false => all.reduce(|a, b| (a.0.max(b.0), a.1.min(b.1)))?,
         };
-        Some(Good {
+        Some(Validity {
             name: format!("{key}: the certificate in {}", file.display()),
             from_s,
             until_s,
@@ -126,9 +126,9 @@ mod tests {
     }
 
     #[test]
-    fn dates_are_warned_of_in_time() {
+    fn validity_warnings_come_in_time() {
         let text = made([2020, 2030]).pem() + &made([2021, 2040]).pem();
-        let good = |key| Good::of_file(key, Path::new("/a.pem"), &text).expect("certificates");
+        let good = |key| Validity::of_file(key, Path::new("/a.pem"), &text).expect("certificates");
         let until = |year: i32| date_time_ymd(year, 1, 1).unix_timestamp() as u64;
         let chain = good("replicas.ssl_cert");
         for (now, expected) in [
@@ -155,7 +155,7 @@ mod tests {
         }
         assert_eq!(good("replicas.ssl_ca").warning(until(2031)), None);
         assert_eq!(
-            Good::of_file("source.ssl_key", Path::new("/a.key"), "key"),
+            Validity::of_file("source.ssl_key", Path::new("/a.key"), "key"),
             None
         );
     }

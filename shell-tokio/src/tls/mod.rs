@@ -16,7 +16,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{CertificateError, RootCertStore};
 
 pub use self::authority::Authority;
-pub use self::certificate::{Good, subject};
+pub use self::certificate::{Validity, subject};
 pub use self::client::{Given, encrypt};
 pub use self::server::{acceptor, acceptor_of, check_authorities};
 pub use self::stream::Stream;

@@ -14,7 +14,7 @@ use crate::os;
 use crate::secret::Secret;
 
 /// An invalid TLS setting: its name and the problem.
-type Wrong = (&'static str, String);
+type SettingError = (&'static str, String);
 
 /// Builds an acceptor with a configured certificate. Clients may present a certificate issued by
 /// `authorities`.
@@ -22,7 +22,7 @@ pub fn acceptor(
     certificate: &str,
     key: &Secret,
     authorities: Option<&str>,
-) -> Result<TlsAcceptor, Wrong> {
+) -> Result<TlsAcceptor, SettingError> {
     let chain = certificates(certificate).map_err(|text| ("ssl_cert", text))?;
     let key = private_key(key).map_err(|text| ("ssl_key", text))?;
     with(chain, key, authorities)
@@ -34,7 +34,7 @@ pub fn acceptor_of(
     authority: &Authority,
     listen: &str,
     authorities: Option<&str>,
-) -> Result<TlsAcceptor, Wrong> {
+) -> Result<TlsAcceptor, SettingError> {
     let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let everywhere = host
@@ -52,7 +52,7 @@ fn with(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     authorities: Option<&str>,
-) -> Result<TlsAcceptor, Wrong> {
+) -> Result<TlsAcceptor, SettingError> {
     let verifier = match authorities {
         Some(text) => verifier(text).map_err(|text| ("ssl_ca", text))?,
         None => WebPkiClientVerifier::no_client_auth(),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kingbus_tests::check::{
     assert_same_data, assert_same_events, connected_port, follow, wait_row, wait_same_executed,
 };
-use kingbus_tests::failover::place;
+use kingbus_tests::failover::attach_replica;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
@@ -122,7 +122,7 @@ fn kill_leader(
     replica: &Server,
     leader: usize,
 ) -> Load {
-    place(replica, cluster.nodes[leader].port());
+    attach_replica(replica, cluster.nodes[leader].port());
     let load = Load::start(source, 11, 4, PAUSE);
     wait::until("rows are committed", seconds(60), || {
         (load.committed() > 200).then_some(())

@@ -9,21 +9,21 @@ use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
-use kingbus_tests::{disk, programs};
+use kingbus_tests::{binaries, disk};
 use serde_json::Value;
 
-use crate::{assert_files, done, fill, in_folder, refused, stage, text};
+use crate::{assert_files, done, fill, in_directory, refused, stage, text};
 
 /// Returns the GTID sequence numbers that `mysqlbinlog` finds in the files of a directory.
-fn numbers(folder: &Path) -> Vec<u64> {
-    let mut files: Vec<_> = folder
+fn numbers(directory: &Path) -> Vec<u64> {
+    let mut files: Vec<_> = directory
         .read_dir()
         .expect("a folder")
         .flatten()
         .map(|one| one.path())
         .collect();
     files.sort();
-    let read = Command::new(programs::mysql_tool("mysqlbinlog"))
+    let read = Command::new(binaries::mysql_tool("mysqlbinlog"))
         .args(["--no-defaults", "-c"])
         .args(files)
         .output();
@@ -41,17 +41,17 @@ fn numbers(folder: &Path) -> Vec<u64> {
 }
 
 #[test]
-fn files_leave_one_store_begin_another_and_are_verified() {
+fn files_are_dumped_imported_and_verified() {
     let scratch = Scratch::new("files");
-    let archive = scratch.folder("archive");
-    let (mut cluster, source) = stage(&scratch, 1, &(in_folder(&archive) + "required = true\n"));
+    let archive = scratch.directory("archive");
+    let (mut cluster, source) = stage(&scratch, 1, &(in_directory(&archive) + "required = true\n"));
     // Transactions 3-5, 6-8, 9-11 and 12-14.
     [100, 3_000_000, 100, 100]
         .into_iter()
         .for_each(|bytes| fill(&source, 3, bytes));
     cluster.wait_executed(&source.executed(), seconds(30));
     cluster.purge("binlog.000003");
-    let (node, all, uuid) = (&cluster.nodes[0], scratch.folder("all"), source.uuid());
+    let (node, all, uuid) = (&cluster.nodes[0], scratch.directory("all"), source.uuid());
     let found = |number: u64| {
         let found: Value =
             serde_json::from_str(&done(node, &["find", "--json", &format!("scn:{number}")]))
@@ -64,7 +64,7 @@ fn files_leave_one_store_begin_another_and_are_verified() {
         ]
     };
     for (nth, (from, until)) in found(5).iter().zip(&found(11)).enumerate() {
-        let to = scratch.folder(&format!("part{nth}"));
+        let to = scratch.directory(&format!("part{nth}"));
         done(
             node,
             &["dump", "--from", from, "--until", until, "--to", text(&to)],
@@ -90,9 +90,9 @@ fn files_leave_one_store_begin_another_and_are_verified() {
 
     // Import the files into the first of three nodes. One file is missing at first, then truncated.
     let elsewhere = Scratch::new("files-anew");
-    let mut anew = Cluster::prepare(&elsewhere, 3, false);
-    anew.nodes.truncate(1);
-    let (config, second) = (anew.nodes[0].config(), all.join("binlog.000002"));
+    let mut rebuild = Cluster::prepare(&elsewhere, 3, false);
+    rebuild.nodes.truncate(1);
+    let (config, second) = (rebuild.nodes[0].config(), all.join("binlog.000002"));
     let (import, bytes) = (
         ["import", text(&all), "--config", text(&config)],
         fs::read(&second).expect("a file"),
@@ -103,26 +103,26 @@ fn files_leave_one_store_begin_another_and_are_verified() {
     refused(node, &import, &format!("cut off in transaction {uuid}:7"));
     fs::write(&second, &bytes).expect("written");
     done(node, &import);
-    anew.start_all();
-    anew.wait_serving();
+    rebuild.start_all();
+    rebuild.wait_serving();
     refused(node, &import, "in use");
     let replica = Server::start(&scratch, "replica", &[]);
-    follow(&replica, &anew.ports());
+    follow(&replica, &rebuild.ports());
     wait_same_executed(&source, &replica, seconds(60));
-    anew.follow(source.port(), "earliest");
+    rebuild.follow(source.port(), "earliest");
     fill(&source, 1, 100);
     wait_same_executed(&source, &replica, seconds(60));
     assert_same_data(&source, &replica);
     source.run(&["CREATE TABLE shop.last (a INT)"]);
-    anew.wait_executed(&source.executed(), seconds(30));
-    let back = scratch.folder("back");
-    done(&anew.nodes[0], &["dump", "--to", text(&back)]);
+    rebuild.wait_executed(&source.executed(), seconds(30));
+    let back = scratch.directory("back");
+    done(&rebuild.nodes[0], &["dump", "--to", text(&back)]);
     assert_files(&source, &back, 1..=5);
-    anew.nodes[0].stop();
+    rebuild.nodes[0].stop();
     refused(node, &import, "take an empty folder");
     let index = scratch.path().join("index");
-    fs::rename(disk::index(&anew.nodes[0].data()), &index).expect("moved");
-    fs::remove_dir_all(anew.nodes[0].data()).expect("removed");
+    fs::rename(disk::index(&rebuild.nodes[0].data()), &index).expect("moved");
+    fs::remove_dir_all(rebuild.nodes[0].data()).expect("removed");
     assert!(
         done(node, &["import", text(&archive), "--config", text(&config)])
             .contains("binlog.000002: 900")
@@ -157,7 +157,7 @@ fn files_leave_one_store_begin_another_and_are_verified() {
         ],
         "index",
     );
-    disk::flip_bit(&disk::segments(&anew.nodes[0].data())[0], 2_000_000);
+    disk::flip_bit(&disk::segments(&rebuild.nodes[0].data())[0], 2_000_000);
     refused(node, &offline, "is damaged at offset");
 }
 

@@ -1,18 +1,18 @@
 //! Tests that closed binlog files are archived and can be restored byte for byte.
 
 mod files;
-mod one_log;
 mod point_in_time;
+mod read_through;
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use kingbus_tests::alerts;
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::s3::S3;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::told;
 use kingbus_tests::wait::{self, seconds};
 
 /// Starts a cluster with this archive configuration, and its source.
@@ -56,8 +56,8 @@ fn text(path: &Path) -> &str {
 }
 
 /// Returns the configuration section for an archive in a directory.
-fn in_folder(folder: &Path) -> String {
-    format!("url = \"{}\"\n", folder.display())
+fn in_directory(directory: &Path) -> String {
+    format!("url = \"{}\"\n", directory.display())
 }
 
 /// Runs a command that must succeed, and returns its output.
@@ -76,10 +76,10 @@ fn refused(node: &Node, arguments: &[&str], words: &str) {
 
 /// Asserts that the directory contains these binlog files of the source, byte for byte.
 #[track_caller]
-fn assert_files(source: &Server, folder: &Path, numbers: std::ops::RangeInclusive<u32>) {
+fn assert_files(source: &Server, directory: &Path, numbers: std::ops::RangeInclusive<u32>) {
     for name in numbers.map(|number| format!("binlog.{number:06}")) {
-        let own = fs::read(source.folder().join("data").join(&name)).expect("the source has it");
-        assert!(fs::read(folder.join(&name)).ok() == Some(own), "{name}");
+        let own = fs::read(source.directory().join("data").join(&name)).expect("the source has it");
+        assert!(fs::read(directory.join(&name)).ok() == Some(own), "{name}");
     }
 }
 
@@ -96,8 +96,8 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
         assert!(done, "{text}");
         closed.iter().all(|file| text.contains(file)).then_some(())
     });
-    let folder = to.to_str().expect("a path");
-    let (text, done) = archive(node, &["get", "--to", folder]);
+    let directory = to.to_str().expect("a path");
+    let (text, done) = archive(node, &["get", "--to", directory]);
     assert!(done, "{text}");
     assert_files(source, to, 1..=closed.len() as u32);
     assert!(!to.join(last).exists());
@@ -106,58 +106,62 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
 }
 
 #[test]
-fn another_leader_goes_on_and_what_is_wrong_is_said() {
+fn new_leader_resumes_archiving_and_errors_are_reported() {
     let scratch = Scratch::new("archive");
-    let folder = scratch.folder("archive");
-    let (mut cluster, source) = stage(&scratch, 3, &in_folder(&folder));
+    let directory = scratch.directory("archive");
+    let (mut cluster, source) = stage(&scratch, 3, &in_directory(&directory));
     fill(&source, 3, 100);
     // Larger than a Raft log entry, and than a block.
     fill(&source, 5, 9_000_000);
-    assert_archived(&cluster.nodes[0], &source, &scratch.folder("first"));
+    assert_archived(&cluster.nodes[0], &source, &scratch.directory("first"));
 
     let first = cluster.leader();
     cluster.nodes[first].kill();
     fill(&source, 20, 100);
     fill(&source, 0, 0);
     let leader = cluster.leader_other_than(first);
-    assert_archived(&cluster.nodes[leader], &source, &scratch.folder("second"));
+    assert_archived(
+        &cluster.nodes[leader],
+        &source,
+        &scratch.directory("second"),
+    );
     let (text, _) = cluster.nodes[leader].command(&["consumers", "list"], None);
     assert!(text.contains("archive"), "{text}");
 
     // The archive's file system is unmounted.
     let away = scratch.path().join("away");
-    fs::rename(&folder, &away).expect("moved");
+    fs::rename(&directory, &away).expect("moved");
     fill(&source, 1, 100);
-    let text = told::everywhere(&scratch, &cluster.nodes[leader], "not-archived");
+    let text = alerts::wait_raised(&scratch, &cluster.nodes[leader], "not-archived");
     assert!(
         text.contains("binlog.000005 waits since 20") && text.contains("mount it"),
         "{text}"
     );
     let page = kingbus_tests::browser::page(
-        &scratch.folder("profile"),
+        &scratch.directory("profile"),
         cluster.nodes[leader].admin(),
         "",
     );
     assert!(page.contains("binlog.000005, since 20"), "{page}");
-    assert!(!folder.exists());
-    fs::rename(&away, &folder).expect("moved");
-    told::nowhere(&scratch, &cluster.nodes[leader], "not-archived", &text);
-    assert_archived(&cluster.nodes[leader], &source, &scratch.folder("third"));
+    assert!(!directory.exists());
+    fs::rename(&away, &directory).expect("moved");
+    alerts::wait_cleared(&scratch, &cluster.nodes[leader], "not-archived", &text);
+    assert_archived(&cluster.nodes[leader], &source, &scratch.directory("third"));
 
     // Corrupt one byte and remove one file.
-    let packed = folder.join("binlog.000002.zst");
+    let packed = directory.join("binlog.000002.zst");
     let mut bytes = fs::read(&packed).expect("it is there");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(&packed, bytes).expect("written");
-    fs::remove_file(folder.join("binlog.000003.json")).expect("removed");
+    fs::remove_file(directory.join("binlog.000003.json")).expect("removed");
     let (text, done) = archive(&cluster.nodes[leader], &["verify"]);
     let names = ["binlog.000002 cannot be read", "this is missing"];
     assert!(
         !done && names.iter().all(|name| text.contains(name)),
         "{text}"
     );
-    let empty = scratch.folder("empty").display().to_string();
+    let empty = scratch.directory("empty").display().to_string();
     let (text, done) = archive(&cluster.nodes[leader], &["verify", "--url", &empty]);
     assert!(
         !done && text.contains("nothing is archived there"),
@@ -185,7 +189,7 @@ fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
             .find("listed: The specified bucket does not exist (NoSuchBucket)")
     });
     s3.make_locked("locked");
-    let files = scratch.folder("files");
+    let files = scratch.directory("files");
     assert_archived(&cluster.nodes[0], &source, &files);
     for node in &mut cluster.nodes {
         node.kill();
@@ -195,7 +199,7 @@ fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
     let other = Server::start(&scratch, "other", &["--max-allowed-packet=1G"]);
     let names: Vec<String> = (1..=3).map(|n| format!("binlog.{n:06}")).collect();
     let script = scratch.path().join("all.sql");
-    let written = Command::new(kingbus_tests::programs::mysql_tool("mysqlbinlog"))
+    let written = Command::new(kingbus_tests::binaries::mysql_tool("mysqlbinlog"))
         .arg("--no-defaults")
         .args(names.iter().filter(|name| files.join(name).exists()))
         .current_dir(&files)
@@ -218,5 +222,5 @@ fn bucket_of_google_is_reached_at_its_endpoint() {
     );
     let (cluster, source) = stage(&scratch, 1, &section);
     fill(&source, 3, 100);
-    assert_archived(&cluster.nodes[0], &source, &scratch.folder("files"));
+    assert_archived(&cluster.nodes[0], &source, &scratch.directory("files"));
 }

@@ -6,7 +6,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
 
-use crate::{done, fill, in_folder, refused, stage};
+use crate::{done, fill, in_directory, refused, stage};
 
 #[test]
 fn dump_and_clone_get_back_to_the_transaction_before_a_mistake() {
@@ -14,11 +14,14 @@ fn dump_and_clone_get_back_to_the_transaction_before_a_mistake() {
     let (cluster, source) = stage(
         &scratch,
         1,
-        &(in_folder(&scratch.folder("archive")) + "required = true\n"),
+        &(in_directory(&scratch.directory("archive")) + "required = true\n"),
     );
     source.run(&["CREATE TABLE shop.t0 (a INT)", "DROP TABLE shop.t0"]);
     fill(&source, 3, 100);
-    let (backup, clone) = (scratch.path().join("backup.sql"), scratch.folder("clone"));
+    let (backup, clone) = (
+        scratch.path().join("backup.sql"),
+        scratch.directory("clone"),
+    );
     source.back_up(&backup);
     source.run(&[&format!(
         "CLONE LOCAL DATA DIRECTORY = '{}/data'",

@@ -5,7 +5,7 @@ use std::{env, fs};
 
 use kingbus_tests::debezium::Debezium;
 use kingbus_tests::http;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use serde_json::{Value, json};
 
 use crate::changes;
@@ -13,7 +13,7 @@ use crate::types::{FLAGS, fill};
 
 /// Keeps the fields that do not depend on the server or the date. Long strings are replaced by
 /// their checksums.
-fn lasting(line: &Value) -> Value {
+fn stable_fields(line: &Value) -> Value {
     let source = &line["source"];
     let mut kept = json!({
         "op": line["op"], "db": source["db"], "table": source["table"], "row": source["row"],
@@ -36,8 +36,8 @@ fn lasting(line: &Value) -> Value {
 /// With `DEBEZIUM=record`, the real Debezium engine reads the same binlog and its output is
 /// recorded again.
 #[test]
-fn lines_for_debezium_say_what_its_engine_says() {
-    let stage = Stage::new("debezium", 1, FLAGS);
+fn debezium_format_matches_the_real_engine() {
+    let stage = Topology::new("debezium", 1, FLAGS);
     let engine = env::var_os("DEBEZIUM").map(|_| Debezium::prepare(&stage.scratch, &stage.source));
     fill(&stage);
     stage.source.run(&[
@@ -72,13 +72,15 @@ fn lines_for_debezium_say_what_its_engine_says() {
                 assert_eq!(ours["source"][field], theirs["source"][field], "{field}");
             }
         }
-        let lines = theirs.iter().map(|line| lasting(line).to_string() + "\n");
+        let lines = theirs
+            .iter()
+            .map(|line| stable_fields(line).to_string() + "\n");
         fs::write(&recorded, lines.collect::<String>()).expect("written");
     }
     let recorded = fs::read_to_string(recorded).expect("a file of the corpus");
     assert_eq!(ours.len(), recorded.lines().count());
     let mut differ = Vec::new();
-    for (mut ours, theirs) in ours.iter().map(lasting).zip(recorded.lines()) {
+    for (mut ours, theirs) in ours.iter().map(stable_fields).zip(recorded.lines()) {
         let theirs: Value = serde_json::from_str(theirs).expect("JSON");
         for (name, due) in theirs["after"].as_object().into_iter().flatten() {
             let is = std::mem::replace(&mut ours["after"][name], due.clone());
@@ -102,7 +104,7 @@ const DIFFERENCES: [&str; 4] = [
 
 #[test]
 fn lines_for_maxwell_and_events_for_browsers() {
-    let stage = Stage::new("maxwell", 1, FLAGS);
+    let stage = Topology::new("maxwell", 1, FLAGS);
     stage.source.run(&[
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY, n DECIMAL(4,2), s SET('a','b'), g GEOMETRY)",

@@ -8,12 +8,12 @@ mod types;
 use std::collections::BTreeMap;
 
 use kingbus_tests::check::wait_same_executed;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
 
 /// Runs `kingbus changes` and parses its lines as JSON.
-fn changes(stage: &Stage, node: usize, more: &[&str]) -> Vec<Value> {
+fn changes(stage: &Topology, node: usize, more: &[&str]) -> Vec<Value> {
     stage
         .cluster
         .wait_executed(&stage.source.executed(), seconds(60));
@@ -37,7 +37,7 @@ fn rows(lines: &[Value]) -> Vec<&Value> {
 /// Reads the changes after `scn` from a node, and simulates a consumer crash after `percent` of the
 /// output.
 fn read_on(
-    stage: &Stage,
+    stage: &Topology,
     (node, percent): (usize, usize),
     scn: &mut u64,
     cache: &mut BTreeMap<u64, String>,
@@ -78,7 +78,7 @@ fn read_on(
 
 #[test]
 fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
-    let mut stage = Stage::new("consumer", 3, &["--binlog-row-metadata=FULL"]);
+    let mut stage = Topology::new("consumer", 3, &["--binlog-row-metadata=FULL"]);
     stage
         .replica
         .run(&["SET GLOBAL binlog_row_metadata = FULL"]);
@@ -173,8 +173,8 @@ fn rows_of(lines: &[Value]) -> Vec<&str> {
 }
 
 #[test]
-fn program_of_the_page_keeps_a_cache_up_to_date() {
-    let stage = Stage::new("python", 1, &["--binlog-row-metadata=FULL"]);
+fn documented_consumer_keeps_a_cache_up_to_date() {
+    let stage = Topology::new("python", 1, &["--binlog-row-metadata=FULL"]);
     stage.source.run(&[
         "CREATE DATABASE shop",
         "CREATE TABLE shop.orders (id INT PRIMARY KEY, state TEXT)",

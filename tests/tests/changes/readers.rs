@@ -5,7 +5,7 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use kingbus_tests::http;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 
 use crate::types::FLAGS;
@@ -13,7 +13,7 @@ use crate::{changes, rows};
 
 #[test]
 fn token_of_a_reader_shows_its_tables_and_nothing_else() {
-    let mut stage = Stage::new("rights", 1, FLAGS);
+    let mut stage = Topology::new("rights", 1, FLAGS);
     stage.source.run(&[
         "CREATE DATABASE shop",
         "USE shop",
@@ -68,8 +68,8 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
 }
 
 #[test]
-fn readers_that_take_nothing_hold_up_nobody() {
-    let mut stage = Stage::new("stalled", 1, FLAGS);
+fn stalled_readers_do_not_block_others() {
+    let mut stage = Topology::new("stalled", 1, FLAGS);
     stage.replica.stop();
     stage.source.run(&[
         "CREATE DATABASE d",

@@ -2,7 +2,7 @@
 //! metadata.
 
 use kingbus_tests::http;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use mysql::Conn;
 use mysql::prelude::Queryable;
@@ -90,14 +90,14 @@ fn assert_named(lines: &[Value]) -> usize {
 
 #[test]
 fn history_names_columns_as_the_server_does_through_purges_and_restarts() {
-    let mut stage = Stage::new("schema", 3, &["--sql-mode="]);
+    let mut stage = Topology::new("schema", 3, &["--sql-mode="]);
     stage.replica.stop();
     stage.source.run(&[
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY, a INT, b INT)",
     ]);
     let schema =
-        |stage: &Stage, what: &str| stage.cluster.nodes[1].command(&["schema", what], None);
+        |stage: &Topology, what: &str| stage.cluster.nodes[1].command(&["schema", what], None);
     let (text, done) = schema(&stage, "read");
     let (_, grant) = text
         .split_once("On the source: ")

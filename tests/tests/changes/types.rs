@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_tests::mysqld::{REPL, Server};
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 use serde_json::Value;
@@ -211,7 +211,7 @@ pub const FLAGS: &[&str] = &[
 ];
 
 /// Creates `types_.t` with three rows.
-pub fn fill(stage: &Stage) {
+pub fn fill(stage: &Topology) {
     let types = COLUMNS.iter().map(|(kind, _)| *kind);
     let types = types.chain(OTHERS.iter().map(|(kind, ..)| *kind));
     let columns = types
@@ -238,8 +238,8 @@ pub fn fill(stage: &Stage) {
 }
 
 #[test]
-fn every_type_comes_out_as_the_server_prints_it_and_any_node_goes_on() {
-    let stage = Stage::new("changes", 3, FLAGS);
+fn every_type_matches_the_server_and_any_node_can_resume() {
+    let stage = Topology::new("changes", 3, FLAGS);
     fill(&stage);
     stage.source.run(&[
         "CREATE TABLE types_.other (a INT, b VARCHAR(9), PRIMARY KEY (b, a))",
@@ -371,7 +371,7 @@ fn connect(port: u16) -> mysql::Conn {
 
 #[test]
 fn every_character_set_comes_out_as_the_server_converts_it() {
-    let stage = Stage::new("charsets", 1, FLAGS);
+    let stage = Topology::new("charsets", 1, FLAGS);
     let all = "SELECT character_set_name FROM information_schema.character_sets \
                WHERE character_set_name <> 'binary'";
     stage.source.run(&["CREATE DATABASE texts"]);

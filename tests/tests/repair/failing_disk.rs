@@ -19,8 +19,8 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use rustix::io::Errno;
 
-use super::rounds::wait_clean;
-use super::{EAGER, assert_sound, insert, number, offset_of, stage};
+use super::corruption_matrix::wait_clean;
+use super::{EAGER, assert_segments_intact, insert, number, offset_of, stage};
 
 /// Longer than any election timeout, and shorter than the stall that triggers a leadership
 /// transfer.
@@ -173,7 +173,7 @@ fn a_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
     assert_eq!(number(node, "/term"), term);
     cluster.nodes[2].kill();
     drop(mounted);
-    assert_sound(&scratch, &source, &mut cluster);
+    assert_segments_intact(&scratch, &source, &mut cluster);
 }
 
 #[test]

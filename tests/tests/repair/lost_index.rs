@@ -11,11 +11,11 @@ use kingbus_tests::wait::{self, seconds};
 use super::{insert, number, stage};
 
 #[test]
-fn a_node_without_its_index_makes_a_majority_while_it_reads_its_log() {
+fn a_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
     let scratch = Scratch::new("lost-index");
     let (mut cluster, source) = stage(&scratch, 3, |_| {});
     let data = cluster.nodes[0].data();
-    let (index, early) = (disk::index(&data), scratch.folder("early"));
+    let (index, early) = (disk::index(&data), scratch.directory("early"));
     for volume in fs::read_dir(&index).expect("an index").flatten() {
         fs::copy(volume.path(), early.join(volume.file_name())).expect("copied");
     }

@@ -1,10 +1,10 @@
 //! Tests that corruption on a node's disk is detected and repaired while the node keeps voting and
 //! serves the intact data.
 
+mod corruption_matrix;
 mod failing_disk;
 mod lost_index;
 mod rejoin;
-mod rounds;
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{disk, load, told};
+use kingbus_tests::{alerts, disk, load};
 
 /// Scrubs every second instead of every two weeks.
 const EAGER: &str = "scrub_within = \"1s\"";
@@ -64,7 +64,7 @@ fn offset_of(segment: &Path, mark: usize) -> u64 {
 }
 
 /// Flips a bit of a row in the first segment.
-fn spoil(node: &Node, mark: usize) {
+fn corrupt_row(node: &Node, mark: usize) {
     let segment = &disk::segments(&node.data())[0];
     disk::flip_bit(segment, offset_of(segment, mark));
 }
@@ -81,8 +81,8 @@ fn wait_repaired(node: &Node) {
         (disk["repaired"].as_u64()? > 0 && disk["damage"][0].is_null()).then_some(())
     });
     // Metrics reflect the most recently sampled status.
-    wait::until("the metrics tell of it", told::TOLD_IN, || {
-        let metrics = told::metrics(node);
+    wait::until("the metrics tell of it", alerts::ALERT_TIMEOUT, || {
+        let metrics = alerts::metrics(node);
         let value = |name: &str| {
             let name = format!("kingbus_{name} ");
             let text = metrics.lines().find_map(|line| line.strip_prefix(&name));
@@ -99,7 +99,7 @@ fn wait_repaired(node: &Node) {
 }
 
 /// Asserts that the segments alone, without cache or index, hold all of the source's bytes.
-fn assert_sound(scratch: &Scratch, source: &Server, cluster: &mut Cluster) {
+fn assert_segments_intact(scratch: &Scratch, source: &Server, cluster: &mut Cluster) {
     for node in &mut cluster.nodes {
         node.kill();
         fs::remove_dir_all(disk::index(&node.data())).expect("an index");
@@ -111,12 +111,12 @@ fn assert_sound(scratch: &Scratch, source: &Server, cluster: &mut Cluster) {
 }
 
 #[test]
-fn three_damaged_nodes_repair_each_other_for_a_new_one() {
+fn three_corrupt_nodes_repair_each_other_for_a_new_one() {
     let scratch = Scratch::new("three-damaged");
     let (mut cluster, source) = stage(&scratch, 3, |_| {});
     for (mark, node) in cluster.nodes.iter_mut().enumerate() {
         node.stop();
-        spoil(node, mark);
+        corrupt_row(node, mark);
     }
     cluster.start_all();
     cluster.wait_serving();
@@ -137,11 +137,11 @@ fn three_damaged_nodes_repair_each_other_for_a_new_one() {
         });
         wait_repaired(node);
     }
-    assert_sound(&scratch, &source, &mut cluster);
+    assert_segments_intact(&scratch, &source, &mut cluster);
 }
 
 #[test]
-fn a_start_passes_over_damage_in_the_open_segment() {
+fn startup_skips_corruption_in_the_open_segment() {
     let scratch = Scratch::new("open-segment");
     let (mut cluster, source) = stage(&scratch, 3, |_| {});
     insert(&cluster, &source, 11);
@@ -151,11 +151,11 @@ fn a_start_passes_over_damage_in_the_open_segment() {
     disk::flip_bit(&segment, offset_of(&segment, 10));
     node.start();
     wait_repaired(node);
-    assert_sound(&scratch, &source, &mut cluster);
+    assert_segments_intact(&scratch, &source, &mut cluster);
 }
 
 #[test]
-fn what_nobody_has_is_named_and_never_crossed() {
+fn data_lost_on_all_nodes_is_reported_and_never_skipped() {
     let scratch = Scratch::new("lost");
     let (mut cluster, source) = stage(&scratch, 3, |node| node.configure(EAGER));
     let (all, uuid) = (
@@ -171,12 +171,12 @@ fn what_nobody_has_is_named_and_never_crossed() {
     let segment = disk::segments(&cluster.nodes[2].data()).remove(0);
     let backup = fs::read(&segment).expect("a segment");
     cluster.nodes.iter_mut().for_each(Node::stop);
-    cluster.nodes.iter().for_each(|node| spoil(node, 5));
+    cluster.nodes.iter().for_each(|node| corrupt_row(node, 5));
 
     // The node that is down may have an intact copy. The corrupt nodes form a quorum.
     cluster.nodes[..2].iter_mut().for_each(Node::start);
     insert(&cluster, &source, 11);
-    let text = told::everywhere(&scratch, &cluster.nodes[0], "data-damaged");
+    let text = alerts::wait_raised(&scratch, &cluster.nodes[0], "data-damaged");
     assert!(
         text.contains(&lost) && text.contains("0000000000000001.seg"),
         "{text}"
@@ -195,7 +195,7 @@ fn what_nobody_has_is_named_and_never_crossed() {
     wait::until("it is lost", seconds(90), || {
         (node.status()?["disk"]["damage"][0]["lost"] == true).then_some(())
     });
-    assert!(told::everywhere(&scratch, node, "data-lost").contains(&lost));
+    assert!(alerts::wait_raised(&scratch, node, "data-lost").contains(&lost));
     follow(&replica, &[node.port()]);
     wait::until(
         "the replica is told, and has all before it",
@@ -213,13 +213,13 @@ fn what_nobody_has_is_named_and_never_crossed() {
     // One copy restored from a backup repairs all nodes.
     fs::write(&segment, backup).expect("written");
     cluster.nodes[..2].iter().for_each(wait_repaired);
-    assert_sound(&scratch, &source, &mut cluster);
+    assert_segments_intact(&scratch, &source, &mut cluster);
 }
 
 #[test]
-fn a_node_alone_is_repaired_from_the_archive() {
+fn a_standalone_node_is_repaired_from_the_archive() {
     let scratch = Scratch::new("from-archive");
-    let section = format!("url = \"{}\"\n", scratch.folder("archive").display());
+    let section = format!("url = \"{}\"\n", scratch.directory("archive").display());
     let (mut cluster, source) = stage(&scratch, 1, |node| {
         node.configure(EAGER);
         node.archive(&section);
@@ -233,16 +233,19 @@ fn a_node_alone_is_repaired_from_the_archive() {
     let segment = disk::segments(&node.data()).remove(0);
     let before = fs::read(&segment).expect("a segment");
     let bodies = |bytes: &[u8]| {
-        let all = rounds::records(bytes)
-            .into_iter()
-            .map(|header| (header.offset, rounds::body(bytes, &header).to_vec()));
+        let all = corruption_matrix::records(bytes).into_iter().map(|header| {
+            (
+                header.offset,
+                corruption_matrix::body(bytes, &header).to_vec(),
+            )
+        });
         all.filter(|(_, body)| kingbus_core::log::chunk::Chunk::parse(body).is_ok())
             .collect::<Vec<_>>()
     };
     for (nth, (offset, _)) in bodies(&before).iter().enumerate() {
         disk::flip_bit(&segment, offset + if nth % 2 == 0 { 100 } else { 20 });
     }
-    rounds::wait_clean(node);
+    corruption_matrix::wait_clean(node);
     assert!(bodies(&before) == bodies(&fs::read(&segment).expect("a segment")));
-    assert_sound(&scratch, &source, &mut cluster);
+    assert_segments_intact(&scratch, &source, &mut cluster);
 }

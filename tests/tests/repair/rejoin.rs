@@ -6,7 +6,7 @@ use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
-use super::{assert_sound, insert, stage};
+use super::{assert_segments_intact, insert, stage};
 
 fn replace_disk(node: &mut Node) {
     node.kill();
@@ -30,7 +30,7 @@ fn wait_voters(cluster: &Cluster, voters: [u64; 3]) {
 }
 
 #[test]
-fn a_new_disk_comes_back_by_one_command_and_then_by_itself() {
+fn a_replaced_disk_rejoins_by_command_and_then_automatically() {
     let scratch = Scratch::new("rejoin");
     let (mut cluster, source) = stage(&scratch, 3, |_| {});
     let node = &mut cluster.nodes[1];
@@ -60,5 +60,5 @@ fn a_new_disk_comes_back_by_one_command_and_then_by_itself() {
     insert(&cluster, &source, 11);
     cluster.nodes[0].kill();
     insert(&cluster, &source, 12);
-    assert_sound(&scratch, &source, &mut cluster);
+    assert_segments_intact(&scratch, &source, &mut cluster);
 }

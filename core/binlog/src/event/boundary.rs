@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn create_table_select_goes_on_to_its_xid() {
+    fn create_table_select_continues_to_its_xid() {
         let events = [
             gtid(1),
             query("BEGIN"),
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_in_the_wrong_place_is_an_error_and_changes_nothing() {
+    fn an_unexpected_event_is_an_error_and_changes_nothing() {
         let one = "00000000-0000-0000-0000-000000000000:1".parse().unwrap();
         for kind in [
             kind::GTID,

@@ -12,7 +12,7 @@ pub fn matches(event: &[u8]) -> bool {
 
 /// Detects whether an artificial event has a checksum. Sources are inconsistent: between a file
 /// with checksums and one without, ROTATE may or may not have one.
-pub fn of_made_up(event: &[u8]) -> Checksum {
+pub fn of_artificial(event: &[u8]) -> Checksum {
     if checksum_ok(event) {
         Checksum::Crc32
     } else {

@@ -87,7 +87,7 @@ pub fn without_created(event: &[u8]) -> Vec<u8> {
 
 /// Like [`without_created`], for a client that starts in the middle of a file: also zeroes the next
 /// position, so that the client's position does not change.
-pub fn in_the_middle(event: &[u8]) -> Vec<u8> {
+pub fn for_mid_file_start(event: &[u8]) -> Vec<u8> {
     altered(event, |head| Header {
         next_position: 0,
         ..head

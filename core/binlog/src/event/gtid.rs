@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_to_come_are_passed_over_unless_they_are_needed() {
+    fn unknown_fields_are_skipped_unless_required() {
         // Size 58 becomes 60: varints 0x74, 0x78. Field 13 (0x1a) is unknown to the parser.
         let longer = format!("0278{}1a08", &TAGGED[4..]);
         assert!(parse(kind::GTID_TAGGED, &longer).is_ok());

@@ -66,7 +66,6 @@ pub fn event_len(events: &[u8]) -> usize {
 }
 
 /// Kinds of events (`Log_event_type` in MySQL's `binlog_event.h`).
-#[allow(missing_docs)]
 pub mod kind {
     pub const UNKNOWN: u8 = 0;
     pub const START_V3: u8 = 1;

@@ -5,11 +5,10 @@
 //! "Event" always means the whole event: header, body and the trailing CRC32, if any.
 
 pub mod boundary;
-mod clock;
 mod collation;
 pub mod crc;
-mod file_cut;
-mod file_mark;
+mod file_extractor;
+mod file_fingerprint;
 mod format;
 mod gtid;
 mod header;
@@ -18,21 +17,22 @@ pub mod listing;
 mod payload;
 mod query;
 mod rotate;
+mod scn_event;
 
 use std::fmt;
 
 use crate::gtid::GtidError;
-pub use clock::{clock, make_clock};
 pub use collation::collation;
-pub use file_cut::FileCut;
-pub use file_mark::FileMark;
-pub use format::{FormatDescription, in_the_middle, with_checksum, without_created};
+pub use file_extractor::FileExtractor;
+pub use file_fingerprint::FileFingerprint;
+pub use format::{FormatDescription, for_mid_file_start, with_checksum, without_created};
 pub use gtid::{GtidEvent, parse_previous_gtids};
 pub use header::{HEADER_LEN, Header, event_len, flags, kind};
 pub use heartbeat::{Heartbeat, make_heartbeat, make_heartbeat_v2};
 pub use payload::{PayloadCompression, PayloadHeader};
 pub use query::{Query, query_statement};
 pub use rotate::{Rotate, file_name, make_rotate, rotate_to};
+pub use scn_event::{clock, make_scn_event};
 
 /// The first bytes of every binlog file.
 pub const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];

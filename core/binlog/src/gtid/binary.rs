@@ -10,7 +10,7 @@
 use kingbus_base::reader::Reader;
 
 use super::intervals::Interval;
-use super::set::Gathering;
+use super::set::SetBuilder;
 use super::{GNO_MAX, GtidError, GtidSet, Tag, Tsid, Uuid};
 
 /// The last byte of the header selects the format.
@@ -60,7 +60,7 @@ impl GtidSet {
             }
             other => return Err(GtidError::Format(other)),
         };
-        let mut set = Gathering::default();
+        let mut set = SetBuilder::default();
         for _ in 0..axes {
             let tsid = decode_tsid(&mut r, tagged)?;
             decode_intervals(&mut r, tsid, &mut set)?;
@@ -86,7 +86,7 @@ fn decode_tsid(r: &mut Reader<'_>, tagged: bool) -> Result<Tsid, GtidError> {
     Ok(Tsid { uuid, tag })
 }
 
-fn decode_intervals(r: &mut Reader<'_>, tsid: Tsid, set: &mut Gathering) -> Result<(), GtidError> {
+fn decode_intervals(r: &mut Reader<'_>, tsid: Tsid, set: &mut SetBuilder) -> Result<(), GtidError> {
     let count = r.u64().ok_or(GtidError::Truncated)?;
     let mut least = 1;
     for _ in 0..count {

@@ -3,14 +3,14 @@
 
 mod binary;
 mod intervals;
-mod names;
 mod set;
 mod text;
+mod tsid;
 
 use std::fmt;
 
-pub use names::{Tag, Tsid, Uuid};
 pub use set::GtidSet;
+pub use tsid::{Tag, Tsid, Uuid};
 
 /// The largest transaction number. MySQL reserves 2^63 - 1 as the exclusive upper bound.
 pub const GNO_MAX: u64 = i64::MAX as u64 - 1;

@@ -148,7 +148,7 @@ impl GtidSet {
             };
             (tsid, left)
         });
-        GtidSet::of_not_empty(axes)
+        GtidSet::from_non_empty(axes)
     }
 
     /// Returns the GTIDs that are in both sets.
@@ -157,10 +157,10 @@ impl GtidSet {
             let theirs = other.axes.get(&tsid)?;
             Some((tsid, ours.intersection(theirs)))
         });
-        GtidSet::of_not_empty(both)
+        GtidSet::from_non_empty(both)
     }
 
-    fn of_not_empty(axes: impl Iterator<Item = (Tsid, Intervals)>) -> GtidSet {
+    fn from_non_empty(axes: impl Iterator<Item = (Tsid, Intervals)>) -> GtidSet {
         GtidSet {
             axes: axes.filter(|(_, i)| !i.is_empty()).collect(),
         }
@@ -175,18 +175,18 @@ impl GtidSet {
 /// Collects intervals in input order and sorts them once, so that untrusted input cannot cause
 /// quadratic work by its order.
 #[derive(Default)]
-pub(super) struct Gathering {
+pub(super) struct SetBuilder {
     axes: BTreeMap<Tsid, Vec<Interval>>,
 }
 
-impl Gathering {
+impl SetBuilder {
     pub(super) fn push(&mut self, tsid: Tsid, interval: Interval) {
         self.axes.entry(tsid).or_default().push(interval);
     }
 
     pub(super) fn finish(self) -> GtidSet {
         let axes = self.axes.into_iter();
-        GtidSet::of_not_empty(axes.map(|(tsid, list)| (tsid, Intervals::from_unsorted(list))))
+        GtidSet::from_non_empty(axes.map(|(tsid, list)| (tsid, Intervals::from_unsorted(list))))
     }
 }
 

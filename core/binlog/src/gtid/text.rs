@@ -9,8 +9,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::intervals::Interval;
-use super::names::{in_tag, starts_tag};
-use super::set::Gathering;
+use super::set::SetBuilder;
+use super::tsid::{in_tag, starts_tag};
 use super::{GNO_MAX, Gtid, GtidError, GtidSet, Tag, Tsid, Uuid};
 
 impl FromStr for GtidSet {
@@ -18,7 +18,7 @@ impl FromStr for GtidSet {
 
     fn from_str(text: &str) -> Result<GtidSet, GtidError> {
         let mut scan = Scan::new(text);
-        let mut set = Gathering::default();
+        let mut set = SetBuilder::default();
         loop {
             while scan.take(b',') {}
             if scan.at_end() {
@@ -90,7 +90,7 @@ impl<'a> Scan<'a> {
     }
 
     /// `uuid(:tag|:first[-last])+`
-    fn uuid_set(&mut self, set: &mut Gathering) -> Result<(), GtidError> {
+    fn uuid_set(&mut self, set: &mut SetBuilder) -> Result<(), GtidError> {
         let mut tsid = Tsid::untagged(self.uuid()?);
         self.colon()?;
         loop {
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_text_is_refused_with_the_place() {
+    fn invalid_text_is_rejected_with_its_offset() {
         for (text, at) in [
             (A.into(), 36),
             (format!("{A}:"), 37),

@@ -49,15 +49,15 @@ impl Reconfiguration {
     }
 
     /// Decodes the output of [`encode`](Self::encode).
-    pub fn decode(body: &[u8], knows: Version) -> Result<Reconfiguration, Unreadable> {
+    pub fn decode(body: &[u8], supported_version: Version) -> Result<Reconfiguration, Unreadable> {
         let malformed = || Unreadable::from("a malformed change of the members");
         let mut change = ConfChangeV2::parse_from_bytes(body).map_err(|_| malformed())?;
         let context = change.take_context();
-        let members: Members = match stored::version("a change of the members", &context, 1, knows)?
-        {
-            (Version::FIRST, members) => stored::decode::<Vec<first::Member>>(members)?.into(),
-            (_, members) => stored::decode::<second::Members>(members)?.into(),
-        };
+        let members: Members =
+            match stored::version("a change of the members", &context, 1, supported_version)? {
+                (Version::FIRST, members) => stored::decode::<Vec<first::Member>>(members)?.into(),
+                (_, members) => stored::decode::<second::Members>(members)?.into(),
+            };
         let right =
             members.all.is_sorted_by(|a, b| a.id < b.id) && members.voters().next().is_some();
         match right {

@@ -8,7 +8,7 @@ mod entry;
 
 use std::fmt;
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, NodeId};
 use raft_proto::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
@@ -162,11 +162,11 @@ pub enum MembersError {
     /// The list of changes is empty.
     Nothing,
     /// A node is listed twice.
-    Twice(NodeId),
+    DuplicateNodeId(NodeId),
     /// 0 is not a valid node ID.
     Zero,
     /// The node is already a member.
-    Known(NodeId),
+    AlreadyMember(NodeId),
     /// The address is used by another member, empty or too long.
     Address(String),
     /// The node is not a member.
@@ -188,11 +188,13 @@ impl fmt::Display for MembersError {
                 f.write_str("another change of the members is running; try again when it has ended")
             }
             MembersError::Nothing => f.write_str("no change is named"),
-            MembersError::Twice(id) => write!(f, "node {id} is named twice; name it once"),
+            MembersError::DuplicateNodeId(id) => {
+                write!(f, "node {id} is named twice; name it once")
+            }
             MembersError::Zero => {
                 f.write_str("0 is no number of a node; nodes are numbered from 1")
             }
-            MembersError::Known(id) => write!(
+            MembersError::AlreadyMember(id) => write!(
                 f,
                 "node {id} is a member already; take another number, or remove that node first"
             ),
@@ -229,7 +231,7 @@ impl Members {
     }
 
     /// Creates a membership with the given founder. `all` must be sorted by node ID.
-    pub fn founded_by(founder: Option<DiskId>, all: Vec<Member>) -> Members {
+    pub fn with_founder(founder: Option<DiskId>, all: Vec<Member>) -> Members {
         Members { all, founder }
     }
 
@@ -289,11 +291,11 @@ impl Members {
     /// Whether these nodes form a quorum. During a joint change, they must be a quorum of both the
     /// old and the new voters.
     pub fn is_quorum(&self, nodes: &[NodeId]) -> bool {
-        let majority = |voters: Vec<NodeId>| {
+        let quorum = |voters: Vec<NodeId>| {
             let among = voters.iter().filter(|id| nodes.contains(id)).count();
             voters.is_empty() || among * 2 > voters.len()
         };
-        majority(self.voters().collect()) && majority(self.outgoing().collect())
+        quorum(self.voters().collect()) && quorum(self.outgoing().collect())
     }
 
     /// Builds the entry that makes these changes in one step. Any change of voters uses joint
@@ -308,7 +310,7 @@ impl Members {
         let mut after = self.clone();
         for (number, change) in changes.iter().enumerate() {
             if changes[..number].iter().any(|c| c.id() == change.id()) {
-                return Err(MembersError::Twice(change.id()));
+                return Err(MembersError::DuplicateNodeId(change.id()));
             }
             after.make(change)?;
         }
@@ -338,7 +340,7 @@ impl Members {
     /// Builds the entry that leaves the joint configuration.
     pub fn leave(&self) -> Reconfiguration {
         let members = self.after_change();
-        if planted(Bug::OutgoingIgnored) {
+        if injected(Bug::OutgoingIgnored) {
             // Raft never entered a joint configuration.
             return members.found();
         }
@@ -365,7 +367,7 @@ impl Members {
     }
 
     /// Returns a copy with the address set for a member that had none.
-    pub fn reached_at(&self, id: NodeId, address: &str) -> Option<Members> {
+    pub fn with_address(&self, id: NodeId, address: &str) -> Option<Members> {
         let at = self.all.iter().position(|member| member.id == id)?;
         if address.is_empty() || !self.all[at].address.is_empty() {
             return None;
@@ -396,7 +398,7 @@ impl Members {
                     return Err(MembersError::Zero);
                 }
                 if at.is_some() {
-                    return Err(MembersError::Known(id));
+                    return Err(MembersError::AlreadyMember(id));
                 }
                 let taken = self.all.iter().any(|member| member.address == *address);
                 if taken || address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
@@ -480,14 +482,14 @@ impl Members {
             let id = member.id.0;
             match member.role {
                 Role::Voter => conf.voters.push(id),
-                Role::Learner if planted(Bug::LearnerCounted) => conf.voters.push(id),
-                Role::Learner if member.outgoing && !planted(Bug::OutgoingIgnored) => {
+                Role::Learner if injected(Bug::LearnerCounted) => conf.voters.push(id),
+                Role::Learner if member.outgoing && !injected(Bug::OutgoingIgnored) => {
                     conf.learners_next.push(id);
                 }
                 Role::Learner => conf.learners.push(id),
                 Role::Leaving => {}
             }
-            if member.outgoing && !planted(Bug::OutgoingIgnored) {
+            if member.outgoing && !injected(Bug::OutgoingIgnored) {
                 conf.voters_outgoing.push(id);
             }
         }
@@ -503,7 +505,7 @@ fn single(change: &MemberChange) -> ConfChangeSingle {
     single.set_change_type(match change {
         MemberChange::Promote(_) => ConfChangeType::AddNode,
         MemberChange::Add { .. } | MemberChange::AddVoter { .. } | MemberChange::Demote(_) => {
-            match planted(Bug::LearnerCounted) {
+            match injected(Bug::LearnerCounted) {
                 true => ConfChangeType::AddNode,
                 false => ConfChangeType::AddLearnerNode,
             }

@@ -2,7 +2,7 @@
 //! set, the binlog position and the catalog. It is a pure fold over the log, identical on every
 //! node, both at run time and during recovery.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Epoch, Index, Span};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
@@ -12,7 +12,7 @@ use super::base::Base;
 use super::catalog::{Catalog, Command};
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
-use super::schemas::KeptSchemas;
+use super::schemas::StoredSchemas;
 use crate::chunk::Part;
 use crate::members::Members;
 use crate::state::meta::LastTransaction;
@@ -58,7 +58,7 @@ pub struct Applied {
     /// Name of the first retained binlog file.
     pub first_file: Option<String>,
     /// The cluster version, which determines the format of later entries.
-    pub speaks: Version,
+    pub cluster_version: Version,
     /// All GTIDs that a source had but never sent.
     pub skipped: GtidSet,
     /// Ordinals of the binlog files at which the source changed.
@@ -66,7 +66,7 @@ pub struct Applied {
     /// The log's previous founders, one for each time that a new cluster was forced.
     pub ancestors: Vec<DiskId>,
     /// The location of the schema history.
-    pub schemas: Option<KeptSchemas>,
+    pub schemas: Option<StoredSchemas>,
 }
 
 /// A transaction of which only some parts have been applied.
@@ -97,7 +97,7 @@ impl Applied {
         let mut ops = Vec::with_capacity(2);
         match &meta.change {
             Change::Command(command) => self.command(command, meta.row.span),
-            Change::Members(entry) => self.members_are(&entry.members),
+            Change::Members(entry) => self.set_members(&entry.members),
             Change::None | Change::File { .. } => {}
         }
         if let Content::Chunk(chunk) = &mut meta.row.content {
@@ -106,7 +106,7 @@ impl Applied {
                 self.refused = self.refused.max(chunk.epoch);
             } else {
                 self.chunk(meta.row.index, chunk);
-                self.last_is(chunk.part, meta.last);
+                self.set_last(chunk.part, meta.last);
                 if let Change::File {
                     name,
                     raise,
@@ -132,11 +132,11 @@ impl Applied {
                     self.first_file.get_or_insert_with(|| name.clone());
                     let source = self.catalog.identity.as_ref().map(|i| i.server_uuid);
                     let is_other = self.file.is_some() && self.file_source != source;
-                    if is_other && self.speaks >= Version::SECOND {
+                    if is_other && self.cluster_version >= Version::SECOND {
                         self.generations.push(file.ordinal);
                     }
                     self.file = Some(file.clone());
-                    self.checksum_is(*checksum);
+                    self.set_checksum(*checksum);
                     self.file_source = source;
                     ops.push(IndexOp::File(file));
                 }
@@ -164,7 +164,7 @@ impl Applied {
     /// Returns the last entry up to which every transaction is complete or permanently abandoned.
     pub fn visible(&self) -> Index {
         match &self.open {
-            Some(open) if !planted(Bug::ServedPastVisible) => Index(open.first.0 - 1),
+            Some(open) if !injected(Bug::ServedPastVisible) => Index(open.first.0 - 1),
             Some(_) | None => self.index,
         }
     }
@@ -222,10 +222,10 @@ impl Applied {
         };
         self.catalog.begun
             && chunk.epoch >= self.epoch
-            && (chunk.epoch > self.refused || planted(Bug::RefusedEpochForgotten))
+            && (chunk.epoch > self.refused || injected(Bug::RefusedEpochForgotten))
             && in_file
             && continues
-            && (!self.executed.intersects(&chunk.gtids) || planted(Bug::RepeatedGtidCounted))
+            && (!self.executed.intersects(&chunk.gtids) || injected(Bug::RepeatedGtidCounted))
     }
 
     fn chunk(&mut self, index: Index, chunk: &ChunkRow) {
@@ -244,7 +244,7 @@ impl Applied {
                     start: chunk.start_position,
                     position: chunk.end_position,
                 });
-                if planted(Bug::GtidCountedAtFirstPart) {
+                if injected(Bug::GtidCountedAtFirstPart) {
                     self.executed.union(&chunk.gtids);
                 }
             }
@@ -255,8 +255,8 @@ impl Applied {
         }
     }
 
-    fn last_is(&mut self, part: Part, last: Option<LastTransaction>) {
-        if self.speaks < Version::SECOND {
+    fn set_last(&mut self, part: Part, last: Option<LastTransaction>) {
+        if self.cluster_version < Version::SECOND {
             return;
         }
         let source = self.catalog.identity.as_ref().map(|i| i.server_uuid);
@@ -269,9 +269,9 @@ impl Applied {
         }
     }
 
-    fn members_are(&mut self, members: &Members) {
+    fn set_members(&mut self, members: &Members) {
         let before = self.members.founder();
-        if before != members.founder() && !planted(Bug::AncestorsForgotten) {
+        if before != members.founder() && !injected(Bug::AncestorsForgotten) {
             self.ancestors.extend(before);
         }
         self.members = members.clone();
@@ -279,7 +279,7 @@ impl Applied {
 
     /// Reports the latest file's checksum setting to replicas. The source changes that setting only
     /// with a new file.
-    fn checksum_is(&mut self, checksum: bool) {
+    fn set_checksum(&mut self, checksum: bool) {
         if let Some(identity) = &mut self.catalog.identity {
             let name = if checksum { "CRC32" } else { "NONE" };
             identity.binlog_checksum = name.to_owned();
@@ -291,8 +291,10 @@ impl Applied {
             Command::SetSource { definition, .. } => {
                 let before = std::mem::replace(&mut self.catalog.source, definition.clone());
                 let named = definition.as_ref().map(|source| source.server());
-                self.catalog.succession.source_is(before.as_ref(), named);
-                self.catalog.paused &= planted(Bug::PauseForgotten);
+                self.catalog
+                    .failover_state
+                    .source_changed(before.as_ref(), named);
+                self.catalog.paused &= injected(Bug::PauseForgotten);
                 // The operator has overridden the refusal, so the source is treated as a new one.
                 if self.catalog.refusal.take().is_some() {
                     self.file_source = None;
@@ -308,21 +310,23 @@ impl Applied {
             }
             Command::Identify(identity) => self.catalog.identity = Some(identity.clone()),
             Command::Purge { base, .. } => self.purge(base),
-            Command::Speak(version) => self.speaks = self.speaks.max(*version),
+            Command::SetClusterVersion(version) => {
+                self.cluster_version = self.cluster_version.max(*version)
+            }
             Command::Follow { follow, .. } => self.catalog.paused = !follow,
             Command::Account { by, number, change } => {
                 self.catalog.accounts.change(*by, *number, change);
             }
-            Command::Succeed { change, .. } => self.catalog.succession.change(change),
+            Command::ChangeFailover { change, .. } => self.catalog.failover_state.change(change),
             Command::Consume { change, .. } => self.catalog.consumers.change(change),
             Command::Schemas { new: None, .. } => self.schemas = None,
             Command::Schemas { new: Some(new), .. } => {
                 if new.replaces.is_none() || new.replaces == self.schemas.map(|kept| kept.entry) {
                     let (entry, needs) = (self.index, new.needs);
-                    self.schemas = Some(KeptSchemas { entry, span, needs });
+                    self.schemas = Some(StoredSchemas { entry, span, needs });
                 }
             }
-            Command::Keep { limits, .. } => self.catalog.limits = *limits,
+            Command::SetRetention { limits, .. } => self.catalog.limits = *limits,
             Command::Refuse(refusal) => self.catalog.refusal = Some(refusal.clone()),
             Command::Skip(gtids) => {
                 // Transactions that are already stored are kept.

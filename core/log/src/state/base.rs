@@ -1,7 +1,7 @@
 //! Defines the base of a purged log: the state after the last purged entry. It is identical on
 //! every node, is carried in the purge entry, and is the entire content of a Raft snapshot.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, SegmentId, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
 use serde::{Deserialize, Serialize};
@@ -26,15 +26,15 @@ impl Base {
     /// Encodes the data of a snapshot: one byte for the cluster version at that point, then
     /// postcard.
     pub fn encode(&self) -> Vec<u8> {
-        match self.applied.speaks {
+        match self.applied.cluster_version {
             Version::FIRST => stored::encode(&[FIRST], &first::Base::from(self)),
             _ => stored::encode(&[FIRST + 1], &second::Base::from(self)),
         }
     }
 
     /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
-    pub fn decode(bytes: &[u8], knows: Version) -> Result<Base, Unreadable> {
-        match stored::version("a snapshot", bytes, FIRST, knows)? {
+    pub fn decode(bytes: &[u8], supported_version: Version) -> Result<Base, Unreadable> {
+        match stored::version("a snapshot", bytes, FIRST, supported_version)? {
             (Version::FIRST, body) => stored::decode::<first::Base>(body).map(Into::into),
             (_, body) => stored::decode::<second::Base>(body).map(Into::into),
         }
@@ -61,7 +61,7 @@ impl Base {
                 len: 0,
             };
         }
-        if !planted(Bug::PurgeForgetsGtids) {
+        if !injected(Bug::PurgeForgetsGtids) {
             applied.purged = applied.executed.clone();
         }
         applied.first_file = Some(file.name.clone());

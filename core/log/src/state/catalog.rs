@@ -2,20 +2,20 @@
 //! change it.
 
 use kingbus_api::facts::SourceVariables;
-use kingbus_api::limits::Limits;
+use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
 use kingbus_base::version::{Unreadable, Version};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::accounts::{AccountChange, Accounts};
-use kingbus_protocol::compression::Wanted;
+use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::Encryption;
 use serde::{Deserialize, Serialize};
 
 use super::base::Base;
 use super::consumers::{ConsumerChange, Consumers};
+use super::failover_state::{FailoverChange, FailoverState};
 use super::schemas::NewSchemas;
 use super::stored::{self, first, second};
-use super::succession::{Succession, SuccessionChange};
 use crate::chunk::BODY_BYTES_MAX;
 
 /// Where a cluster that has no transactions yet starts replicating.
@@ -45,7 +45,7 @@ pub struct SourceDefinition {
     /// Whether to use semi-sync if the source supports it.
     pub semi_sync: bool,
     /// Compression settings for the connection.
-    pub compression: Wanted,
+    pub compression: CompressionSettings,
     /// TLS settings for the connection.
     pub encryption: Encryption,
 }
@@ -53,8 +53,8 @@ pub struct SourceDefinition {
 impl SourceDefinition {
     /// Returns the lowest cluster version that can store this definition.
     pub fn version(&self) -> Version {
-        let is_first =
-            self.compression == Wanted::default() && self.encryption == Encryption::of_first();
+        let is_first = self.compression == CompressionSettings::default()
+            && self.encryption == Encryption::v1_default();
         match is_first {
             true => Version::FIRST,
             false => Version::SECOND,
@@ -114,7 +114,7 @@ pub enum Command {
         base: Box<Base>,
     },
     /// Raise the cluster version.
-    Speak(Version),
+    SetClusterVersion(Version),
     /// Refuse the source and stop replicating from it.
     Refuse(Refusal),
     /// Skip GTIDs that the source will never send because they were added to its `gtid_purged`.
@@ -137,7 +137,7 @@ pub enum Command {
         follow: bool,
     },
     /// Set the cluster-wide retention limits.
-    Keep {
+    SetRetention {
         /// ID of the requesting node.
         by: u64,
         /// Request number on that node.
@@ -146,12 +146,12 @@ pub enum Command {
         limits: Option<Limits>,
     },
     /// Change the failover candidates or policy, or advance a switch.
-    Succeed {
+    ChangeFailover {
         /// ID of the requesting node, or 0 for an automatic change.
         by: u64,
         /// Request number on that node.
         number: u64,
-        change: SuccessionChange,
+        change: FailoverChange,
     },
     /// Record a consumer's position, or remove the consumer.
     Consume {
@@ -190,7 +190,7 @@ pub struct Catalog {
     /// The cluster-wide retention limits. With `None`, each leader uses its own configuration.
     pub limits: Option<Limits>,
     /// The failover candidates, policy and current switch.
-    pub succession: Succession,
+    pub failover_state: FailoverState,
     /// The registered row change consumers.
     pub consumers: Consumers,
 }
@@ -202,7 +202,7 @@ impl Command {
     /// Encodes the body of an entry: kind 2, the version, then the command (postcard). Uses the
     /// oldest version that can represent the command.
     pub fn encode(&self) -> Vec<u8> {
-        let of_first = |command: first::Command| stored::encode(&[KIND, 1], &command);
+        let v1_default = |command: first::Command| stored::encode(&[KIND, 1], &command);
         let of_second = |command: second::Command| stored::encode(&[KIND, 2], &command);
         match self {
             Command::SetSource {
@@ -220,20 +220,22 @@ impl Command {
                 by,
                 number,
                 definition,
-            } => of_first(first::Command::SetSource {
+            } => v1_default(first::Command::SetSource {
                 by: *by,
                 number: *number,
                 definition: definition.as_ref().map(Into::into),
             }),
-            Command::Begin { purged } => of_first(first::Command::Begin {
+            Command::Begin { purged } => v1_default(first::Command::Begin {
                 purged: purged.clone(),
             }),
             Command::Identify(identity) if identity.variables.is_empty() => {
-                of_first(first::Command::Identify(identity.into()))
+                v1_default(first::Command::Identify(identity.into()))
             }
             Command::Identify(identity) => of_second(second::Command::Identify(identity.into())),
-            Command::Purge { by, number, base } if base.applied.speaks == Version::FIRST => {
-                of_first(first::Command::Purge {
+            Command::Purge { by, number, base }
+                if base.applied.cluster_version == Version::FIRST =>
+            {
+                v1_default(first::Command::Purge {
                     by: *by,
                     number: *number,
                     base: Box::new((&**base).into()),
@@ -244,7 +246,9 @@ impl Command {
                 number: *number,
                 base: Box::new((&**base).into()),
             }),
-            Command::Speak(version) => of_second(second::Command::Speak(*version)),
+            Command::SetClusterVersion(version) => {
+                of_second(second::Command::SetClusterVersion(*version))
+            }
             Command::Refuse(refusal) => of_second(second::Command::Refuse(refusal.into())),
             Command::Skip(gtids) => of_second(second::Command::Skip(gtids.clone())),
             Command::Account { by, number, change } => of_second(second::Command::Account {
@@ -257,16 +261,20 @@ impl Command {
                 number: *number,
                 follow: *follow,
             }),
-            Command::Keep { by, number, limits } => of_second(second::Command::Keep {
-                by: *by,
-                number: *number,
-                limits: *limits,
-            }),
-            Command::Succeed { by, number, change } => of_second(second::Command::Succeed {
-                by: *by,
-                number: *number,
-                change: change.into(),
-            }),
+            Command::SetRetention { by, number, limits } => {
+                of_second(second::Command::SetRetention {
+                    by: *by,
+                    number: *number,
+                    limits: *limits,
+                })
+            }
+            Command::ChangeFailover { by, number, change } => {
+                of_second(second::Command::ChangeFailover {
+                    by: *by,
+                    number: *number,
+                    change: change.into(),
+                })
+            }
             Command::Schemas { by, number, new } => of_second(second::Command::Schemas {
                 by: *by,
                 number: *number,
@@ -286,11 +294,11 @@ impl Command {
     }
 
     /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
-    pub fn decode(body: &[u8], knows: Version) -> Result<Command, Unreadable> {
+    pub fn decode(body: &[u8], supported_version: Version) -> Result<Command, Unreadable> {
         let [KIND, body @ ..] = body else {
             return Err("no command".into());
         };
-        match stored::version("a command", body, 1, knows)? {
+        match stored::version("a command", body, 1, supported_version)? {
             (Version::FIRST, body) => stored::decode::<first::Command>(body).map(Command::from),
             (_, body) => stored::decode::<second::Command>(body).map(Command::from),
         }

@@ -26,7 +26,7 @@ pub struct Consumer {
     /// The log entry in which that transaction starts.
     pub entry: Index,
     /// When it reported this position, in Unix seconds.
-    pub said_s: u64,
+    pub reported_unix_s: u64,
 }
 
 /// A change to the consumers.
@@ -54,13 +54,13 @@ impl Consumers {
     }
 
     /// Whether a consumer with this name exists or can be added.
-    pub fn has_place_for(&self, name: &str) -> bool {
+    pub fn has_capacity_for(&self, name: &str) -> bool {
         self.0.len() < CONSUMERS_MAX || self.0.contains_key(name)
     }
 
     pub(super) fn change(&mut self, change: &ConsumerChange) {
         match change {
-            ConsumerChange::Is(consumer) if self.has_place_for(&consumer.name) => {
+            ConsumerChange::Is(consumer) if self.has_capacity_for(&consumer.name) => {
                 self.0.insert(consumer.name.clone(), consumer.clone());
             }
             ConsumerChange::Is(_) => {}

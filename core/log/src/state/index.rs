@@ -7,7 +7,7 @@
 
 use kingbus_base::types::{Epoch, Index, SegmentId, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
-use kingbus_binlog::event::FileMark;
+use kingbus_binlog::event::FileFingerprint;
 use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +101,7 @@ pub struct BinlogFile {
     /// Length of the file's header: format description and PREVIOUS_GTIDS, in bytes.
     pub header_len: u32,
     /// Distinguishes the file from others with the same name.
-    pub mark: FileMark,
+    pub mark: FileFingerprint,
     /// Whether its events carry a CRC32.
     pub checksum: bool,
     /// Bytes of all entries before it.
@@ -211,7 +211,7 @@ impl Checkpoint {
     /// Encodes the checkpoint for the index: one byte for the cluster version at that point, then
     /// postcard.
     pub fn encode(&self) -> Vec<u8> {
-        match self.applied.speaks {
+        match self.applied.cluster_version {
             Version::FIRST => stored::encode(&[FIRST], &first::Checkpoint::from(self)),
             _ => stored::encode(&[FIRST + 1], &second::Checkpoint::from(self)),
         }

@@ -3,7 +3,7 @@
 
 use kingbus_base::types::{Index, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
-use kingbus_binlog::event::{self, FileMark, Header};
+use kingbus_binlog::event::{self, FileFingerprint, Header};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use raft_proto::eraftpb::{Entry, EntryType};
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub enum Change {
         /// Length of format description and PREVIOUS_GTIDS.
         header_len: u32,
         /// Distinguishes the file from others with the same name.
-        mark: FileMark,
+        mark: FileFingerprint,
         /// Whether its events carry a CRC32.
         checksum: bool,
     },
@@ -61,13 +61,13 @@ pub enum Change {
 
 impl Meta {
     /// Checks that a binary whose highest supported version is `knows` can decode an entry.
-    pub fn check(entry: &Entry, knows: Version) -> Result<(), Unreadable> {
-        read_entry(entry, knows).map(|_| ())
+    pub fn check(entry: &Entry, supported_version: Version) -> Result<(), Unreadable> {
+        read_entry(entry, supported_version).map(|_| ())
     }
 
     /// Decodes an entry's metadata. Fails in the same cases as [`check`](Self::check).
-    pub fn of(entry: &Entry, span: Span, knows: Version) -> Result<Meta, Unreadable> {
-        let (content, change, last) = read_entry(entry, knows)?;
+    pub fn of(entry: &Entry, span: Span, supported_version: Version) -> Result<Meta, Unreadable> {
+        let (content, change, last) = read_entry(entry, supported_version)?;
         let (index, term) = (Index(entry.index), Term(entry.term));
         Ok(Meta {
             row: Row {
@@ -85,10 +85,10 @@ impl Meta {
 /// An entry's index content, its effect on the state, and its last transaction.
 type Read = (Content, Change, Option<LastTransaction>);
 
-fn read_entry(entry: &Entry, knows: Version) -> Result<Read, Unreadable> {
+fn read_entry(entry: &Entry, supported_version: Version) -> Result<Read, Unreadable> {
     match entry.entry_type {
-        EntryType::EntryNormal => read_body(&entry.data, knows),
-        EntryType::EntryConfChangeV2 => Reconfiguration::decode(&entry.data, knows)
+        EntryType::EntryNormal => read_body(&entry.data, supported_version),
+        EntryType::EntryConfChangeV2 => Reconfiguration::decode(&entry.data, supported_version)
             .map(|entry| (Content::Members, Change::Members(Box::new(entry)), None)),
         EntryType::EntryConfChange => Err(Unreadable::Later(
             "a change of the configuration in a form that this program does not know".to_owned(),
@@ -96,12 +96,12 @@ fn read_entry(entry: &Entry, knows: Version) -> Result<Read, Unreadable> {
     }
 }
 
-fn read_body(body: &[u8], knows: Version) -> Result<Read, Unreadable> {
+fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable> {
     let Some(kind) = body.first() else {
         return Ok((Content::Empty, Change::None, None));
     };
     if *kind == catalog::KIND {
-        let mut command = Command::decode(body, knows)?;
+        let mut command = Command::decode(body, supported_version)?;
         if let Command::Schemas { new: Some(new), .. } = &mut command {
             // The history is payload, and is read from the log when needed.
             new.history = Vec::new();
@@ -162,8 +162,8 @@ fn file_header(chunk: &Chunk, events: &[u8]) -> Option<(u32, u32)> {
     (previous_len as usize <= rest.len()).then_some((format.len, format.len + previous_len))
 }
 
-fn file_mark(events: &[u8], format_len: usize, header_len: usize) -> FileMark {
-    FileMark::of_format(&events[..format_len]).and_previous(&events[format_len..header_len])
+fn file_mark(events: &[u8], format_len: usize, header_len: usize) -> FileFingerprint {
+    FileFingerprint::of_format(&events[..format_len]).and_previous(&events[format_len..header_len])
 }
 
 fn chunk_row(chunk: &Chunk, events: &[u8]) -> ChunkRow {

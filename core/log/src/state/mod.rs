@@ -2,14 +2,14 @@
 //! entries, their effect on the state, and their index records.
 
 pub mod applied;
+pub mod apply;
 pub mod base;
 pub mod catalog;
-pub mod clock;
 pub mod consumers;
-pub mod count;
+pub mod failover_state;
 pub mod index;
 pub mod meta;
 pub mod schemas;
+pub mod scn;
 pub mod search;
 pub(crate) mod stored;
-pub mod succession;

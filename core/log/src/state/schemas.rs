@@ -24,7 +24,7 @@ pub struct NewSchemas {
 
 /// The location of the current schema history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptSchemas {
+pub struct StoredSchemas {
     /// The entry that contains it.
     pub entry: Index,
     /// That entry's body, unless it has been purged.
@@ -37,7 +37,7 @@ pub struct KeptSchemas {
 #[derive(Clone, Debug, Serialize)]
 pub struct Schemas {
     /// `None` if no history is stored.
-    pub kept: Option<KeptSchemas>,
+    pub kept: Option<StoredSchemas>,
     /// Its entry, or binlog after it, was purged despite being pinned.
     pub is_lost: bool,
     /// This node is the leader and should rewrite the history.

@@ -1,7 +1,7 @@
 //! Finds the last checkpoint up to which a replica has everything. The search runs on the disk's
 //! side in one request, since a request per step would cost a round trip between threads each time.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
 
@@ -31,7 +31,7 @@ pub fn last_within<E>(
             }
             Some(found) => {
                 high = found.applied.index.0;
-                if planted(Bug::SearchOneCheckpointTooFar) {
+                if injected(Bug::SearchOneCheckpointTooFar) {
                     best = Some(found);
                 }
             }

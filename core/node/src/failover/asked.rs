@@ -3,10 +3,10 @@
 use kingbus_base::types::Tick;
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::{Command, SourceDefinition};
-use kingbus_log::state::succession::{CANDIDATES_MAX, Server, SuccessionChange, Switch};
+use kingbus_log::state::failover_state::{CANDIDATES_MAX, FailoverChange, Server, Switch};
 
-use super::Trouble;
-use super::choice::Standing;
+use super::SourceProblem;
+use super::choice::Readiness;
 use crate::Node;
 
 impl Node {
@@ -22,11 +22,11 @@ impl Node {
             to: wanted,
             promotes: true,
             left: false,
-            retires: false,
+            fences: false,
             stays: false,
         };
-        let change = SuccessionChange::Switch(Some(switch));
-        let command = Command::Succeed { by, number, change };
+        let change = FailoverChange::Switch(Some(switch));
+        let command = Command::ChangeFailover { by, number, change };
         self.request_command(token, number, &command);
     }
 
@@ -34,24 +34,24 @@ impl Node {
         if !self.leads_with_all_applied() {
             return Err(self.who_leads());
         }
-        let succession = &self.applied.catalog.succession;
-        if succession
+        let failover_state = &self.applied.catalog.failover_state;
+        if failover_state
             .switch
             .as_ref()
             .is_some_and(|switch| switch.stays)
         {
             return Err("the source is being made writable again; try again".to_owned());
         }
-        if let Some(switch) = &succession.switch {
+        if let Some(switch) = &failover_state.switch {
             return Err(format!("the store is going over to {} just now", switch.to));
         }
-        let is_gone = matches!(self.failover.trouble, Some((Trouble::Gone, _)));
+        let is_gone = matches!(self.failover.trouble, Some((SourceProblem::Unreachable, _)));
         if is_gone && !self.had_all_of_source() {
             let text = "the source is gone, and the store may lack what it committed last. If that is lost, \
                         name the next one with `kingbus source set`";
             return Err(text.to_owned());
         }
-        if succession.candidates.is_empty() {
+        if failover_state.candidates.is_empty() {
             return Err("there is no candidate: kingbus source add names one".to_owned());
         }
         let Some(to) = to else {
@@ -62,53 +62,53 @@ impl Node {
         if source.map(SourceDefinition::server).as_ref() == Some(&to) {
             return Err(format!("{to} is the source already"));
         }
-        if succession.candidate(&to).is_none() || to.is_service() {
+        if failover_state.candidate(&to).is_none() || to.is_service() {
             return Err(format!(
                 "{to} is no candidate: kingbus source candidates lists them"
             ));
         }
         match self.standing(&to, Tick(0)) {
-            Standing::Unknown(_) | Standing::Diverged(_) | Standing::Lost(_) => Err(format!(
+            Readiness::Unknown(_) | Readiness::Diverged(_) | Readiness::Lost(_) => Err(format!(
                 "{to} cannot take over: {}",
                 self.standing_text(&to)
             )),
-            Standing::Lacks(set) if set.intersects(&self.applied.purged) => Err(format!(
+            Readiness::Missing(set) if set.intersects(&self.applied.purged) => Err(format!(
                 "{to} cannot take over: it lacks {}, which the store has purged",
                 set.minus(&set.minus(&self.applied.purged))
             )),
-            Standing::Lacks(_) | Standing::ReadOnly | Standing::Writable => Ok(to),
+            Readiness::Missing(_) | Readiness::ReadOnly | Readiness::Writable => Ok(to),
         }
     }
 
     /// Handles a request to change the failover candidates or policy.
-    pub(crate) fn change_succession(&mut self, token: u64, change: SuccessionChange) {
-        if self.applied.speaks < Version::SECOND {
+    pub(crate) fn change_failover(&mut self, token: u64, change: FailoverChange) {
+        if self.applied.cluster_version < Version::SECOND {
             let text = "a node of the cluster runs an older version, which knows no candidates: upgrade it";
             return self.refuse_request(token, text);
         }
-        let succession = &self.applied.catalog.succession;
+        let failover_state = &self.applied.catalog.failover_state;
         let refused = match &change {
-            SuccessionChange::Add(one) => {
-                let is_new = succession.candidate(&one.definition.server()).is_none();
-                let is_full = succession.candidates.len() >= CANDIDATES_MAX;
+            FailoverChange::Add(one) => {
+                let is_new = failover_state.candidate(&one.definition.server()).is_none();
+                let is_full = failover_state.candidates.len() >= CANDIDATES_MAX;
                 (is_new && is_full)
                     .then(|| format!("there are {CANDIDATES_MAX} candidates, and no more can be"))
             }
-            SuccessionChange::Remove(server) => match succession.candidate(server) {
+            FailoverChange::Remove(server) => match failover_state.candidate(server) {
                 None => Some(format!("{server} is no candidate")),
                 Some(one) => one.named_by.as_ref().map(|service| {
                     format!("{service} names {server}: delete its SRV record, or remove {service}")
                 }),
             },
-            SuccessionChange::Policy(_)
-            | SuccessionChange::Switch(_)
-            | SuccessionChange::Named(..) => None,
+            FailoverChange::Policy(_)
+            | FailoverChange::Switch(_)
+            | FailoverChange::Resolved(..) => None,
         };
         if let Some(text) = refused {
             return self.refuse_request(token, &text);
         }
         let (by, number) = (self.config.id.0, self.next_request());
-        let command = Command::Succeed { by, number, change };
+        let command = Command::ChangeFailover { by, number, change };
         self.request_command(token, number, &command);
     }
 }

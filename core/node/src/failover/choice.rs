@@ -4,14 +4,14 @@ use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::catalog::SourceDefinition;
-use kingbus_log::state::succession::{Candidate, Server};
+use kingbus_log::state::failover_state::{Candidate, Server};
 use serde::Serialize;
 
 use crate::Node;
 
 /// The last known state of a server.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Seen {
+pub(super) struct ProbeResult {
     /// Time of the last successful probe.
     pub(super) at: Tick,
     pub(super) facts: Option<Box<SourceFacts>>,
@@ -21,13 +21,13 @@ pub(super) struct Seen {
 
 /// How ready a server is to become the source.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Readiness {
     /// It has every transaction that the cluster has, and is writable.
     Writable,
     /// It has every transaction, and is read-only.
     ReadOnly,
     /// It is missing these GTIDs.
-    Lacks(GtidSet),
+    Missing(GtidSet),
     /// It is missing some GTIDs, and has these errant ones that the cluster does not have.
     Diverged(GtidSet),
     /// It is missing these GTIDs of its own. It would not replicate them back, and may reuse them
@@ -39,12 +39,12 @@ pub(super) enum Standing {
 
 impl Node {
     /// Returns a server's readiness, based only on a probe that succeeded at or after `since`.
-    pub(super) fn standing(&self, server: &Server, since: Tick) -> Standing {
+    pub(super) fn standing(&self, server: &Server, since: Tick) -> Readiness {
         let Some(seen) = self.failover.seen.get(server) else {
-            return Standing::Unknown("it was not asked yet".to_owned());
+            return Readiness::Unknown("it was not asked yet".to_owned());
         };
         match (&seen.facts, &seen.error) {
-            (_, Some(error)) => Standing::Unknown(error.clone()),
+            (_, Some(error)) => Readiness::Unknown(error.clone()),
             (Some(facts), None) if seen.at >= since => {
                 let executed = &self.applied.executed;
                 let mut lacks = executed.minus(&facts.executed);
@@ -52,14 +52,14 @@ impl Node {
                 let more = facts.executed.minus(executed);
                 let own = lacks.of_uuid(facts.server_uuid);
                 match facts.read_only {
-                    _ if !lacks.is_empty() && !more.is_empty() => Standing::Diverged(more),
-                    _ if !own.is_empty() => Standing::Lost(own),
-                    _ if !lacks.is_empty() => Standing::Lacks(lacks),
-                    true => Standing::ReadOnly,
-                    false => Standing::Writable,
+                    _ if !lacks.is_empty() && !more.is_empty() => Readiness::Diverged(more),
+                    _ if !own.is_empty() => Readiness::Lost(own),
+                    _ if !lacks.is_empty() => Readiness::Missing(lacks),
+                    true => Readiness::ReadOnly,
+                    false => Readiness::Writable,
                 }
             }
-            (_, None) => Standing::Unknown("it has not answered yet".to_owned()),
+            (_, None) => Readiness::Unknown("it has not answered yet".to_owned()),
         }
     }
 
@@ -71,22 +71,22 @@ impl Node {
             .get(server)
             .is_some_and(|seen| seen.error.is_none());
         if server.is_service() && is_answered {
-            let all = self.applied.catalog.succession.candidates.iter();
+            let all = self.applied.catalog.failover_state.candidates.iter();
             let named = all.filter(|one| one.named_by.as_ref() == Some(server));
             return format!("SRV records, which name {} of these servers", named.count());
         }
         match self.standing(server, Tick(0)) {
-            Standing::Writable => "it has everything and is writable".to_owned(),
-            Standing::ReadOnly => "it has everything and is read-only".to_owned(),
-            Standing::Lacks(set) => format!("it lacks {set}"),
-            Standing::Diverged(set) => format!(
+            Readiness::Writable => "it has everything and is writable".to_owned(),
+            Readiness::ReadOnly => "it has everything and is read-only".to_owned(),
+            Readiness::Missing(set) => format!("it lacks {set}"),
+            Readiness::Diverged(set) => format!(
                 "it has transactions that the store lacks, and lacks others: {set}. Give it a new copy of \
                  the data"
             ),
-            Standing::Lost(set) => format!(
+            Readiness::Lost(set) => format!(
                 "it has lost transactions of its own: {set}. Give it a new copy of the data"
             ),
-            Standing::Unknown(text) => text,
+            Readiness::Unknown(text) => text,
         }
     }
 
@@ -96,7 +96,7 @@ impl Node {
     pub(super) fn best_candidate(&self, promotes: bool) -> Option<Server> {
         let catalog = &self.applied.catalog;
         let source = catalog.source.as_ref().map(SourceDefinition::server);
-        let candidates = catalog.succession.candidates.iter();
+        let candidates = catalog.failover_state.candidates.iter();
         let ranked = candidates.filter_map(|candidate| {
             let server = candidate.definition.server();
             let rank = self.rank(candidate, &server, promotes)?;
@@ -113,16 +113,16 @@ impl Node {
     ) -> Option<(u8, u64, u32)> {
         let priority = candidate.priority;
         match self.standing(server, Tick(0)) {
-            Standing::Writable => Some((0, 0, priority)),
-            Standing::ReadOnly if promotes => Some((1, 0, priority)),
-            Standing::Lacks(set) if promotes && !set.intersects(&self.applied.purged) => {
+            Readiness::Writable => Some((0, 0, priority)),
+            Readiness::ReadOnly if promotes => Some((1, 0, priority)),
+            Readiness::Missing(set) if promotes && !set.intersects(&self.applied.purged) => {
                 Some((2, set.count(), priority))
             }
-            Standing::ReadOnly
-            | Standing::Lacks(_)
-            | Standing::Diverged(_)
-            | Standing::Lost(_)
-            | Standing::Unknown(_) => None,
+            Readiness::ReadOnly
+            | Readiness::Missing(_)
+            | Readiness::Diverged(_)
+            | Readiness::Lost(_)
+            | Readiness::Unknown(_) => None,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Defines the actions that the leader executes on the source and on failover candidates.
 
 use kingbus_api::facts::SourceFacts;
-use kingbus_log::state::succession::{Server, Targets};
+use kingbus_log::state::failover_state::{Server, Targets};
 use serde::{Deserialize, Serialize};
 
 /// The result of a successful action.
@@ -17,15 +17,15 @@ pub enum Outcome {
 
 /// An action on a failover candidate or a former source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
+pub enum Action {
     /// Query the server's state.
-    Look,
+    Probe,
     /// Resolve the host name as SRV records.
     Resolve,
     /// Make the server read-only.
-    Retire,
+    Fence,
     /// Make the server writable again, because it remains the source.
-    Stay,
+    Unfence,
     /// Make the server replicate its missing transactions from this cluster.
     CatchUp,
     /// Stop replication on the server and make it writable.
@@ -34,12 +34,12 @@ pub enum Order {
         semi_sync: bool,
     },
     /// Run the operator's hook before the server replaces `from`. The hook can veto the switch.
-    Begins {
+    BeforeSwitch {
         /// The current source.
         from: Option<Server>,
     },
     /// Run the operator's hook after the server has replaced `from`.
-    Ends {
+    AfterSwitch {
         /// The previous source.
         from: Option<Server>,
     },

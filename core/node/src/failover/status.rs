@@ -1,21 +1,21 @@
 //! Reports the status of failover and of the candidates.
 
-use kingbus_api::status::{CandidateStatus, SuccessionStatus};
+use kingbus_api::status::{CandidateStatus, FailoverStatus};
 use kingbus_base::types::Tick;
 use kingbus_log::state::catalog::SourceDefinition;
-use kingbus_log::state::succession::Server;
+use kingbus_log::state::failover_state::Server;
 
-use super::Trouble;
-use super::choice::Standing;
+use super::SourceProblem;
+use super::choice::Readiness;
 use crate::Node;
 
 impl Node {
     /// Returns the failover status as the leader sees it.
-    pub(crate) fn succession_status(&self) -> SuccessionStatus {
+    pub(crate) fn failover_status(&self) -> FailoverStatus {
         let catalog = &self.applied.catalog;
-        let succession = &catalog.succession;
+        let failover_state = &catalog.failover_state;
         let source = catalog.source.as_ref().map(SourceDefinition::server);
-        let candidates = succession.candidates.iter().map(|candidate| {
+        let candidates = failover_state.candidates.iter().map(|candidate| {
             let server = candidate.definition.server();
             let is_source = Some(&server) == source.as_ref();
             let seen = self.failover.seen.get(&server);
@@ -34,10 +34,10 @@ impl Node {
                 },
             }
         });
-        SuccessionStatus {
-            after_ms: succession.policy.after_ms,
-            promotes: succession.policy.promotes,
-            switching_to: succession
+        FailoverStatus {
+            after_ms: failover_state.policy.after_ms,
+            promotes: failover_state.policy.promotes,
+            switching_to: failover_state
                 .switch
                 .as_ref()
                 .filter(|switch| !switch.stays)
@@ -52,26 +52,31 @@ impl Node {
 
     fn is_ready(&self, server: &Server) -> bool {
         match self.standing(server, Tick(0)) {
-            Standing::Writable | Standing::ReadOnly => true,
-            Standing::Lacks(_)
-            | Standing::Diverged(_)
-            | Standing::Lost(_)
-            | Standing::Unknown(_) => false,
+            Readiness::Writable | Readiness::ReadOnly => true,
+            Readiness::Missing(_)
+            | Readiness::Diverged(_)
+            | Readiness::Lost(_)
+            | Readiness::Unknown(_) => false,
         }
     }
 
     /// Explains why a failover that is due is not happening.
     pub(crate) fn lacks_successor(&self) -> Option<String> {
         let (trouble, since) = self.failover.trouble?;
-        let succession = &self.applied.catalog.succession;
+        let failover_state = &self.applied.catalog.failover_state;
         let text = match &self.failover.failed {
             Some((text, _)) => text,
-            None if since.after_ms(succession.policy.after_ms?) > self.now => return None,
-            None if succession.switch.is_some() => return None,
-            None if trouble == Trouble::Gone && !self.had_all_of_source() => {
+            None if since.after_ms(failover_state.policy.after_ms?) > self.now => return None,
+            None if failover_state.switch.is_some() => return None,
+            None if trouble == SourceProblem::Unreachable && !self.had_all_of_source() => {
                 "the store may lack what the source committed last, which would be lost"
             }
-            None if self.best_candidate(succession.policy.promotes).is_some() => return None,
+            None if self
+                .best_candidate(failover_state.policy.promotes)
+                .is_some() =>
+            {
+                return None;
+            }
             None => "no candidate is ready",
         };
         Some(format!("no other source takes over: {text}"))
@@ -79,16 +84,16 @@ impl Node {
 
     /// Returns the candidates that have diverged from the cluster, each with its errant GTIDs.
     pub(crate) fn diverged_candidates(&self) -> impl Iterator<Item = (Server, String)> {
-        let candidates = self.applied.catalog.succession.candidates.iter();
+        let candidates = self.applied.catalog.failover_state.candidates.iter();
         candidates.filter_map(|candidate| {
             let server = candidate.definition.server();
             match self.standing(&server, Tick(0)) {
-                Standing::Diverged(set) => Some((server, set.to_string())),
-                Standing::Writable
-                | Standing::ReadOnly
-                | Standing::Lacks(_)
-                | Standing::Lost(_)
-                | Standing::Unknown(_) => None,
+                Readiness::Diverged(set) => Some((server, set.to_string())),
+                Readiness::Writable
+                | Readiness::ReadOnly
+                | Readiness::Missing(_)
+                | Readiness::Lost(_)
+                | Readiness::Unknown(_) => None,
             }
         })
     }

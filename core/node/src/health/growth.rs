@@ -30,7 +30,12 @@ impl Growth {
 
     /// Estimates the seconds until the log has grown by `more_bytes`. Returns `None` if the rate is
     /// unknown or the log is not growing.
-    pub(super) fn lasts_s(&self, now: Tick, log_bytes: u64, more_bytes: u64) -> Option<u64> {
+    pub(super) fn seconds_until_grown(
+        &self,
+        now: Tick,
+        log_bytes: u64,
+        more_bytes: u64,
+    ) -> Option<u64> {
         let (at, before) = self.0.front()?;
         let seen_ms = (now.0 - at.0) * TICK_MS;
         let grown = log_bytes.saturating_sub(*before);
@@ -47,19 +52,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_lasts_as_long_as_the_last_day_says() {
+    fn time_until_full_uses_growth_of_last_day() {
         let mut growth = Growth::default();
         let at = |minutes: u64| Tick(minutes * 60_000 / TICK_MS);
         growth.note(at(0), 0);
-        assert_eq!(growth.lasts_s(Tick(5), 100, 1_000), None);
-        assert_eq!(growth.lasts_s(at(10), 0, 1_000), None);
+        assert_eq!(growth.seconds_until_grown(Tick(5), 100, 1_000), None);
+        assert_eq!(growth.seconds_until_grown(at(10), 0, 1_000), None);
         for minute in 1..=3 * 24 * 60_u64 {
             // 1 MiB per minute on the first day, then 10 MiB.
             let bytes = minute.min(24 * 60) + 10 * minute.saturating_sub(24 * 60);
             growth.note(at(minute), bytes << 20);
         }
         let now = (24 * 60 + 10 * 48 * 60) << 20;
-        let lasts = growth.lasts_s(at(3 * 24 * 60), now, 600 << 20);
+        let lasts = growth.seconds_until_grown(at(3 * 24 * 60), now, 600 << 20);
         assert_eq!(lasts, Some(60 * 60));
         assert!(growth.0.len() <= SAMPLES_MAX);
     }

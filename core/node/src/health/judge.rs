@@ -1,8 +1,8 @@
 //! Evaluates this node's alerts and builds its health report.
 
-use kingbus_api::finding::{Finding, Kind};
+use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::report::Report;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 
 use crate::Node;
@@ -10,11 +10,11 @@ use crate::admin::OUTSIDE;
 
 /// Conditions that clear sooner than this, such as an election or a reconnect to the source, raise
 /// no alert.
-const HOLDS_MS: u64 = 2_000;
+const ALERT_DELAY_MS: u64 = 2_000;
 
 /// Maximum number of replicas in a report, and of alerts about replicas.
 const REPLICAS_REPORTED_MAX: usize = 256;
-const REPLICAS_FOUND_MAX: usize = 8;
+const REPLICA_ALERTS_MAX: usize = 8;
 
 /// Maximum length of a GTID set in an alert.
 const SET_CHARS_MAX: usize = 200;
@@ -33,21 +33,22 @@ impl Node {
     }
 
     /// Returns this node's alerts whose condition has lasted long enough to be reported.
-    pub(super) fn own_findings(&self) -> Vec<Finding> {
+    pub(super) fn own_alerts(&self) -> Vec<Alert> {
         let found = self.health.found.iter();
-        let holds =
-            |since: Tick| since.after_ms(HOLDS_MS) <= self.now || planted(Bug::FindingToldAtOnce);
+        let holds = |since: Tick| {
+            since.after_ms(ALERT_DELAY_MS) <= self.now || injected(Bug::AlertToldAtOnce)
+        };
         let told = found.filter(|(_, (since, _))| holds(*since));
-        let findings = told.map(|((kind, _), (since, text))| Finding {
+        let alerts = told.map(|((kind, _), (since, text))| Alert {
             kind: *kind,
-            node: match kind.is_of_cluster() {
+            node: match kind.is_cluster_wide() {
                 true => 0,
                 false => self.config.id.0,
             },
             for_ms: self.ms_since(*since),
             text: text.clone(),
         });
-        findings.collect()
+        alerts.collect()
     }
 
     /// Returns the current alert conditions: the kind, the replica or candidate concerned (if any),
@@ -56,10 +57,10 @@ impl Node {
         let mut all = Vec::new();
         let mut add = |kind, text: String| all.push((kind, String::new(), text));
         let id = self.config.id;
-        let damaged = self.disk.damaged.as_ref();
+        let corrupt = self.disk.corrupt.as_ref();
         let has_leader = self.raft.raft.leader_id != 0;
-        if let Some(text) = damaged {
-            add(Kind::DiskDamaged, format!("node {id}: {text}"));
+        if let Some(text) = corrupt {
+            add(Kind::DiskCorrupt, format!("node {id}: {text}"));
         } else if self.disk.full {
             add(Kind::DiskFull, format!("the disk of node {id} is full"));
         } else if self.is_nearly_full() {
@@ -68,25 +69,25 @@ impl Node {
                 format!("node {id}: {}", self.nearly_full()),
             );
         }
-        for (kind, is_lost) in [(Kind::DataDamaged, false), (Kind::DataLost, true)] {
-            if let Some(text) = self.damage(is_lost).filter(|_| damaged.is_none()) {
+        for (kind, is_lost) in [(Kind::DataCorrupt, false), (Kind::DataLost, true)] {
+            if let Some(text) = self.corruption(is_lost).filter(|_| corrupt.is_none()) {
                 add(kind, format!("node {id}: {text}"));
             }
         }
         let outside = self.role() == OUTSIDE;
-        if damaged.is_none() && outside {
+        if corrupt.is_none() && outside {
             let text = format!("node {id} is not a member of the cluster");
-            add(Kind::Outside, text);
+            add(Kind::NotAMember, text);
         }
-        if damaged.is_none() && !has_leader && !outside {
+        if corrupt.is_none() && !has_leader && !outside {
             add(
                 Kind::NoLeader,
                 format!("no node leads, as far as node {id} knows"),
             );
         }
-        if damaged.is_none() && has_leader && !outside {
+        if corrupt.is_none() && has_leader && !outside {
             let has_binlog = self.applied.catalog.identity.is_some();
-            if let Some(text) = self.currency.refusal().filter(|_| has_binlog) {
+            if let Some(text) = self.freshness.refusal().filter(|_| has_binlog) {
                 add(
                     Kind::NotServing,
                     format!("node {id} serves no replicas: {text}"),
@@ -94,26 +95,26 @@ impl Node {
             }
         }
         if let Some(text) = self.kept_beyond_limits() {
-            add(Kind::PurgeHindered, text);
+            add(Kind::PurgeBlocked, text);
         }
         if let Some((_, text)) = self.stranger() {
-            add(Kind::Stranger, text);
+            add(Kind::ClusterMismatch, text);
         }
         if let Some(text) = self.impostor() {
-            add(Kind::Impostor, text);
+            add(Kind::IdentityMismatch, text);
         }
-        if damaged.is_none() && self.leads_with_all_applied() {
+        if corrupt.is_none() && self.leads_with_all_applied() {
             for (kind, text) in self.wrong_with_source() {
                 add(kind, text);
             }
             if let Some(text) = self.older_members() {
-                add(Kind::OlderProgram, text);
+                add(Kind::OlderVersion, text);
             }
-            if let Some(text) = &self.archive_trouble {
+            if let Some(text) = &self.archive_error {
                 add(Kind::NotArchived, format!("the archive is behind: {text}"));
             }
             if let Some(text) = self.lacks_successor() {
-                add(Kind::NoSuccessor, text);
+                add(Kind::FailoverBlocked, text);
             }
             all.extend(self.candidates_diverged());
         }
@@ -123,9 +124,9 @@ impl Node {
 
     /// Describes the corrupt ranges that have no intact copy if `is_lost`, and the other ones
     /// otherwise.
-    fn damage(&self, is_lost: bool) -> Option<String> {
-        let mut all = self.upkeep.flaws.status();
-        all.retain(|damage| damage.lost == is_lost);
+    fn corruption(&self, is_lost: bool) -> Option<String> {
+        let mut all = self.maintenance.flaws.status();
+        all.retain(|corruption| corruption.lost == is_lost);
         let (first, others) = all.split_first()?;
         let (mut text, mut gtids) = (first.to_string(), first.gtids.clone());
         others.iter().for_each(|other| gtids.union(&other.gtids));
@@ -135,7 +136,7 @@ impl Node {
         if !gtids.is_empty() {
             text += &format!(
                 ". These transactions cannot be read: {}",
-                shortened(gtids.to_string())
+                truncate_gtids(gtids.to_string())
             );
         }
         Some(text)
@@ -167,10 +168,10 @@ impl Node {
     }
 
     fn older_members(&self) -> Option<String> {
-        let knows = self.config.knows;
+        let supported_version = self.config.supported_version;
         let older = self.members().iter().filter(|member| {
             let known = self.version_known_by(member.id);
-            known.is_some_and(|known| known < knows)
+            known.is_some_and(|known| known < supported_version)
         });
         let older: Vec<String> = older.map(|member| member.id.to_string()).collect();
         (!older.is_empty()).then(|| format!("an older program runs on node {}", older.join(", ")))
@@ -178,7 +179,7 @@ impl Node {
 
     fn candidates_diverged(&self) -> Vec<(Kind, String, String)> {
         let found = self.diverged_candidates().map(|(server, gtids)| {
-            let gtids = shortened(gtids);
+            let gtids = truncate_gtids(gtids);
             let text = format!(
                 "{server} has transactions that the store lacks, and lacks others: {gtids}"
             );
@@ -189,12 +190,12 @@ impl Node {
 
     /// Returns alerts for replicas that have been sent everything and have errant GTIDs.
     fn replicas_ahead(&self) -> Vec<(Kind, String, String)> {
-        let ahead = self.replicas_with_more().take(REPLICAS_FOUND_MAX);
+        let ahead = self.replicas_with_more().take(REPLICA_ALERTS_MAX);
         let found = ahead.map(|(client, gtids)| {
-            let gtids = shortened(gtids.to_string());
+            let gtids = truncate_gtids(gtids.to_string());
             let text =
                 format!("the replica {client} has transactions that the store lacks: {gtids}");
-            (Kind::ReplicaAhead, client, text)
+            (Kind::ErrantGtids, client, text)
         });
         found.collect()
     }
@@ -202,27 +203,27 @@ impl Node {
     /// Builds the health report that is sent to the other nodes.
     pub(super) fn report(&self) -> Report {
         let (now, log_bytes) = (self.now, self.applied.log_bytes);
-        let damaged = self.disk.damaged.is_some();
+        let corrupt = self.disk.corrupt.is_some();
         let kept_bytes = self.kept_bytes();
         let free_bytes = self.disk.free_bytes;
         let retain_bytes = self.limits().bytes.unwrap_or(u64::MAX);
         let full_in_s = free_bytes
             .filter(|free| retain_bytes.saturating_sub(kept_bytes) > *free)
-            .and_then(|free| self.health.growth.lasts_s(now, log_bytes, free));
-        let leads = !damaged && self.is_leader();
+            .and_then(|free| self.health.growth.seconds_until_grown(now, log_bytes, free));
+        let leads = !corrupt && self.is_leader();
         Report {
             role: self.role().to_owned(),
-            serving: self.currency.serves(),
+            serving: self.freshness.serves(),
             term: self.term(),
             applied: self.applied.index.0,
             log_bytes,
             transactions: self.applied.executed.count(),
             behind_ms: match leads {
                 true => 0,
-                false => self.ms_since(self.currency.caught_up().unwrap_or(Tick(0))),
+                false => self.ms_since(self.freshness.caught_up().unwrap_or(Tick(0))),
             },
             disk: self.disk_status().state,
-            checked: !damaged && self.is_checked(),
+            checked: !corrupt && self.is_checked(),
             kept_bytes,
             free_bytes,
             full_in_s,
@@ -230,13 +231,13 @@ impl Node {
             unix_s: self.own_unix_s(),
             source: leads.then(|| self.source_status()),
             replicas: self.replica_reports(REPLICAS_REPORTED_MAX),
-            findings: self.own_findings(),
+            alerts: self.own_alerts(),
         }
     }
 }
 
 /// Truncates a GTID set to fit into an alert.
-fn shortened(mut gtids: String) -> String {
+fn truncate_gtids(mut gtids: String) -> String {
     if gtids.len() > SET_CHARS_MAX {
         gtids.truncate(SET_CHARS_MAX);
         gtids.push_str(" ... and more");

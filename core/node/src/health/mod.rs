@@ -16,24 +16,24 @@ mod upstream;
 
 use std::collections::BTreeMap;
 
-use kingbus_api::finding::{Finding, FindingStatus, Kind};
+use kingbus_api::alert::{Alert, AlertStatus, Kind};
 use kingbus_api::report::{NodeReport, Report};
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
 use serde::Serialize;
 
 use self::growth::Growth;
-use self::pulse::{Pulse, Pulses};
+use self::pulse::{PeerTimings, Ping};
 use super::Node;
 use super::admin::OUTSIDE;
-use super::words::Word;
+use super::words::ControlMessage;
 
 /// Interval between health reports, and between evaluations of the alerts.
 const REPORT_TICKS: u64 = 1_000 / TICK_MS;
 
 /// A member that has not reported for this long is considered unreachable.
-const SILENT_MS_MAX: u64 = 4_000;
+const UNREACHABLE_AFTER_MS: u64 = 4_000;
 
 /// This node's view of its own health and that of the other members.
 #[derive(Debug, Default, Serialize)]
@@ -44,7 +44,7 @@ pub(super) struct Health {
     /// This node's alert conditions, each with its start time and text.
     found: BTreeMap<(Kind, String), (Tick, String)>,
     growth: Growth,
-    pub(super) pulses: Pulses,
+    pub(super) timings: PeerTimings,
 }
 
 impl Node {
@@ -57,7 +57,7 @@ impl Node {
         self.judge_health();
         self.health.growth.note(self.now, self.applied.log_bytes);
         // The first cluster version has no health reports.
-        if self.applied.speaks < Version::SECOND {
+        if self.applied.cluster_version < Version::SECOND {
             return self.health.heard.clear();
         }
         let own = self.config.id;
@@ -67,7 +67,7 @@ impl Node {
         if self.role() == OUTSIDE {
             return self.health.heard.clear();
         }
-        self.health.pulses.keep(&members);
+        self.health.timings.keep(&members);
         self.judge_distance();
         let (heard, now) = (&mut self.health.heard, self.now);
         heard.retain(|id, _| members.contains(id));
@@ -75,26 +75,26 @@ impl Node {
         for id in others.clone() {
             heard.entry(*id).or_insert((now, None));
         }
-        let report = Word::Report(Box::new(self.report()), self.pulse());
+        let report = ControlMessage::Report(Box::new(self.report()), self.ping());
         self.say(&report, others.copied());
         self.call_the_missed();
         self.promote_caught_up();
     }
 
     /// Handles a member's health report.
-    pub(super) fn hear_report(&mut self, from: NodeId, report: Report, pulse: &Pulse) {
+    pub(super) fn hear_report(&mut self, from: NodeId, report: Report, ping: &Ping) {
         if let Some(heard) = self.health.heard.get_mut(&from) {
             let is_short = report.disk != "ok";
             *heard = (self.now, Some(report));
             self.note_space(from, is_short);
-            self.hear_pulse(from, pulse);
+            self.receive_ping(from, ping);
         }
     }
 
     /// Whether `id` is this node or a member that has reported recently.
     pub(super) fn is_heard(&self, id: NodeId) -> bool {
         let heard = self.health.heard.get(&id);
-        let lately = |at: Tick| self.ms_since(at) <= SILENT_MS_MAX;
+        let lately = |at: Tick| self.ms_since(at) <= UNREACHABLE_AFTER_MS;
         id == self.config.id || heard.is_some_and(|(at, report)| report.is_some() && lately(*at))
     }
 
@@ -106,14 +106,14 @@ impl Node {
     /// Returns the recent reports of the other members, with their arrival times.
     pub(super) fn reports_of_others(&self) -> impl Iterator<Item = (Tick, &Report)> {
         let heard = self.health.heard.values();
-        let lately = heard.filter(|(at, _)| self.ms_since(*at) <= SILENT_MS_MAX);
+        let lately = heard.filter(|(at, _)| self.ms_since(*at) <= UNREACHABLE_AFTER_MS);
         lately.filter_map(|(at, report)| Some((*at, report.as_ref()?)))
     }
 
     /// Whether another member has recently reported that it is serving.
     pub(super) fn is_serving(&self, member: NodeId) -> bool {
         self.health.heard.get(&member).is_some_and(|(at, report)| {
-            self.ms_since(*at) <= SILENT_MS_MAX
+            self.ms_since(*at) <= UNREACHABLE_AFTER_MS
                 && report.as_ref().is_some_and(|report| report.serving)
         })
     }
@@ -130,7 +130,7 @@ impl Node {
             };
             // Alerts are listed once for the whole cluster, not per node.
             let report = report.map(|report| Report {
-                findings: Vec::new(),
+                alerts: Vec::new(),
                 ..report
             });
             NodeReport {
@@ -145,17 +145,17 @@ impl Node {
     }
 
     /// Returns all alerts in the cluster, most severe first.
-    pub(super) fn findings(&self) -> Vec<FindingStatus> {
-        let mut all = self.own_findings();
+    pub(super) fn alerts(&self) -> Vec<AlertStatus> {
+        let mut all = self.own_alerts();
         for (id, (at, report)) in &self.health.heard {
             let for_ms = self.ms_since(*at);
-            if for_ms <= SILENT_MS_MAX || planted(Bug::SilenceNotFound) {
-                all.extend(report.iter().flat_map(|report| report.findings.clone()));
+            if for_ms <= UNREACHABLE_AFTER_MS || injected(Bug::SilenceNotFound) {
+                all.extend(report.iter().flat_map(|report| report.alerts.clone()));
                 continue;
             }
             let address = self.members().get(*id).map(|member| &member.address);
             let address = address.map_or("", String::as_str);
-            all.push(Finding {
+            all.push(Alert {
                 kind: Kind::NodeUnreachable,
                 node: id.0,
                 for_ms,
@@ -163,10 +163,10 @@ impl Node {
             });
         }
         all.extend(self.doubled());
-        all.sort_by_key(|finding| (finding.kind.urgency(), finding.kind, finding.node));
+        all.sort_by_key(|alert| (alert.kind.severity(), alert.kind, alert.node));
         // Every node reports a missing leader; list it only once.
         all.dedup_by(|a, b| a.kind == Kind::NoLeader && b.kind == Kind::NoLeader);
-        all.into_iter().map(FindingStatus::from).collect()
+        all.into_iter().map(AlertStatus::from).collect()
     }
 
     /// Returns the number of members whose reports are tracked.

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kingbus_api::finding::{Finding, Kind};
+use kingbus_api::alert::{Alert, Kind};
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use serde::{Deserialize, Serialize};
 
@@ -16,26 +16,26 @@ use crate::Node;
 use crate::config::ELECTION_TICKS;
 
 /// The round-trip time is the minimum of this many samples; the slower ones include queueing delay.
-const WAYS_MAX: usize = 10;
+const ROUND_TRIP_SAMPLES_MAX: usize = 10;
 
 /// Election timeouts are spread over this many round trips, so that one candidate can collect its
 /// votes before the next one starts an election.
-const WAYS_APART: u64 = 5;
+const SPREAD_ROUND_TRIPS: u64 = 5;
 
 /// Upper limit on that spread.
 pub(crate) const SPREAD_TICKS_MAX: usize = 10 * ELECTION_TICKS;
 
 /// After a restart, late messages from the old process can still arrive. Two live processes
 /// alternate more often than that, and for longer.
-const TURNS_MIN: u32 = 4;
-const TURNS_TICKS_MIN: u64 = 5_000 / TICK_MS;
+const ALTERNATIONS_MIN: u32 = 4;
+const ALTERNATING_TICKS_MIN: u64 = 5_000 / TICK_MS;
 
 /// If the processes have not alternated for this long, one of them has stopped.
-const TURN_TICKS_MAX: u64 = 10_000 / TICK_MS;
+const ALTERNATION_GAP_TICKS_MAX: u64 = 10_000 / TICK_MS;
 
 /// Timing data that accompanies a health report. It is not shown to operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pulse {
+pub struct Ping {
     /// The random value that the process drew at startup.
     run: u32,
     /// Send time, by the sender's clock.
@@ -47,21 +47,21 @@ pub struct Pulse {
 
 /// Round-trip times and duplicate detection state for each of the other nodes.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Pulses(BTreeMap<NodeId, Heard>);
+pub(crate) struct PeerTimings(BTreeMap<NodeId, PeerTiming>);
 
 #[derive(Debug, Serialize)]
-struct Heard {
+struct PeerTiming {
     run: u32,
     sent: Tick,
     at: Tick,
     /// Recent round-trip times, in ticks.
-    ways: VecDeque<u64>,
-    turns: Turns,
+    round_trips: VecDeque<u64>,
+    turns: DuplicateDetector,
 }
 
 /// Tracks two processes that alternately report under the same node ID.
 #[derive(Debug, Default, Serialize)]
-struct Turns {
+struct DuplicateDetector {
     /// The process seen before the current one.
     before: Option<u32>,
     count: u32,
@@ -69,10 +69,10 @@ struct Turns {
     last: Tick,
 }
 
-impl Turns {
+impl DuplicateDetector {
     /// Records that a report from process `is` followed one from process `was`.
     fn take(&mut self, was: u32, is: u32, now: Tick) {
-        if self.last.0 + TURN_TICKS_MAX < now.0 {
+        if self.last.0 + ALTERNATION_GAP_TICKS_MAX < now.0 {
             self.count = 0;
         }
         if self.before == Some(is) {
@@ -84,15 +84,15 @@ impl Turns {
         self.before = Some(was);
     }
 
-    fn are_two(&self, now: Tick) -> bool {
+    fn is_duplicate(&self, now: Tick) -> bool {
         let lasted = self.last.0.saturating_sub(self.first.0);
-        self.count >= TURNS_MIN
-            && lasted >= TURNS_TICKS_MIN
-            && self.last.0 + TURN_TICKS_MAX >= now.0
+        self.count >= ALTERNATIONS_MIN
+            && lasted >= ALTERNATING_TICKS_MIN
+            && self.last.0 + ALTERNATION_GAP_TICKS_MAX >= now.0
     }
 }
 
-impl Pulses {
+impl PeerTimings {
     /// Drops the state of nodes that are no longer members.
     pub(super) fn keep(&mut self, members: &[NodeId]) {
         self.0.retain(|id, _| members.contains(id));
@@ -104,15 +104,15 @@ impl Pulses {
     }
 
     /// Returns the round-trip time to a node, in ticks.
-    fn way(&self, id: NodeId) -> Option<u64> {
-        self.0.get(&id)?.ways.iter().min().copied()
+    fn round_trip(&self, id: NodeId) -> Option<u64> {
+        self.0.get(&id)?.round_trips.iter().min().copied()
     }
 
     /// Builds the timing data that process `run` sends now.
-    fn pulse(&self, run: u32, now: Tick) -> Pulse {
+    fn ping(&self, run: u32, now: Tick) -> Ping {
         let heard = self.0.iter();
         let echoes = heard.map(|(id, heard)| (*id, heard.run, heard.sent, now.0 - heard.at.0));
-        Pulse {
+        Ping {
             run,
             sent: now,
             echoes: echoes.collect(),
@@ -120,64 +120,67 @@ impl Pulses {
     }
 
     /// Records the timing data from a peer. `own` identifies this node and its process.
-    fn hear(&mut self, own: (NodeId, u32), now: Tick, from: NodeId, pulse: &Pulse) {
-        let mut echoes = pulse.echoes.iter();
+    fn receive(&mut self, own: (NodeId, u32), now: Tick, from: NodeId, ping: &Ping) {
+        let mut echoes = ping.echoes.iter();
         let echo = echoes.find(|(id, run, ..)| (*id, *run) == own);
-        let way = echo.and_then(|(.., sent, held)| {
+        let round_trip = echo.and_then(|(.., sent, held)| {
             let passed = now.0.checked_sub(sent.0)?;
             // The two clocks tick at different moments, so a round trip shorter than a tick can
             // appear negative.
             (*held <= passed + 1).then(|| passed.saturating_sub(*held))
         });
-        let heard = self.0.entry(from).or_insert_with(|| Heard {
-            run: pulse.run,
-            sent: pulse.sent,
+        let heard = self.0.entry(from).or_insert_with(|| PeerTiming {
+            run: ping.run,
+            sent: ping.sent,
             at: now,
-            ways: VecDeque::new(),
-            turns: Turns::default(),
+            round_trips: VecDeque::new(),
+            turns: DuplicateDetector::default(),
         });
-        if heard.run != pulse.run {
-            heard.turns.take(heard.run, pulse.run, now);
+        if heard.run != ping.run {
+            heard.turns.take(heard.run, ping.run, now);
         }
-        (heard.run, heard.sent, heard.at) = (pulse.run, pulse.sent, now);
-        heard.ways.extend(way);
-        if heard.ways.len() > WAYS_MAX {
-            heard.ways.pop_front();
+        (heard.run, heard.sent, heard.at) = (ping.run, ping.sent, now);
+        heard.round_trips.extend(round_trip);
+        if heard.round_trips.len() > ROUND_TRIP_SAMPLES_MAX {
+            heard.round_trips.pop_front();
         }
     }
 }
 
 impl Node {
     /// Returns the timing data to send now.
-    pub(super) fn pulse(&self) -> Pulse {
-        self.health.pulses.pulse(self.config.opening, self.now)
+    pub(super) fn ping(&self) -> Ping {
+        self.health.timings.ping(self.config.opening, self.now)
     }
 
     /// Records a member's timing data.
-    pub(super) fn hear_pulse(&mut self, from: NodeId, pulse: &Pulse) {
+    pub(super) fn receive_ping(&mut self, from: NodeId, ping: &Ping) {
         let own = (self.config.id, self.config.opening);
-        self.health.pulses.hear(own, self.now, from, pulse);
+        self.health.timings.receive(own, self.now, from, ping);
     }
 
     /// Returns the round-trip time to a node in milliseconds, if known.
     pub(super) fn round_trip_ms(&self, id: NodeId) -> Option<u64> {
-        self.health.pulses.way(id).map(|ticks| ticks * TICK_MS)
+        self.health
+            .timings
+            .round_trip(id)
+            .map(|ticks| ticks * TICK_MS)
     }
 
     /// Whether two processes are running as this member. The promises of one do not bind the other,
     /// so both are ignored.
     pub(crate) fn is_doubled(&self, id: NodeId) -> bool {
-        let heard = self.health.pulses.0.get(&id);
-        heard.is_some_and(|heard| heard.turns.are_two(self.now))
+        let heard = self.health.timings.0.get(&id);
+        heard.is_some_and(|heard| heard.turns.is_duplicate(self.now))
     }
 
     /// Returns an alert for each duplicate node, that is, each member whose data is also in use as
     /// a copy.
-    pub(super) fn doubled(&self) -> impl Iterator<Item = Finding> {
-        let all = self.health.pulses.0.iter();
-        let doubled = all.filter(|(_, heard)| heard.turns.are_two(self.now));
-        doubled.map(|(id, heard)| Finding {
-            kind: Kind::NodeDoubled,
+    pub(super) fn doubled(&self) -> impl Iterator<Item = Alert> {
+        let all = self.health.timings.0.iter();
+        let doubled = all.filter(|(_, heard)| heard.turns.is_duplicate(self.now));
+        doubled.map(|(id, heard)| Alert {
+            kind: Kind::DuplicateNode,
             node: id.0,
             for_ms: self.ms_since(heard.turns.first),
             text: format!(
@@ -191,12 +194,14 @@ impl Node {
     pub(super) fn judge_distance(&mut self) {
         let own = self.config.id;
         let voters = self.members().voters().filter(|id| *id != own);
-        let mut ways: Vec<u64> = voters.filter_map(|id| self.health.pulses.way(id)).collect();
-        ways.sort_unstable();
+        let mut round_trips: Vec<u64> = voters
+            .filter_map(|id| self.health.timings.round_trip(id))
+            .collect();
+        round_trips.sort_unstable();
         // This node plus this many others form a quorum.
         let needed = self.members().voters().count() / 2;
-        let way = needed.checked_sub(1).and_then(|last| ways.get(last));
-        let spread = way.map_or(0, |way| way * WAYS_APART) as usize;
+        let round_trip = needed.checked_sub(1).and_then(|last| round_trips.get(last));
+        let spread = round_trip.map_or(0, |round_trip| round_trip * SPREAD_ROUND_TRIPS) as usize;
         self.election_spread = spread.clamp(ELECTION_TICKS, SPREAD_TICKS_MAX);
     }
 }
@@ -209,49 +214,52 @@ mod tests {
     const TWO: (NodeId, u32) = (NodeId(2), 22);
 
     #[test]
-    fn way_there_and_back_is_known_whatever_the_clocks_say() {
-        let (mut first, mut second) = (Pulses::default(), Pulses::default());
+    fn round_trip_is_measured_despite_clock_offset() {
+        let (mut first, mut second) = (PeerTimings::default(), PeerTimings::default());
         // The second node's clock is 5,000 ticks behind. A message takes 7 ticks, occasionally
         // more.
         for beat in 60..80 {
             let now = beat * 100;
             let late = if beat % 3 == 0 { 50 } else { 7 };
-            let pulse = first.pulse(ONE.1, Tick(now));
-            second.hear(TWO, Tick(now + late - 5_000), ONE.0, &pulse);
-            let pulse = second.pulse(TWO.1, Tick(now + 60 - 5_000));
-            first.hear(ONE, Tick(now + 67), TWO.0, &pulse);
+            let ping = first.ping(ONE.1, Tick(now));
+            second.receive(TWO, Tick(now + late - 5_000), ONE.0, &ping);
+            let ping = second.ping(TWO.1, Tick(now + 60 - 5_000));
+            first.receive(ONE, Tick(now + 67), TWO.0, &ping);
         }
-        assert_eq!((first.way(TWO.0), second.way(ONE.0)), (Some(14), Some(14)));
+        assert_eq!(
+            (first.round_trip(TWO.0), second.round_trip(ONE.0)),
+            (Some(14), Some(14))
+        );
         // A restarted process ignores echoes of what its predecessor sent.
-        let mut anew = Pulses::default();
-        let pulse = second.pulse(TWO.1, Tick(4_000));
-        anew.hear((ONE.0, 12), Tick(3), TWO.0, &pulse);
-        assert_eq!(anew.way(TWO.0), None);
+        let mut rebuild = PeerTimings::default();
+        let ping = second.ping(TWO.1, Tick(4_000));
+        rebuild.receive((ONE.0, 12), Tick(3), TWO.0, &ping);
+        assert_eq!(rebuild.round_trip(TWO.0), None);
     }
 
     /// Whether a node is detected as a duplicate if these processes report, one per second.
-    fn are_two(runs: &[u32]) -> bool {
-        let mut pulses = Pulses::default();
+    fn is_duplicate(runs: &[u32]) -> bool {
+        let mut timings = PeerTimings::default();
         let mut now = Tick(0);
         for run in runs {
             now = Tick(now.0 + 1_000 / TICK_MS);
-            let pulse = Pulse {
+            let ping = Ping {
                 run: *run,
-                ..Pulse::default()
+                ..Ping::default()
             };
-            pulses.hear(ONE, now, TWO.0, &pulse);
+            timings.receive(ONE, now, TWO.0, &ping);
         }
-        pulses.0[&TWO.0].turns.are_two(now)
+        timings.0[&TWO.0].turns.is_duplicate(now)
     }
 
     #[test]
-    fn two_processes_of_one_node_are_told_from_restarts() {
-        assert!(are_two(&[1, 2, 1, 2, 1, 2, 1, 2, 1]));
-        assert!(!are_two(&[1, 2, 3, 4, 5, 6, 7, 8, 9]));
+    fn duplicate_node_is_distinguished_from_restarts() {
+        assert!(is_duplicate(&[1, 2, 1, 2, 1, 2, 1, 2, 1]));
+        assert!(!is_duplicate(&[1, 2, 3, 4, 5, 6, 7, 8, 9]));
         // Late messages from the previous process.
-        assert!(!are_two(&[1, 1, 2, 1, 2, 1, 2, 2, 2]));
+        assert!(!is_duplicate(&[1, 1, 2, 1, 2, 1, 2, 2, 2]));
         let again = [1, 2, 1, 2, 1, 2, 1, 2, 1].into_iter();
         let one_is_gone: Vec<u32> = again.chain([1; 12]).collect();
-        assert!(!are_two(&one_is_gone));
+        assert!(!is_duplicate(&one_is_gone));
     }
 }

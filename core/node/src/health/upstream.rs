@@ -4,14 +4,14 @@
 //! No clocks are compared. The source is periodically asked for its executed GTIDs, and the cluster
 //! is lagging until it has all of them.
 
-use kingbus_api::finding::Kind;
-use kingbus_api::status::SuccessionStatus;
+use kingbus_api::alert::Kind;
+use kingbus_api::status::FailoverStatus;
 use kingbus_base::types::Tick;
 
 use crate::Node;
 
 /// Lag above this raises an alert.
-const BEHIND_MS_MAX: u64 = 30_000;
+const SOURCE_LAG_MS_MAX: u64 = 30_000;
 
 /// A cluster that lags for this long is no longer considered caught up.
 const CURRENT_MS_MAX: u64 = 5_000;
@@ -41,9 +41,9 @@ impl Node {
         let ingest = &mut self.ingest;
         match ingest.waits {
             Some(false) if ingest.current.is_some_and(settled) => {
-                ingest.unawaited.get_or_insert(self.now);
+                ingest.not_waiting_since.get_or_insert(self.now);
             }
-            Some(_) | None => ingest.unawaited = None,
+            Some(_) | None => ingest.not_waiting_since = None,
         }
     }
 
@@ -56,11 +56,11 @@ impl Node {
     }
 
     /// Returns the failover status most recently reported by another leader.
-    fn told_of_source(&self) -> Option<&SuccessionStatus> {
+    fn told_of_source(&self) -> Option<&FailoverStatus> {
         let others = self.health.heard.values();
         let said = others.filter_map(|(at, report)| Some((*at, report.as_ref()?.source.as_ref()?)));
         let last = said.max_by_key(|(at, _)| *at);
-        last.and_then(|(_, source)| source.succession.as_ref())
+        last.and_then(|(_, source)| source.failover_state.as_ref())
     }
 
     /// Whether the source supported semi-sync when the cluster last replicated from it.
@@ -81,11 +81,14 @@ impl Node {
     /// Returns the alert conditions of a source that is streaming.
     pub(super) fn wrong_with_stream(&self, place: &str) -> Vec<(Kind, String)> {
         let mut all = Vec::new();
-        if self.behind_source().is_some_and(|ms| ms > BEHIND_MS_MAX) {
+        if self
+            .behind_source()
+            .is_some_and(|ms| ms > SOURCE_LAG_MS_MAX)
+        {
             let text = format!("the store is behind the source {place}");
-            all.push((Kind::SourceBehind, text));
+            all.push((Kind::SourceLag, text));
         }
-        if self.ingest.unawaited.is_some() {
+        if self.ingest.not_waiting_since.is_some() {
             let text = format!("the source {place} commits without waiting for the store");
             all.push((Kind::SourceDoesNotWait, text));
         }

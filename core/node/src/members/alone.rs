@@ -5,7 +5,7 @@
 //! the log has either that record or its old membership. The lost nodes still have the old founder,
 //! so they stay separate if they come back.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, SegmentId};
 use kingbus_base::version::Version;
 use kingbus_log::members::{Member, Members, Role};
@@ -18,18 +18,22 @@ use crate::port::DiskEffect;
 
 /// The other nodes may keep running and reach later terms. The gap ensures that none of their
 /// entries shares a term with one of this node's.
-const TERMS_APART: u64 = 1 << 20;
+const TERM_GAP: u64 = 1 << 20;
 
 /// Returns the disk effects that make a stopped node the only member of a new cluster. Each write
 /// must be durable before the next effect is executed. `founder` must be random.
-pub fn go_on_alone(config: &Config, recovered: &Recovered, founder: DiskId) -> Vec<DiskEffect> {
+pub fn force_new_cluster(
+    config: &Config,
+    recovered: &Recovered,
+    founder: DiskId,
+) -> Vec<DiskEffect> {
     let applied = &recovered.applied;
-    let last = match planted(Bug::RecoveryDropsTail) {
+    let last = match injected(Bug::RecoveryDropsTail) {
         true => applied.index.0,
         false => applied.index.0 + recovered.metas.len() as u64,
     };
     let hard = HardState {
-        term: recovered.hard.term + TERMS_APART,
+        term: recovered.hard.term + TERM_GAP,
         vote: config.id.0,
     };
     let entry = |behind: u64, entry_type, data: Vec<u8>| Entry {
@@ -40,7 +44,7 @@ pub fn go_on_alone(config: &Config, recovered: &Recovered, founder: DiskId) -> V
         ..Entry::default()
     };
     // The first cluster version cannot store previous founders.
-    let speak = Command::Speak(Version::SECOND).encode();
+    let speak = Command::SetClusterVersion(Version::SECOND).encode();
     let members = only_member(config, recovered, founder).found().encode();
     let entries = [
         entry(1, EntryType::EntryNormal, speak),
@@ -80,6 +84,6 @@ fn only_member(config: &Config, recovered: &Recovered, founder: DiskId) -> Membe
     };
     let kept = before
         .founder()
-        .filter(|_| planted(Bug::RecoveryKeepsFounder));
-    Members::founded_by(kept.or(Some(founder)), vec![own])
+        .filter(|_| injected(Bug::RecoveryKeepsFounder));
+    Members::with_founder(kept.or(Some(founder)), vec![own])
 }

@@ -5,7 +5,7 @@
 //! leader that will not remain a voter transfers leadership first, so that the node that completes
 //! the change is still there to notify the others.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, Tick};
 use kingbus_base::version::Version;
 use kingbus_log::members::{MemberChange, Members, Reconfiguration, same_conf};
@@ -14,7 +14,7 @@ use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType, Message, Mes
 use serde::Serialize;
 
 use crate::Node;
-use crate::config::{PROMOTED_BEHIND_MAX, PROMOTED_BEHIND_SEGMENT_PARTS, REQUEST_MS_MAX};
+use crate::config::{PROMOTION_LAG_ENTRIES_MAX, PROMOTION_LAG_SEGMENT_DIVISOR, REQUEST_MS_MAX};
 use crate::port::Effect;
 use crate::raft::peer::Envelope;
 
@@ -28,12 +28,12 @@ pub(crate) struct Reconfiguring {
     /// A leader reported that this node is not a member, and no leader has contacted it since.
     pub(crate) gone: bool,
     /// The request for the change in progress.
-    asked: Option<Asked>,
+    asked: Option<PendingChange>,
 }
 
 /// An admin request for a membership change.
 #[derive(Debug, Serialize)]
-struct Asked {
+struct PendingChange {
     token: u64,
     /// The membership once the change has completed.
     wanted: Members,
@@ -69,7 +69,7 @@ impl Node {
         match self.propose_change(changes) {
             Ok(wanted) => {
                 let deadline = self.now.after_ms(REQUEST_MS_MAX);
-                self.reconfiguring.asked = Some(Asked {
+                self.reconfiguring.asked = Some(PendingChange {
                     token,
                     wanted,
                     deadline,
@@ -107,7 +107,7 @@ impl Node {
             .change(changes)
             .map_err(|error| error.to_string())?;
         let has_future = entry.members.future_voters().next().is_some();
-        if has_future && self.applied.speaks < Version::SECOND {
+        if has_future && self.applied.cluster_version < Version::SECOND {
             let text = "not all members run a program that promotes a learner by itself: add the node as a \
                         learner and promote it, or upgrade all nodes first";
             return Err(text.to_owned());
@@ -118,7 +118,7 @@ impl Node {
                 self.is_caught_up(*id)?;
             }
         }
-        self.keeps_majorities(&entry.members)?;
+        self.keeps_quorums(&entry.members)?;
         if self.propose_members(&entry) {
             Ok(entry.members.after_change())
         } else {
@@ -128,7 +128,7 @@ impl Node {
 
     /// On the leader, promotes one learner that is marked for promotion, if any is ready.
     pub(crate) fn promote_caught_up(&mut self) {
-        if planted(Bug::NeverPromoted) {
+        if injected(Bug::NeverPromoted) {
             return;
         }
         for id in self.members().future_voters().collect::<Vec<_>>() {
@@ -141,9 +141,9 @@ impl Node {
 
     /// Checks that a quorum of both the old and the new voters is reachable. Otherwise the change
     /// could neither complete nor be rolled back.
-    fn keeps_majorities(&self, members: &Members) -> Result<(), String> {
+    fn keeps_quorums(&self, members: &Members) -> Result<(), String> {
         // Nodes send no health reports in the first cluster version.
-        if self.applied.speaks < Version::SECOND || planted(Bug::MajorityNotAsked) {
+        if self.applied.cluster_version < Version::SECOND || injected(Bug::QuorumNotAsked) {
             return Ok(());
         }
         let voters = members.voters().chain(members.outgoing());
@@ -187,13 +187,13 @@ impl Node {
         let progress = self.raft.raft.prs().get(id.0);
         let matched = progress.map_or(0, |progress| progress.matched);
         let lacks = self.log().last().0.saturating_sub(matched);
-        let bytes_max = self.config.segment_bytes / PROMOTED_BEHIND_SEGMENT_PARTS;
-        if lacks <= PROMOTED_BEHIND_MAX && self.log().recent_bytes(lacks) <= bytes_max {
+        let bytes_max = self.config.segment_bytes / PROMOTION_LAG_SEGMENT_DIVISOR;
+        if lacks <= PROMOTION_LAG_ENTRIES_MAX && self.log().recent_bytes(lacks) <= bytes_max {
             return self.has_checked(id);
         }
         Err(format!(
             "node {id} lacks {lacks} entries of the log; promote it when it has caught up (at most \
-             {PROMOTED_BEHIND_MAX} entries and {bytes_max} bytes behind)"
+             {PROMOTION_LAG_ENTRIES_MAX} entries and {bytes_max} bytes behind)"
         ))
     }
 
@@ -201,7 +201,9 @@ impl Node {
     /// to it. Nodes send no health reports in the first cluster version.
     fn has_checked(&self, id: NodeId) -> Result<(), String> {
         let is_checked = self.report_of(id).is_some_and(|report| report.checked);
-        match is_checked || self.applied.speaks < Version::SECOND || planted(Bug::PromotedUnchecked)
+        match is_checked
+            || self.applied.cluster_version < Version::SECOND
+            || injected(Bug::PromotedUnchecked)
         {
             true => Ok(()),
             false => Err(format!(
@@ -229,11 +231,11 @@ impl Node {
     }
 
     /// Updates Raft after a membership entry has been applied.
-    pub(crate) fn members_applied(&mut self, index: Index, entry: &Reconfiguration, anew: bool) {
+    pub(crate) fn members_applied(&mut self, index: Index, entry: &Reconfiguration, rebuild: bool) {
         self.reconfiguring.untold = true;
         self.reconfiguring.since = index;
         let wanted = entry.members.conf_state();
-        if anew || planted(Bug::OutgoingIgnored) {
+        if rebuild || injected(Bug::OutgoingIgnored) {
             self.align(&wanted);
         } else {
             let applied = self.raft.apply_conf_change(&entry.change);
@@ -248,7 +250,7 @@ impl Node {
             );
         }
         let raft = &mut self.raft.raft;
-        let stays = raft.promotable() || planted(Bug::LeavingLeaderStays);
+        let stays = raft.promotable() || injected(Bug::LeavingLeaderStays);
         if !stays && raft.state != StateRole::Follower {
             let term = raft.term;
             raft.become_follower(term, 0);
@@ -336,7 +338,7 @@ impl Node {
             self.out.push_back(Effect::Members(members));
         }
         self.answer_members();
-        let leads = self.leads_with_all_applied() && self.disk.damaged.is_none();
+        let leads = self.leads_with_all_applied() && self.disk.corrupt.is_none();
         if !leads || self.raft.raft.has_pending_conf() {
             return;
         }
@@ -345,13 +347,13 @@ impl Node {
             self.propose_members(&entry);
         } else if let Some(entry) = self.says_where() {
             self.propose_members(&entry);
-        } else if self.applied.members.is_joint() && !planted(Bug::JointNeverLeft) {
+        } else if self.applied.members.is_joint() && !injected(Bug::JointNeverLeft) {
             let stays = self.applied.members.is_voter(self.config.id);
-            if stays || planted(Bug::LeavingLeaderStays) {
+            if stays || injected(Bug::LeavingLeaderStays) {
                 let entry = self.applied.members.leave();
                 self.propose_members(&entry);
             } else {
-                self.hand_over();
+                self.transfer_leadership();
             }
         }
     }
@@ -361,7 +363,7 @@ impl Node {
     fn says_where(&self) -> Option<Reconfiguration> {
         let own = self.config.id;
         let address = &self.config.members.get(own)?.address;
-        let members = self.applied.members.reached_at(own, address)?;
+        let members = self.applied.members.with_address(own, address)?;
         Some(members.found())
     }
 
@@ -395,12 +397,17 @@ impl Node {
         if !self.is_leader() {
             return true;
         }
-        let knows = |id: &NodeId| {
+        let supported_version = |id: &NodeId| {
             let progress = self.raft.raft.prs().get(id.0);
             *id == self.config.id
                 || progress.is_some_and(|p| p.committed_index >= self.reconfiguring.since.0)
         };
-        let know: Vec<NodeId> = self.applied.members.voters().filter(knows).collect();
+        let know: Vec<NodeId> = self
+            .applied
+            .members
+            .voters()
+            .filter(supported_version)
+            .collect();
         self.applied.members.is_quorum(&know)
     }
 }

@@ -13,13 +13,13 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_log::members::{MemberChange, Role};
 
 use crate::Node;
 use crate::port::{AdminEffect, Effect};
-use crate::words::Word;
+use crate::words::ControlMessage;
 
 /// The amount added to a node ID on each rejoin.
 pub const REJOIN_STEP: u64 = 1_000;
@@ -41,7 +41,7 @@ impl Node {
         self.answer_done(token);
     }
 
-    /// On the leader, sends `Word::Missed` to each unreachable member.
+    /// On the leader, sends `ControlMessage::MemberUnreachable` to each unreachable member.
     pub(crate) fn call_the_missed(&mut self) {
         if !self.leads_with_all_applied() {
             return;
@@ -52,7 +52,7 @@ impl Node {
             .filter(|member| self.is_missed(member.id));
         for member in missed.map(|member| member.id).collect::<Vec<_>>() {
             let disk = self.disk_of(member);
-            let word = Word::Missed { member, disk };
+            let word = ControlMessage::MemberUnreachable { member, disk };
             self.say(&word, self.may_run_as(member));
         }
     }
@@ -60,7 +60,7 @@ impl Node {
     /// Returns the IDs under which a member's process may be running: its current ID, the
     /// configured one, or the previous one.
     fn may_run_as(&self, member: NodeId) -> BTreeSet<NodeId> {
-        let before = member.0.checked_sub(self.config.conduct.rejoin_step);
+        let before = member.0.checked_sub(self.config.options.rejoin_step);
         let former = [self.configured(member)]
             .into_iter()
             .chain(before.map(NodeId));
@@ -73,19 +73,19 @@ impl Node {
     }
 
     fn configured(&self, id: NodeId) -> NodeId {
-        NodeId(id.0 % self.config.conduct.rejoin_step)
+        NodeId(id.0 % self.config.options.rejoin_step)
     }
 
     pub(crate) fn hear_missed(&mut self, leader: NodeId, member: NodeId, disk: Option<DiskId>) {
-        let may = self.is_asked_to_rejoin || self.config.conduct.rejoins;
+        let may = self.is_asked_to_rejoin || self.config.options.rejoins;
         let is_meant = self.configured(member) == self.configured(self.config.id);
         if !may || !is_meant || self.applied.index > Index(0) {
             return;
         }
         // The log does not record a learner's disk ID, so a new leader may not know it.
-        let knows_itself = member == self.config.id && self.disks.is_emptied;
+        let knows_itself = member == self.config.id && self.disks.is_wiped;
         if knows_itself || disk.is_some() && disk != self.writer.disk() {
-            self.say(&Word::Emptied(member), [leader]);
+            self.say(&ControlMessage::DiskReplaced(member), [leader]);
         } else if disk.is_none() && member > self.config.id {
             self.out
                 .push_back(Effect::Admin(AdminEffect::Renumber { node: member }));
@@ -95,10 +95,10 @@ impl Node {
     pub(crate) fn hear_emptied(&mut self, from: NodeId, old: NodeId) {
         let is_its = self.configured(from) == self.configured(old) && self.is_missed(old);
         if let Some(member) = self.members().get(old).filter(|_| is_its) {
-            let id = NodeId(old.0.saturating_add(self.config.conduct.rejoin_step));
+            let id = NodeId(old.0.saturating_add(self.config.options.rejoin_step));
             let address = member.address.clone();
             let votes = member.role == Role::Voter || member.becomes_voter;
-            let comes = match votes && !planted(Bug::RejoinLosesVote) {
+            let comes = match votes && !injected(Bug::RejoinLosesVote) {
                 true => MemberChange::AddVoter { id, address },
                 false => MemberChange::Add { id, address },
             };

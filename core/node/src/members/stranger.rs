@@ -13,14 +13,14 @@ use serde::Serialize;
 use crate::Node;
 use crate::config::CONTACT_LOST_MS;
 use crate::raft::peer::Envelope;
-use crate::raft::ready::is_of_leader;
+use crate::raft::ready::is_leader_message;
 
 /// How long an identity mismatch stays in the status, so that an operator can see it.
-const IMPOSTOR_SHOWN_MS: u64 = 10 * 60 * 1000;
+const IDENTITY_MISMATCH_SHOWN_MS: u64 = 10 * 60 * 1000;
 
 /// A node of another cluster, and when it was last seen.
 #[derive(Debug, Serialize)]
-pub(crate) struct Stranger {
+pub(crate) struct ClusterMismatch {
     id: NodeId,
     at: Tick,
 }
@@ -33,8 +33,8 @@ impl Node {
             return false;
         }
         let (id, at) = (envelope.from, self.now);
-        self.stranger = Some(Stranger { id, at });
-        if is_of_leader(envelope.message.msg_type) {
+        self.stranger = Some(ClusterMismatch { id, at });
+        if is_leader_message(envelope.message.msg_type) {
             self.send(vec![self.note(id)]);
         }
         true
@@ -84,7 +84,7 @@ impl Node {
 
     /// Returns the recently seen node of another cluster, with advice for the operator.
     pub(crate) fn stranger(&self) -> Option<(NodeId, String)> {
-        let Stranger { id, at } = self.stranger.as_ref()?;
+        let ClusterMismatch { id, at } = self.stranger.as_ref()?;
         let text = format!(
             "node {id} belongs to another cluster, with a log of its own, and one of the two was told to add \
              a node of the other. A node that is to join is started with `join = true` and an empty data \
@@ -96,6 +96,6 @@ impl Node {
     /// Describes the most recent identity mismatch, unless it has expired.
     pub(crate) fn impostor(&self) -> Option<String> {
         let (what, at) = self.impostor.as_ref()?;
-        (at.after_ms(IMPOSTOR_SHOWN_MS) >= self.now).then(|| what.clone())
+        (at.after_ms(IDENTITY_MISMATCH_SHOWN_MS) >= self.now).then(|| what.clone())
     }
 }

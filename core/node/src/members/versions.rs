@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, Tick};
 use kingbus_base::version::{Unreadable, Version};
 use kingbus_log::state::catalog::Command;
@@ -37,13 +37,17 @@ impl Node {
     /// Returns a member's highest supported version, if it has been seen.
     pub(crate) fn version_known_by(&self, id: NodeId) -> Option<Version> {
         match id == self.config.id {
-            true => Some(self.config.knows),
-            false => self.versions.known.get(&id).map(|(knows, _)| *knows),
+            true => Some(self.config.supported_version),
+            false => self
+                .versions
+                .known
+                .get(&id)
+                .map(|(supported_version, _)| *supported_version),
         }
     }
 
     pub(crate) fn hear_version(&mut self, envelope: &Envelope) {
-        let says = (envelope.knows, self.now);
+        let says = (envelope.supported_version, self.now);
         let known = self.versions.known.insert(envelope.from, says);
         if known.is_none() {
             let members = self.members().clone();
@@ -61,16 +65,16 @@ impl Node {
     /// Strips from a message anything that the receiver may be unable to read. Returns whether the
     /// rest should be sent.
     pub(crate) fn make_readable(&self, message: &mut Message) -> bool {
-        let speaks = self.applied.speaks;
+        let cluster_version = self.applied.cluster_version;
         let carries = matches!(
             message.msg_type,
             MessageType::MsgAppend | MessageType::MsgSnapshot
         );
-        if !carries || speaks == Version::FIRST || planted(Bug::SentToOlderProgram) {
+        if !carries || cluster_version == Version::FIRST || injected(Bug::SentToOlderProgram) {
             return true;
         }
         match self.version_known_by(NodeId(message.to)) {
-            Some(knows) => knows >= speaks,
+            Some(supported_version) => supported_version >= cluster_version,
             // The response to the empty message reveals the receiver's version.
             None => {
                 message.entries.clear();
@@ -86,16 +90,16 @@ impl Node {
 
     /// Reports the cluster version to the shell if it has changed.
     pub(crate) fn tell_version(&mut self) {
-        let speaks = self.applied.speaks;
-        if self.versions.told.replace(speaks) != Some(speaks) {
-            self.out.push_back(Effect::Speaks(speaks));
+        let cluster_version = self.applied.cluster_version;
+        if self.versions.told.replace(cluster_version) != Some(cluster_version) {
+            self.out.push_back(Effect::ClusterVersion(cluster_version));
         }
     }
 
     /// Proposes the next cluster version once all members support it.
     pub(crate) fn raise_version(&mut self) {
-        let next = self.applied.speaks.next();
-        if next > self.config.knows || !self.leads_with_all_applied() {
+        let next = self.applied.cluster_version.next();
+        if next > self.config.supported_version || !self.leads_with_all_applied() {
             self.versions.proposed = None;
             return;
         }
@@ -108,13 +112,14 @@ impl Node {
         // A member that is offline now may come back with its previous binary.
         let known = &self.versions.known;
         let says_now = |id| {
-            known.get(&id).is_some_and(|(knows, at)| {
-                *knows >= next && at.after_ms(CONTACT_LOST_MS) >= self.now
+            known.get(&id).is_some_and(|(supported_version, at)| {
+                *supported_version >= next && at.after_ms(CONTACT_LOST_MS) >= self.now
             })
         };
         let is_ready = |id| id == self.config.id || says_now(id);
         let all = self.applied.members.iter().all(|one| is_ready(one.id));
-        if (all || planted(Bug::VersionRaisedEarly)) && self.propose_command(&Command::Speak(next))
+        if (all || injected(Bug::VersionRaisedEarly))
+            && self.propose_command(&Command::SetClusterVersion(next))
         {
             self.versions.proposed = Some(self.now);
         }

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, NodeId};
 use kingbus_log::members::{Members, Role};
 use kingbus_log::state::meta::Change;
@@ -24,7 +24,7 @@ use crate::raft::peer::Envelope;
 use crate::{Node, fingerprint};
 
 /// Advice for the operator.
-const COME_BACK: &str = "With an empty data folder, `kingbus members rejoin` on this node brings it back \
+const REJOIN_ADVICE: &str = "With an empty data folder, `kingbus members rejoin` on this node brings it back \
                          under a new number";
 
 /// The disk IDs and votes that members reported in one term.
@@ -36,7 +36,7 @@ pub(crate) struct Disks {
     heard: BTreeMap<NodeId, DiskId>,
     votes: Votes,
     /// Whether another node has shown that this node's disk was wiped.
-    pub(super) is_emptied: bool,
+    pub(super) is_wiped: bool,
 }
 
 /// Votes for this node, of one kind and term, that are withheld from Raft until all have arrived.
@@ -108,7 +108,7 @@ impl Node {
 
     /// Whether a message carries a different disk ID than the one known for its sender.
     pub(crate) fn is_of_another_disk(&mut self, envelope: &Envelope) -> bool {
-        if planted(Bug::EmptiedDiskCounts) {
+        if injected(Bug::EmptiedDiskCounts) {
             return false;
         }
         let (from, term) = (envelope.from, self.term());
@@ -130,8 +130,8 @@ impl Node {
     /// corrupt.
     pub(crate) fn was_emptied(&mut self, envelope: &Envelope) -> bool {
         let known = envelope
-            .disk_known
-            .filter(|_| !planted(Bug::EmptiedDiskCounts));
+            .receiver_disk
+            .filter(|_| !injected(Bug::EmptiedDiskCounts));
         let Some(known) = known.filter(|known| self.writer.disk() != Some(*known)) else {
             return false;
         };
@@ -140,10 +140,10 @@ impl Node {
         if envelope.message.term < self.term() {
             return true;
         }
-        self.disks.is_emptied = true;
-        self.disk.damaged = Some(format!(
+        self.disks.is_wiped = true;
+        self.disk.corrupt = Some(format!(
             "node {} knows this node by data that began as {known}, and it has other data now: they were \
-             lost or emptied. {COME_BACK}",
+             lost or emptied. {REJOIN_ADVICE}",
             envelope.from
         ));
         true
@@ -158,10 +158,10 @@ impl Node {
         if !counts || message.commit <= last {
             return false;
         }
-        self.disks.is_emptied = true;
-        self.disk.damaged = Some(format!(
+        self.disks.is_wiped = true;
+        self.disk.corrupt = Some(format!(
             "node {} knows that this node acknowledged entry {}, and its log ends with entry {last}: its \
-             data was lost or emptied. {COME_BACK}",
+             data was lost or emptied. {REJOIN_ADVICE}",
             message.from, message.commit
         ));
         true
@@ -190,6 +190,6 @@ impl Node {
     pub(crate) fn needs_all_votes(&self) -> bool {
         let mut members = self.named_members().iter();
         let nameless = members.any(|member| member.role == Role::Voter && member.disk.is_none());
-        nameless && !planted(Bug::FoundedByMajority)
+        nameless && !injected(Bug::FoundedByQuorum)
     }
 }

@@ -1,21 +1,21 @@
 //! Defines the admin requests and their responses.
 
-use kingbus_api::limits::Limits;
-use kingbus_api::search::{FoundTransaction, Sought};
+use kingbus_api::retention::Limits;
+use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_base::types::{Index, NodeId};
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_log::Spare;
+use kingbus_log::RepairCopy;
 use kingbus_log::members::MemberChange;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::consumers::ConsumerChange;
+use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::index::{BinlogFile, Row};
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
-use kingbus_log::state::succession::{Server, SuccessionChange};
 use kingbus_protocol::accounts::AccountChange;
 use serde::{Deserialize, Serialize};
 
-use crate::config::Conduct;
+use crate::config::NodeOptions;
 
 /// An admin request. Its `token` is echoed in the response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ pub enum AdminInput {
         from: Index,
     },
     /// Locate a transaction.
-    Find { token: u64, sought: Sought },
+    Find { token: u64, search_key: SearchKey },
     /// Make these membership changes in one step.
     ChangeMembers {
         token: u64,
@@ -58,13 +58,13 @@ pub enum AdminInput {
         to: String,
     },
     /// Transfer leadership to another voter.
-    HandOver { token: u64 },
+    TransferLeadership { token: u64 },
     /// The configuration was reloaded. There is no response.
     Configured {
         /// Retention limits, used unless cluster-wide limits are set.
         limits: Limits,
         /// Operator-configured options of this node.
-        conduct: Conduct,
+        options: NodeOptions,
     },
     /// Prepare for shutdown. A leader transfers leadership to another voter first.
     StepDown { token: u64 },
@@ -75,10 +75,10 @@ pub enum AdminInput {
         unix_s: u64,
     },
     /// Change the failover candidates or policy.
-    ChangeSuccession {
+    ChangeFailover {
         token: u64,
         /// Must not be a switch.
-        change: SuccessionChange,
+        change: FailoverChange,
     },
     /// Record the position of a row change consumer, or remove the consumer.
     Consume { token: u64, change: ConsumerChange },
@@ -103,12 +103,12 @@ pub enum AdminInput {
         /// `None` removes the schema history.
         new: Option<NewSchemas>,
     },
-    /// Reply to [`AdminEffect::Want`].
-    Spares {
+    /// Reply to [`AdminEffect::RequestRepairCopies`].
+    RepairCopies {
         /// Copied from the request.
         first: Index,
         /// The repair copies found in the archive, or `None` if the archive is unavailable.
-        spares: Option<Vec<Spare>>,
+        repair_copies: Option<Vec<RepairCopy>>,
     },
     /// Rejoin the cluster under a new node ID after this node's disk was replaced.
     Rejoin { token: u64 },
@@ -147,8 +147,8 @@ pub enum AdminEffect {
         text: String,
     },
     /// Fetch these entries from the archive, because no member could supply them. Reply with
-    /// `Spares`, even if there is no archive.
-    Want {
+    /// `RepairCopies`, even if there is no archive.
+    RequestRepairCopies {
         /// Echoed in the reply.
         first: Index,
         /// The binlog file that contains the entries.

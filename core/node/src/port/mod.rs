@@ -8,7 +8,7 @@ mod admin;
 use bytes::Bytes;
 use kingbus_api::dump::DumpRequest;
 use kingbus_api::facts::{SourceFacts, SourceVariables};
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, Epoch, NodeId, ReplicaId, Slice, Span};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
@@ -22,7 +22,7 @@ pub use kingbus_source::{Failure, StoredFile};
 use serde::{Deserialize, Serialize};
 
 pub use self::admin::{AdminEffect, AdminInput, ListedFile};
-pub use super::failover::order::{Order, Outcome};
+pub use super::failover::order::{Action, Outcome};
 use super::raft::peer::Envelope;
 
 /// An input from the shell to the node.
@@ -44,7 +44,7 @@ pub enum Input {
     /// of binlog.
     Clock(u64),
     /// The process was suspended for longer than its ticks show. Delivered before the next tick.
-    Woken,
+    Resumed,
 }
 
 /// An input from another node.
@@ -57,7 +57,7 @@ pub enum PeerInput {
     Unreachable(NodeId),
     /// A peer claimed to be a different node. The text says which peer and what the evidence is.
     /// Its message was dropped.
-    Impostor(String),
+    IdentityMismatch(String),
 }
 
 impl PeerInput {
@@ -65,9 +65,11 @@ impl PeerInput {
     /// is accepted only if its sender is `of`.
     pub fn over_connection_of(of: NodeId, envelope: Envelope) -> PeerInput {
         let says = envelope.from;
-        match says == of || planted(Bug::ImpostorHeard) {
+        match says == of || injected(Bug::ImpostorHeard) {
             true => PeerInput::Message(envelope),
-            false => PeerInput::Impostor(format!("node {of} sends messages of node {says}")),
+            false => {
+                PeerInput::IdentityMismatch(format!("node {of} sends messages of node {says}"))
+            }
         }
     }
 }
@@ -79,7 +81,7 @@ pub enum SourceInput {
     /// [`SourceEffect::Dump`].
     Established { epoch: Epoch, facts: SourceFacts },
     /// The result of querying the source's state during streaming.
-    Looked { epoch: Epoch, facts: SourceFacts },
+    Probed { epoch: Epoch, facts: SourceFacts },
     /// A chunk (see [`kingbus_log::chunk`]) to be stored.
     Chunk {
         epoch: Epoch,
@@ -96,7 +98,7 @@ pub enum SourceInput {
     /// The connection ended or could not be established. The node reconnects after a delay.
     Failed { epoch: Epoch, failure: Failure },
     /// The result of an action on a server.
-    Obeyed {
+    Executed {
         /// Identifies the action.
         number: u64,
         /// The outcome, or the reason for the failure.
@@ -130,22 +132,22 @@ pub enum SourceEffect {
         /// The last committed chunk.
         seq: u64,
     },
-    /// Query the source's current state on a separate connection. Reply with `Looked`, or not at
+    /// Query the source's current state on a separate connection. Reply with `Probed`, or not at
     /// all.
-    Look {
+    Probe {
         /// Identifies the current dump connection.
         epoch: Epoch,
         definition: SourceDefinition,
     },
     /// Close the connection.
     Disconnect { epoch: Epoch },
-    /// Execute an action on a server, on a separate connection. Reply with `Obeyed`.
-    Order {
+    /// Execute an action on a server, on a separate connection. Reply with `Executed`.
+    Action {
         /// Echoed in the reply.
         number: u64,
         /// The target server.
         definition: SourceDefinition,
-        order: Order,
+        order: Action,
     },
 }
 
@@ -213,7 +215,7 @@ pub enum DiskInput {
     /// The disk became full, or is no longer full. The shell retries writes until there is space.
     Full(bool),
     /// The log cannot be written. The node stops voting and serving.
-    Damaged {
+    Corrupt {
         /// The segment, the offset and the error.
         text: String,
     },
@@ -256,7 +258,7 @@ pub enum DiskInput {
     IndexFailed(String),
     /// Bytes waiting to be indexed. Reported while the backlog is large, and once more afterwards.
     Unindexed(usize),
-    /// Reply to `Chore`.
+    /// Reply to `Job`.
     Done(Done),
 }
 
@@ -298,7 +300,7 @@ pub enum Effect {
     /// The known membership. Reported at startup and on every change.
     Members(Members),
     /// The cluster version. Reported at startup and on every change.
-    Speaks(Version),
+    ClusterVersion(Version),
     /// The accounts stored in the log. Reported on every change, and at startup if there are any.
     Accounts(AllAccounts),
 }

@@ -2,22 +2,22 @@
 //! only what is on its own disk and acknowledges only slightly ahead of that, so a single full or
 //! stuck disk would soon block the whole cluster.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, Tick};
 use serde::Serialize;
 
 use crate::Node;
-use crate::config::{DISK_STUCK_MS, HAND_OVER_MS_MAX};
+use crate::config::{DISK_STUCK_MS, LEADER_TRANSFER_MS_MAX};
 
 /// A pending admin request to transfer leadership.
 #[derive(Debug, Serialize)]
-pub(crate) struct HandOver {
+pub(crate) struct TransferLeadership {
     token: u64,
     deadline: Tick,
 }
 
 impl Node {
-    pub(crate) fn hand_over_asked(&mut self, token: u64) {
+    pub(crate) fn transfer_leadership_asked(&mut self, token: u64) {
         if self.handover.is_some() {
             return self.refuse_request(token, "this node is handing over already");
         }
@@ -28,16 +28,16 @@ impl Node {
         if self.members().voters().all(|voter| voter == own) {
             return self.refuse_request(token, "this node is the only voter; nobody else can lead");
         }
-        let deadline = self.now.after_ms(HAND_OVER_MS_MAX);
-        self.handover = Some(HandOver { token, deadline });
-        self.hand_over();
+        let deadline = self.now.after_ms(LEADER_TRANSFER_MS_MAX);
+        self.handover = Some(TransferLeadership { token, deadline });
+        self.transfer_leadership();
     }
 
     /// Answers the request once this node knows of another leader, or when it times out.
-    pub(crate) fn answer_hand_over(&mut self) {
+    pub(crate) fn answer_transfer_leadership(&mut self) {
         let Some(asked) = &self.handover else { return };
         let (token, leads) = (asked.token, self.is_leader());
-        if !leads && (self.raft.raft.leader_id != 0 || planted(Bug::HandedOverToNobody)) {
+        if !leads && (self.raft.raft.leader_id != 0 || injected(Bug::HandedOverToNobody)) {
             self.handover = None;
             self.answer_done(token);
         } else if asked.deadline < self.now {
@@ -50,9 +50,9 @@ impl Node {
     }
 
     /// Retries a requested transfer that has not succeeded.
-    fn hand_over_if_asked(&mut self) {
+    fn transfer_leadership_if_asked(&mut self) {
         if self.handover.is_some() && self.is_leader() {
-            self.hand_over();
+            self.transfer_leadership();
         }
     }
 
@@ -67,9 +67,9 @@ impl Node {
     }
 
     /// Retries a requested transfer, and starts one if the disk is stuck.
-    pub(crate) fn hand_over_tick(&mut self) {
-        self.hand_over_if_asked();
-        self.hand_over_if_stuck();
+    pub(crate) fn transfer_leadership_tick(&mut self) {
+        self.transfer_leadership_if_asked();
+        self.transfer_leadership_if_stuck();
     }
 
     fn is_disk_stuck(&self) -> bool {
@@ -86,23 +86,23 @@ impl Node {
 
     /// Transfers leadership if the disk or the index is stuck or the disk is short of space, and
     /// retries until that succeeds.
-    fn hand_over_if_stuck(&mut self) {
+    fn transfer_leadership_if_stuck(&mut self) {
         let stuck = self.is_disk_stuck() || self.waits_for_index();
-        let stuck = stuck && !planted(Bug::StuckLeaderStays);
+        let stuck = stuck && !injected(Bug::StuckLeaderStays);
         if self.is_leader() && (stuck || self.leaves_for_space()) {
-            self.hand_over();
+            self.transfer_leadership();
         }
     }
 
     /// Transfers leadership to the most up-to-date follower, unless a transfer is already in
     /// progress.
-    pub(crate) fn hand_over(&mut self) {
-        self.hand_over_to(|_, _| true);
+    pub(crate) fn transfer_leadership(&mut self) {
+        self.transfer_leadership_to(|_, _| true);
     }
 
     /// Transfers leadership to the best follower that satisfies `is_fit`. Returns whether a
     /// transfer was started.
-    pub(crate) fn hand_over_to(&mut self, is_fit: fn(&Node, NodeId) -> bool) -> bool {
+    pub(crate) fn transfer_leadership_to(&mut self, is_fit: fn(&Node, NodeId) -> bool) -> bool {
         if self.raft.raft.lead_transferee.is_some() {
             return false;
         }

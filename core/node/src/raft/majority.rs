@@ -12,19 +12,19 @@
 //! the leader takes an extra round trip, which the follower's replicas would have to wait for. A
 //! follower without replicas is notified at the next tick, since nothing is waiting there.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId};
 use kingbus_log::state::meta::Change;
 use raft::StateRole;
 use raft::eraftpb::Message;
 use serde::Serialize;
 
-use super::peer::NOTE;
+use super::peer::ENVELOPE_ONLY;
 use crate::Node;
 
 /// The durable index that the leader announced.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Majority {
+pub(crate) struct Quorum {
     /// The term of the announcement.
     term: u64,
     /// The last entry on the leader's disk. On the leader itself, the commit index if that is
@@ -46,14 +46,14 @@ impl Node {
     /// Records the durable index announced by the leader of the current term.
     pub(crate) fn hear_leader_has(&mut self, has: Index) {
         let term = self.term();
-        if self.majority.term != term || self.majority.has < has {
-            (self.majority.term, self.majority.has) = (term, has);
+        if self.quorum.term != term || self.quorum.has < has {
+            (self.quorum.term, self.quorum.has) = (term, has);
         }
     }
 
     /// On the leader, notifies the followers of progress. On a follower, advances the commit index
     /// if possible.
-    pub(crate) fn count_majority(&mut self) {
+    pub(crate) fn count_quorum(&mut self) {
         match self.raft.raft.state {
             StateRole::Leader => self.tell_followers(),
             StateRole::Follower => self.count_with_leader(),
@@ -70,16 +70,16 @@ impl Node {
         }
         let (term, committed, has) = (self.term(), self.commit(), self.leader_has());
         // The common case.
-        if self.majority.term == term && self.majority.has >= has.max(committed) {
+        if self.quorum.term == term && self.quorum.has >= has.max(committed) {
             return;
         }
         let notes = self.followers_count() && has >= committed;
         let news = if notes { has } else { committed };
-        if self.majority.term == term && self.majority.has >= news {
+        if self.quorum.term == term && self.quorum.has >= news {
             return;
         }
-        let told = std::mem::replace(&mut self.majority.term, term);
-        self.majority.has = news;
+        let told = std::mem::replace(&mut self.quorum.term, term);
+        self.quorum.has = news;
         // A new leader's first entry carries all of this anyway.
         if told != term {
             return;
@@ -96,7 +96,7 @@ impl Node {
         let others = self.members().iter().filter(|member| member.id != own);
         let others = others.map(|member| member.id);
         let (now, later) = others.partition(|id| self.may_have_replicas(*id));
-        self.majority.untold = later;
+        self.quorum.untold = later;
         self.note_all(now);
     }
 
@@ -105,7 +105,7 @@ impl Node {
         if self.is_unsure_of_term() {
             return;
         }
-        let untold = std::mem::take(&mut self.majority.untold);
+        let untold = std::mem::take(&mut self.quorum.untold);
         if self.is_leader() {
             self.note_all(untold);
         }
@@ -120,7 +120,7 @@ impl Node {
     /// Builds an empty message, which carries only the envelope's fields.
     pub(crate) fn note(&self, to: NodeId) -> Message {
         Message {
-            msg_type: NOTE,
+            msg_type: ENVELOPE_ONLY,
             from: self.config.id.0,
             to: to.0,
             term: self.term(),
@@ -132,29 +132,29 @@ impl Node {
     fn followers_count(&self) -> bool {
         let own = self.config.id;
         let mut others = self.members().iter().filter(|member| member.id != own);
-        others.all(|member| self.are_majority(own, member.id))
+        others.all(|member| self.are_quorum(own, member.id))
     }
 
-    fn are_majority(&self, leader: NodeId, follower: NodeId) -> bool {
+    fn are_quorum(&self, leader: NodeId, follower: NodeId) -> bool {
         let members = &self.applied.members;
         !members.is_empty() && !members.is_joint() && members.is_quorum(&[leader, follower])
     }
 
     fn count_with_leader(&mut self) {
         let raft = &self.raft.raft;
-        let own = match planted(Bug::OwnDiskCountedEarly) {
+        let own = match injected(Bug::OwnDiskCountedEarly) {
             true => raft.raft_log.last_index(),
             false => raft.raft_log.persisted,
         };
-        let both = Index(own.min(self.majority.has.0));
-        if self.majority.term != raft.term || both <= self.commit() {
+        let both = Index(own.min(self.quorum.has.0));
+        if self.quorum.term != raft.term || both <= self.commit() {
             return;
         }
         // An entry of the current term matches the leader's log, and so does everything before it.
         let own_term = raft.raft_log.term(both.0) == Ok(raft.term);
-        let counts = own_term || planted(Bug::OtherTermCounted);
+        let counts = own_term || injected(Bug::OtherTermCounted);
         let leader = NodeId(raft.leader_id);
-        if counts && self.are_majority(leader, self.config.id) && !self.members_change(both) {
+        if counts && self.are_quorum(leader, self.config.id) && !self.members_change(both) {
             self.raft.raft.raft_log.commit_to(both.0);
         }
     }

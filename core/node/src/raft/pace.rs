@@ -5,14 +5,14 @@
 //! heartbeat responses are withheld from Raft, which would otherwise send more entries for each of
 //! them.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS};
 use kingbus_log::members::Role;
 use raft::eraftpb::{Message, MessageType};
 use serde::Serialize;
 
 use super::peer::entry_span;
-use crate::config::PROMOTED_BEHIND_MAX;
+use crate::config::PROMOTION_LAG_ENTRIES_MAX;
 use crate::{Node, fingerprint};
 
 /// Maximum burst after an idle period, expressed as time at the configured rate.
@@ -20,7 +20,7 @@ const BURST_MS: u64 = 100;
 
 /// The queue of throttled messages to learners.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Pace {
+pub(crate) struct LearnerThrottle {
     /// The term in which this node is the leader.
     term: u64,
     #[serde(serialize_with = "fingerprint::messages")]
@@ -29,14 +29,14 @@ pub(crate) struct Pace {
     credit: i64,
 }
 
-impl Pace {
+impl LearnerThrottle {
     /// Returns the number of queued messages.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
     /// Whether any message is queued for a node.
-    pub(crate) fn holds_for(&self, id: NodeId) -> bool {
+    pub(crate) fn has_queued_for(&self, id: NodeId) -> bool {
         self.waiting.iter().any(|message| message.to == id.0)
     }
 
@@ -59,7 +59,7 @@ impl Node {
     /// Queues a message if it must be throttled, and returns it otherwise.
     pub(crate) fn keep_back(&mut self, message: Message) -> Option<Message> {
         let is_append = message.msg_type == MessageType::MsgAppend;
-        let lacks_much = message.index + PROMOTED_BEHIND_MAX < self.log().last().0;
+        let lacks_much = message.index + PROMOTION_LAG_ENTRIES_MAX < self.log().last().0;
         if !is_append || !lacks_much && self.pace.waiting.is_empty() {
             return Some(message);
         }
@@ -67,8 +67,8 @@ impl Node {
         let member = self.members().get(to);
         let is_learner = member.is_some_and(|member| member.role == Role::Learner);
         let is_paced = is_learner && lacks_much && !message.entries.is_empty();
-        let is_paced = is_paced && !planted(Bug::LearnerNotPaced);
-        if !is_paced && !self.pace.holds_for(to) {
+        let is_paced = is_paced && !injected(Bug::LearnerNotPaced);
+        if !is_paced && !self.pace.has_queued_for(to) {
             return Some(message);
         }
         self.pace.waiting.push(message);
@@ -79,12 +79,12 @@ impl Node {
     pub(crate) fn pace_tick(&mut self) {
         let term = self.term();
         if !self.is_leader() || self.out_of_cluster() || self.pace.term != term {
-            self.pace = Pace {
+            self.pace = LearnerThrottle {
                 term,
-                ..Pace::default()
+                ..LearnerThrottle::default()
             };
         }
-        let rate = self.config.conduct.learner_bytes_s;
+        let rate = self.config.options.learner_bytes_s;
         let most = i64::try_from(rate * BURST_MS / 1_000).unwrap_or(i64::MAX);
         let more = i64::try_from(rate * TICK_MS / 1_000).unwrap_or(i64::MAX);
         self.pace.credit = self.pace.credit.saturating_add(more).min(most);

@@ -27,8 +27,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 /// The type of a message in which only the envelope matters. From a leader it announces the durable
 /// index; from a follower it is a keepalive. With a context, it is a [control
-/// message](Envelope::is_word). Raft never sends this type to other nodes.
-pub const NOTE: MessageType = MessageType::MsgBeat;
+/// message](Envelope::is_control_message). Raft never sends this type to other nodes.
+pub const ENVELOPE_ONLY: MessageType = MessageType::MsgBeat;
 
 /// Maximum number of entries in one append message.
 pub const MESSAGE_ENTRIES_MAX: usize = 1_024;
@@ -53,11 +53,11 @@ pub struct Envelope {
     /// The sender's disk ID, once part of its log is durable.
     pub disk: Option<DiskId>,
     /// The receiver's disk ID, as far as the sender knows.
-    pub disk_known: Option<DiskId>,
+    pub receiver_disk: Option<DiskId>,
     /// The founder that identifies the sender's log, once the log is not empty.
     pub founder: Option<DiskId>,
     /// The sender's highest supported version.
-    pub knows: Version,
+    pub supported_version: Version,
     /// The Raft message. If an entry's `context` is a span (see [`entry_span`]), its payload is in
     /// the log at that span.
     #[serde(
@@ -133,7 +133,7 @@ impl std::fmt::Display for PeerError {
 /// Truncates a message to the maximum number of entries, and returns a second message with the
 /// rest. Raft appends unstable entries to those it read from the log, regardless of the log's
 /// limit.
-pub fn cut(message: &mut Message) -> Option<Message> {
+pub fn split_message(message: &mut Message) -> Option<Message> {
     if message.entries.len() <= MESSAGE_ENTRIES_MAX {
         return None;
     }
@@ -148,10 +148,10 @@ pub fn cut(message: &mut Message) -> Option<Message> {
 }
 
 const VERSION: u8 = 3;
-const GONE: u8 = 1;
+const NOT_A_MEMBER: u8 = 1;
 const NEARLY_FULL: u8 = 2;
 /// Bit position of the version count in the flags.
-const KNOWS_SHIFT: u32 = 2;
+const VERSION_SHIFT: u32 = 2;
 const SPAN_LEN: usize = 20;
 
 /// Marks an entry's payload as being stored in the log at `span`.
@@ -200,10 +200,10 @@ impl Envelope {
         head.extend_from_slice(&self.leader_commit.0.to_le_bytes());
         head.extend_from_slice(&self.leader_has.0.to_le_bytes());
         head.extend_from_slice(&self.needs.0.to_le_bytes());
-        let flags = u8::from(self.gone) * GONE + u8::from(self.nearly_full) * NEARLY_FULL;
-        head.push(flags | (self.knows.0 - Version::FIRST.0) << KNOWS_SHIFT);
+        let flags = u8::from(self.gone) * NOT_A_MEMBER + u8::from(self.nearly_full) * NEARLY_FULL;
+        head.push(flags | (self.supported_version.0 - Version::FIRST.0) << VERSION_SHIFT);
         head.extend_from_slice(&DiskId::number(self.disk).to_le_bytes());
-        head.extend_from_slice(&DiskId::number(self.disk_known).to_le_bytes());
+        head.extend_from_slice(&DiskId::number(self.receiver_disk).to_le_bytes());
         head.extend_from_slice(&DiskId::number(self.founder).to_le_bytes());
         head.extend_from_slice(&(raft.len() as u32).to_le_bytes());
         head.extend_from_slice(&raft);
@@ -269,7 +269,7 @@ fn parse_head(frame: &[u8]) -> Result<(usize, Vec<usize>, Envelope), PeerError> 
     let (leader_commit, leader_has, needs) = (Index(word()?), Index(word()?), Index(word()?));
     let flags = reader.u8().ok_or(PeerError::Length)?;
     let mut disk_id = || reader.u32().map(DiskId::new).ok_or(PeerError::Length);
-    let (disk, disk_known, founder) = (disk_id()?, disk_id()?, disk_id()?);
+    let (disk, receiver_disk, founder) = (disk_id()?, disk_id()?, disk_id()?);
     let len = reader.u32().ok_or(PeerError::Length)?;
     let raft = reader.bytes(len as usize).ok_or(PeerError::Length)?;
     let message = Message::parse_from_bytes(raft).map_err(|_| PeerError::Message)?;
@@ -286,13 +286,13 @@ fn parse_head(frame: &[u8]) -> Result<(usize, Vec<usize>, Envelope), PeerError> 
         to,
         leader_commit,
         leader_has,
-        gone: flags & GONE != 0,
+        gone: flags & NOT_A_MEMBER != 0,
         nearly_full: flags & NEARLY_FULL != 0,
         needs,
         disk,
-        disk_known,
+        receiver_disk,
         founder,
-        knows: Version(Version::FIRST.0 + (flags >> KNOWS_SHIFT)),
+        supported_version: Version(Version::FIRST.0 + (flags >> VERSION_SHIFT)),
         message,
     };
     Ok((frame.len() - reader.len(), lens, envelope))
@@ -322,9 +322,9 @@ mod tests {
             nearly_full: false,
             needs: Index(0),
             disk: None,
-            disk_known: None,
+            receiver_disk: None,
             founder: None,
-            knows: Version::LAST,
+            supported_version: Version::LAST,
             message,
         };
         let frame = envelope.into_frame();
@@ -359,7 +359,7 @@ mod tests {
         let (mut before, mut sent) = (entry(9), Vec::new());
         let mut next = Some(message);
         while let Some(mut message) = next {
-            next = cut(&mut message);
+            next = split_message(&mut message);
             assert!(message.entries.len() <= MESSAGE_ENTRIES_MAX);
             assert_eq!(
                 (message.index, message.log_term),

@@ -1,17 +1,17 @@
 //! Turns Raft's `Ready` into effects: sends messages, writes to the log and applies committed
 //! entries.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, SegmentId, Term, Tick};
 use kingbus_base::version::Unreadable;
-use kingbus_log::state::count::{Place, count};
+use kingbus_log::state::apply::{CheckpointContext, count};
 use kingbus_log::state::meta::{Change, Meta};
 use kingbus_log::{HardState, Recovered, SegmentStart};
 use raft::eraftpb::{Entry, HardState as RaftHardState, Message, MessageType};
 use raft::{RawNode, StateRole};
 use serde::Serialize;
 
-use super::peer::{Envelope, NOTE, cut};
+use super::peer::{ENVELOPE_ONLY, Envelope, split_message};
 use super::raft_log::{MESSAGE_BYTES_MAX, RaftLog};
 use super::snapshot::{self, snapshot_of};
 use crate::config::{
@@ -40,7 +40,7 @@ pub(crate) struct Pending {
 }
 
 /// Whether only a leader sends messages of this kind.
-pub(crate) fn is_of_leader(kind: MessageType) -> bool {
+pub(crate) fn is_leader_message(kind: MessageType) -> bool {
     matches!(
         kind,
         MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
@@ -144,8 +144,8 @@ impl Node {
             return;
         }
         self.note_founder(&envelope);
-        if envelope.is_word() {
-            return self.hear_word(&envelope);
+        if envelope.is_control_message() {
+            return self.receive_control_message(&envelope);
         }
         if self.out_of_cluster() {
             return;
@@ -162,7 +162,7 @@ impl Node {
             Err(what) if what.is_later() => return self.cannot_read(&what),
             Err(what) => {
                 let text = format!("node {} sends {what}", envelope.from);
-                self.disk.damaged = Some(text);
+                self.disk.corrupt = Some(text);
                 return;
             }
             Ok(()) => {}
@@ -180,17 +180,18 @@ impl Node {
         self.space_of(&envelope);
         self.hear_version(&envelope);
         let kind = envelope.message.msg_type;
-        let leads = is_of_leader(kind) || kind == NOTE && envelope.leader_has > Index(0);
+        let leads =
+            is_leader_message(kind) || kind == ENVELOPE_ONLY && envelope.leader_has > Index(0);
         let term = envelope.message.term;
         if self.is_leader() {
             self.needs_of(envelope.from, envelope.needs);
-            if kind == NOTE && term == self.term() {
+            if kind == ENVELOPE_ONLY && term == self.term() {
                 self.hear_of_life(envelope.from);
             }
         }
-        if kind == MessageType::MsgHeartbeatResponse && self.pace.holds_for(envelope.from) {
+        if kind == MessageType::MsgHeartbeatResponse && self.pace.has_queued_for(envelope.from) {
             self.hear_of_life(envelope.from);
-        } else if !self.leaves_out(&envelope.message) && kind != NOTE {
+        } else if !self.leaves_out(&envelope.message) && kind != ENVELOPE_ONLY {
             let append = kind == MessageType::MsgAppend;
             let empty = append && envelope.message.entries.is_empty();
             let commit = self.commit();
@@ -207,12 +208,12 @@ impl Node {
 
     /// Checks that this binary can decode everything in a message.
     fn check_readable(&self, message: &Message) -> Result<(), Unreadable> {
-        let knows = self.config.knows;
+        let supported_version = self.config.supported_version;
         for entry in &message.entries {
-            Meta::check(entry, knows)?;
+            Meta::check(entry, supported_version)?;
         }
         match &message.snapshot.as_ref() {
-            Some(snapshot) => snapshot::check(snapshot, knows),
+            Some(snapshot) => snapshot::check(snapshot, supported_version),
             None => Ok(()),
         }
     }
@@ -229,7 +230,7 @@ impl Node {
             return;
         }
         let acknowledged = (Term(raft.term), Index(answer.index));
-        let needless = told_of_commits || planted(Bug::AnsweredOnce);
+        let needless = told_of_commits || injected(Bug::AnsweredOnce);
         if needless && self.acknowledged == acknowledged {
             raft.msgs.pop();
         }
@@ -241,7 +242,7 @@ impl Node {
         while !self.out_of_cluster() {
             self.fix_election_timeout();
             self.fetch_wanted();
-            self.count_majority();
+            self.count_quorum();
             if !self.raft.has_ready() {
                 break;
             }
@@ -307,7 +308,7 @@ impl Node {
         let messages = ready.take_messages();
         let hard = ready
             .hs()
-            .filter(|_| ready.must_sync() && !planted(Bug::VoteNotWritten));
+            .filter(|_| ready.must_sync() && !injected(Bug::VoteNotWritten));
         let hard = hard.map(|hs| HardState {
             term: hs.term,
             vote: hs.vote,
@@ -338,7 +339,7 @@ impl Node {
         if !unsure && !self.writer.all_durable() {
             self.say_alive(&later);
         }
-        if snapshot.is_some() && planted(Bug::SnapshotAnsweredEarly) {
+        if snapshot.is_some() && injected(Bug::SnapshotAnsweredEarly) {
             self.send(std::mem::take(&mut later));
         }
         let (number, seq) = (ready.number(), self.writer.last_seq());
@@ -360,7 +361,7 @@ impl Node {
             self.apply_to(Index(last.index));
             self.raft.advance_apply_to(last.index);
         }
-        if self.writer.all_durable() || planted(Bug::SyncNotAwaited) {
+        if self.writer.all_durable() || injected(Bug::SyncNotAwaited) {
             self.settle(seq);
         }
         for state in confirmed {
@@ -397,30 +398,30 @@ impl Node {
     /// the same record that the start of the change is committed, and never again holds an election
     /// under the earlier configuration (raft-rs activates a configuration when it is applied).
     fn write(&mut self, hard: Option<HardState>, entries: &[Entry]) {
-        let commit = match planted(Bug::CommitWrittenLate) {
+        let commit = match injected(Bug::CommitWrittenLate) {
             true => self.applied.index,
             false => Index(self.raft.raft.raft_log.committed),
         };
         let mut effects = Vec::new();
-        let sync = !planted(Bug::SyncNotAsked);
+        let sync = !injected(Bug::SyncNotAsked);
         let spans = self
             .writer
             .append(hard, entries, commit, sync, &mut effects);
         self.commit_noted = commit.0;
         for (entry, span) in entries.iter().zip(spans) {
-            let meta = Meta::of(entry, span, self.config.knows);
+            let meta = Meta::of(entry, span, self.config.supported_version);
             let meta = meta.expect("an entry is checked before Raft sees it");
             self.raft.mut_store().append(meta);
         }
         self.out.extend(effects.into_iter().map(Effect::Disk));
-        if planted(Bug::AppliedWhenWritten) {
+        if injected(Bug::AppliedWhenWritten) {
             self.apply_to(self.log().last());
         }
     }
 
     /// Sends messages, preserving the order for each peer. Peers with replicas go first.
     pub(crate) fn send(&mut self, mut messages: Vec<Message>) {
-        if self.out_of_cluster() && !planted(Bug::DamagedNodeAnswers) {
+        if self.out_of_cluster() && !injected(Bug::CorruptNodeAnswers) {
             return;
         }
         messages.sort_by_key(|message| (!self.may_have_replicas(NodeId(message.to)), message.to));
@@ -437,7 +438,7 @@ impl Node {
         }
         let mut next = Some(message);
         while let Some(mut message) = next {
-            next = cut(&mut message);
+            next = split_message(&mut message);
             let envelope = self.envelope(message);
             self.out.push_back(Effect::Peer(envelope));
         }
@@ -459,9 +460,9 @@ impl Node {
             gone: false,
             nearly_full: self.is_nearly_full(),
             disk: self.writer.disk(),
-            disk_known: self.disk_of(to),
+            receiver_disk: self.disk_of(to),
             founder: self.founder_for(NodeId(message.to)),
-            knows: self.config.knows,
+            supported_version: self.config.supported_version,
             message,
         }
     }
@@ -482,7 +483,7 @@ impl Node {
         while self
             .pending
             .front()
-            .is_some_and(|pending| pending.seq <= seq || planted(Bug::AllSettledAtOnce))
+            .is_some_and(|pending| pending.seq <= seq || injected(Bug::AllSettledAtOnce))
         {
             let pending = self.pending.pop_front().expect("there is a front");
             self.raft.on_persist_ready(pending.ready);
@@ -504,7 +505,7 @@ impl Node {
         while self.applied.index < last {
             let index = self.applied.index.next();
             let (meta, terms) = self.raft.mut_store().being_applied(index);
-            let place = Place {
+            let place = CheckpointContext {
                 terms,
                 checkpoint_bytes: self.config.checkpoint_bytes,
             };
@@ -515,22 +516,22 @@ impl Node {
             if let Change::Members(entry) = &meta.change {
                 // After a new cluster was forced, no configuration change leads from the old
                 // membership to the new one.
-                let anew = is_first || founder.is_some() && founder != entry.members.founder();
-                self.members_applied(index, entry, anew);
+                let rebuild = is_first || founder.is_some() && founder != entry.members.founder();
+                self.members_applied(index, entry, rebuild);
             }
             self.out.push_back(Effect::Disk(DiskEffect::Index(ops)));
             self.entry_applied(&meta);
         }
         let applied = self.applied.index;
         let keep = self.config.recent_rows_max;
-        if !planted(Bug::MetasKept) {
+        if !injected(Bug::MetasKept) {
             self.raft.mut_store().forget(applied, keep);
         }
         self.caught_up_to(applied);
     }
 
     pub(crate) fn hard_state(&self) -> HardState {
-        if planted(Bug::SegmentForgetsVote) {
+        if injected(Bug::SegmentForgetsVote) {
             return HardState::default();
         }
         let hard = self.raft.raft.hard_state();
@@ -543,7 +544,7 @@ impl Node {
     /// Writes the commit index to an idle log, so that recovery can distinguish its last entries
     /// from a torn tail.
     pub(crate) fn note_commit_when_idle(&mut self) {
-        let idle = self.pending.is_empty() && self.disk.damaged.is_none();
+        let idle = self.pending.is_empty() && self.disk.corrupt.is_none();
         if !idle || self.commit_noted == self.applied.index.0 {
             return;
         }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Tick};
 use kingbus_base::version::{Unreadable, Version};
 use kingbus_log::SegmentStart;
@@ -35,9 +35,12 @@ pub(crate) fn snapshot_of(base: &Base) -> Snapshot {
 }
 
 /// Checks that a binary whose highest supported version is `knows` can decode a snapshot.
-pub(crate) fn check(snapshot: &Snapshot, knows: Version) -> Result<(), Unreadable> {
+pub(crate) fn check(snapshot: &Snapshot, supported_version: Version) -> Result<(), Unreadable> {
     let index = snapshot.get_metadata().index;
-    match Base::decode(&snapshot.data, knows)?.applied.index {
+    match Base::decode(&snapshot.data, supported_version)?
+        .applied
+        .index
+    {
         Index(is) if is == index => Ok(()),
         is => Err(format!("a snapshot at entry {is} that is said to be at {index}").into()),
     }
@@ -47,20 +50,20 @@ impl Node {
     /// Restarts the log from a snapshot. Everything before the segment started here becomes
     /// obsolete once that segment is durable. Until then, a crash leaves the old log in place.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot, entries_len: u64) {
-        let base = Base::decode(&snapshot.data, self.config.knows);
+        let base = Base::decode(&snapshot.data, self.config.supported_version);
         let base = base.expect("checked before Raft saw it");
         let start = SegmentStart {
             hard: self.hard_state(),
             // Only the record that moves the start of the log may raise the commit index. If that
             // record is torn, the old log remains in use.
-            commit: match planted(Bug::SnapshotCommitsTail) {
+            commit: match injected(Bug::SnapshotCommitsTail) {
                 true => base.applied.index,
                 false => self.applied.index,
             },
             first_index: base.first(),
             entries_len,
         };
-        let first = match planted(Bug::OldLogKept) {
+        let first = match injected(Bug::OldLogKept) {
             true => self.writer.first_segment(),
             false => self.writer.next_segment(),
         };
@@ -74,10 +77,10 @@ impl Node {
         // An operator may have configured a source in the skipped entries. If not, the source is
         // validated again.
         self.ingest.refusal = None;
-        if planted(Bug::SnapshotForgetsFile) {
+        if injected(Bug::SnapshotForgetsFile) {
             self.applied.file = None;
         }
-        if planted(Bug::SnapshotForgetsPurged) {
+        if injected(Bug::SnapshotForgetsPurged) {
             self.applied.purged = kingbus_binlog::gtid::GtidSet::new();
         }
         self.raft.mut_store().restore(snapshot.clone());

@@ -2,7 +2,7 @@
 //! until the seal is durable, and on a leader whose disk is far behind. Meanwhile, a leader still
 //! sends heartbeats and entries, and a follower sends keepalives.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use serde::Serialize;
 
@@ -23,7 +23,7 @@ impl Node {
     /// without the leader's disk, so one pending state per commit would soon fill the queue, and a
     /// node with a full queue stops responding.
     pub(super) fn collects_entries(&self) -> bool {
-        self.pending.len() >= LEADER_PENDING_MAX && self.is_leader() && !planted(Bug::StatesPileUp)
+        self.pending.len() >= LEADER_PENDING_MAX && self.is_leader() && !injected(Bug::StatesPileUp)
     }
 
     pub(super) fn speak_while_stalled(&mut self) {
@@ -33,7 +33,7 @@ impl Node {
             since: self.now,
             seen: 0,
         });
-        if !is_sure || planted(Bug::SilentBetweenSegments) {
+        if !is_sure || injected(Bug::SilentBetweenSegments) {
             return;
         }
         let waiting = &mut self.raft.raft.msgs;

@@ -3,14 +3,14 @@
 //! file.
 
 use bytes::Bytes;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Span;
 use kingbus_binlog::event::{
-    in_the_middle, make_heartbeat, make_heartbeat_v2, make_rotate, without_created,
+    for_mid_file_start, make_heartbeat, make_heartbeat_v2, make_rotate, without_created,
 };
 use kingbus_log::state::index::BinlogFile;
 
-use super::cursor::{Act, Cursor, FIRST_POSITION, Question, View};
+use super::cursor::{Cursor, CursorEffect, FIRST_POSITION, ReadRequest, View};
 
 /// The events sent before those of a chunk.
 pub(crate) struct Announcement {
@@ -28,12 +28,12 @@ impl Cursor {
         ordinal: u64,
         position: u64,
         view: &View<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<CursorEffect>,
     ) -> Option<Announcement> {
         if self
             .announced
             .as_ref()
-            .is_some_and(|known| known.ordinal == ordinal || planted(Bug::FileNotAnnounced))
+            .is_some_and(|known| known.ordinal == ordinal || injected(Bug::FileNotAnnounced))
         {
             return Some(Announcement {
                 head: Bytes::new(),
@@ -46,7 +46,7 @@ impl Cursor {
             .find(|file| file.ordinal == ordinal)
             .cloned()
         else {
-            self.ask(Question::File(self.next), acts);
+            self.ask(ReadRequest::File(self.next), acts);
             return None;
         };
         // Until a format description event overrides it, the checksum setting is the one that the
@@ -59,14 +59,14 @@ impl Cursor {
         let mut head = make_rotate(view.server_id, &file.name, at, checksum);
         let mut header_len = 0;
         let begins = file.first == self.next;
-        let lands = !begins && !planted(Bug::JumpForgetsFile);
+        let lands = !begins && !injected(Bug::JumpForgetsFile);
         if self.announced.is_none() || lands {
             // The header that was read may belong to an earlier file.
-            let right = |span: Span| span == file.span || planted(Bug::HeaderOfOtherFile);
+            let right = |span: Span| span == file.span || injected(Bug::HeaderOfOtherFile);
             let header = self.header.take().filter(|(span, _)| right(*span));
             let Some((_, entry)) = header else {
                 self.file = Some(file.clone());
-                self.ask(Question::Header(file.span), acts);
+                self.ask(ReadRequest::Header(file.span), acts);
                 return None;
             };
             let (format, previous) = file.header_in(&entry);
@@ -74,7 +74,7 @@ impl Cursor {
                 // The client specified its position in the file, so no event may move it back.
                 match self.request.by_gtid {
                     true => head.extend_from_slice(format),
-                    false => head.extend_from_slice(&in_the_middle(format)),
+                    false => head.extend_from_slice(&for_mid_file_start(format)),
                 }
             } else {
                 if self.has_first(&file, position, view) {
@@ -104,7 +104,7 @@ impl Cursor {
     fn has_first(&self, file: &BinlogFile, position: u64, view: &View<'_>) -> bool {
         let begins_in = self.begins_in.as_ref();
         let names_file = begins_in.is_some_and(|(named, _)| *named == file.ordinal);
-        if names_file || self.request.executed.is_empty() || planted(Bug::RestartTold) {
+        if names_file || self.request.executed.is_empty() || injected(Bug::RestartTold) {
             return false;
         }
         if position > FIRST_POSITION + u64::from(file.header_len) {
@@ -121,7 +121,7 @@ impl Cursor {
     /// replica has been sent the end of that file, a ROTATE back to it comes first: a heartbeat for
     /// an unexpected file is an error that stops the replica (`rpl_replica.cc` in MySQL 9).
     pub(crate) fn heartbeat(&mut self, position: u64, view: &View<'_>) -> Bytes {
-        let rotated = std::mem::take(&mut self.rotated) && !planted(Bug::RotateForgotten);
+        let rotated = std::mem::take(&mut self.rotated) && !injected(Bug::RotateForgotten);
         let file = self
             .announced
             .as_ref()
@@ -131,7 +131,7 @@ impl Cursor {
         } else {
             make_heartbeat
         };
-        let position = if planted(Bug::HeartbeatPositionCut) {
+        let position = if injected(Bug::HeartbeatPositionCut) {
             position % (1 << 32)
         } else {
             position

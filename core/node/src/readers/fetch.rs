@@ -16,7 +16,7 @@ use crate::{Node, fingerprint};
 #[derive(Default, Serialize)]
 pub(crate) struct Reads {
     last: u64,
-    waiting: BTreeMap<u64, (Asker, DiskEffect)>,
+    waiting: BTreeMap<u64, (Requester, DiskEffect)>,
     /// How many of them are for Raft.
     for_raft: usize,
 }
@@ -27,33 +27,34 @@ impl Reads {
         self.waiting.len()
     }
 
-    fn answered(&mut self, token: u64) -> Option<Asker> {
+    fn answered(&mut self, token: u64) -> Option<Requester> {
         self.waiting.remove(&token).map(|(asker, _)| asker)
     }
 
     /// Drops the reads of a replica that has disconnected.
     pub(crate) fn forget(&mut self, gone: ReplicaId) {
-        self.waiting
-            .retain(|_, (asker, _)| !matches!(asker, Asker::Replica(replica) if *replica == gone));
+        self.waiting.retain(
+            |_, (asker, _)| !matches!(asker, Requester::Replica(replica) if *replica == gone),
+        );
     }
 
     /// Drops the reads of a finished search. The disk never replies for a body that was purged in
     /// the meantime.
     pub(crate) fn forget_search(&mut self, over: u64) {
         self.waiting
-            .retain(|_, (asker, _)| !matches!(asker, Asker::Search(search) if *search == over));
+            .retain(|_, (asker, _)| !matches!(asker, Requester::Search(search) if *search == over));
     }
 
     /// Drops the reads of the retention scan.
     pub(crate) fn forget_retention(&mut self) {
         self.waiting
-            .retain(|_, (asker, _)| !matches!(asker, Asker::Retention));
+            .retain(|_, (asker, _)| !matches!(asker, Requester::Retention));
     }
 }
 
 /// The requester of a read.
 #[derive(Serialize)]
-enum Asker {
+enum Requester {
     #[serde(serialize_with = "fingerprint::context")]
     Raft(raft::GetEntriesContext),
     Replica(ReplicaId),
@@ -68,12 +69,12 @@ enum Asker {
 impl Node {
     /// Issues a disk read for a replica.
     pub(crate) fn ask_for(&mut self, replica: ReplicaId, question: impl FnOnce(u64) -> DiskEffect) {
-        self.ask_disk(Asker::Replica(replica), question);
+        self.ask_disk(Requester::Replica(replica), question);
     }
 
     /// Issues a disk read to locate the log's first entry.
     pub(crate) fn ask_for_purge(&mut self, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
-        self.ask_disk(Asker::Purge, question)
+        self.ask_disk(Requester::Purge, question)
     }
 
     /// Issues a disk read for a file listing.
@@ -82,20 +83,20 @@ impl Node {
         listing: u64,
         question: impl FnOnce(u64) -> DiskEffect,
     ) {
-        self.ask_disk(Asker::Listing(listing), question);
+        self.ask_disk(Requester::Listing(listing), question);
     }
 
     /// Issues a disk read for a search.
     pub(crate) fn ask_for_search(&mut self, search: u64, question: impl FnOnce(u64) -> DiskEffect) {
-        self.ask_disk(Asker::Search(search), question);
+        self.ask_disk(Requester::Search(search), question);
     }
 
     /// Issues a disk read for the retention scan.
     pub(crate) fn ask_for_retention(&mut self, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
-        self.ask_disk(Asker::Retention, question)
+        self.ask_disk(Requester::Retention, question)
     }
 
-    fn ask_disk(&mut self, asker: Asker, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
+    fn ask_disk(&mut self, asker: Requester, question: impl FnOnce(u64) -> DiskEffect) -> u64 {
         self.reads.last += 1;
         let question = question(self.reads.last);
         self.out.push_back(Effect::Disk(question.clone()));
@@ -120,10 +121,10 @@ impl Node {
         });
         for (_, (asker, _)) in waiting.collect::<Vec<_>>() {
             match asker {
-                Asker::Replica(replica) => self.send_away(replica, failed),
-                Asker::Search(search) => self.end_search_with(search, Err(why.to_owned())),
-                Asker::Retention => self.age_unreadable(why),
-                Asker::Raft(_) | Asker::Purge | Asker::Listing(_) => {}
+                Requester::Replica(replica) => self.send_away(replica, failed),
+                Requester::Search(search) => self.end_search_with(search, Err(why.to_owned())),
+                Requester::Retention => self.age_unreadable(why),
+                Requester::Raft(_) | Requester::Purge | Requester::Listing(_) => {}
             }
         }
     }
@@ -137,7 +138,7 @@ impl Node {
             }
             self.reads.for_raft += 1;
             let rows_max = FETCH_ROWS_MAX;
-            self.ask_disk(Asker::Raft(context), |token| DiskEffect::ReadRows {
+            self.ask_disk(Requester::Raft(context), |token| DiskEffect::ReadRows {
                 token,
                 from,
                 to,
@@ -148,64 +149,69 @@ impl Node {
 
     pub(crate) fn rows_read(&mut self, token: u64, rows: Vec<Row>) {
         match self.reads.answered(token) {
-            Some(Asker::Raft(context)) => {
+            Some(Requester::Raft(context)) => {
                 self.reads.for_raft -= 1;
                 // No rows means that they were purged in the meantime. Raft then sends a snapshot.
                 self.raft.mut_store().offer(rows);
                 self.raft.on_entries_fetched(context);
                 self.raft.mut_store().offer(Vec::new());
             }
-            Some(Asker::Replica(replica)) => {
+            Some(Requester::Replica(replica)) => {
                 self.with_cursor(replica, |cursor, _| cursor.rows_read(rows));
             }
-            Some(Asker::Search(search)) => self.search_rows_read(search, &rows),
-            Some(Asker::Listing(listing)) => self.commits_found(listing, &rows),
-            Some(Asker::Purge | Asker::Retention) | None => {}
+            Some(Requester::Search(search)) => self.search_rows_read(search, &rows),
+            Some(Requester::Listing(listing)) => self.commits_found(listing, &rows),
+            Some(Requester::Purge | Requester::Retention) | None => {}
         }
     }
 
     pub(crate) fn checkpoint_read(&mut self, token: u64, checkpoint: Option<Box<Checkpoint>>) {
         match self.reads.answered(token) {
-            Some(Asker::Replica(replica)) => {
+            Some(Requester::Replica(replica)) => {
                 self.with_cursor(replica, |cursor, _| cursor.checkpoint_read(checkpoint));
             }
-            Some(Asker::Retention) => self.state_found(token, checkpoint),
-            Some(Asker::Listing(listing)) => self.state_listed(listing, checkpoint),
-            Some(Asker::Search(search)) => self.search_checkpoint(search, checkpoint),
-            Some(Asker::Raft(_) | Asker::Purge) | None => {}
+            Some(Requester::Retention) => self.state_found(token, checkpoint),
+            Some(Requester::Listing(listing)) => self.state_listed(listing, checkpoint),
+            Some(Requester::Search(search)) => self.search_checkpoint(search, checkpoint),
+            Some(Requester::Raft(_) | Requester::Purge) | None => {}
         }
     }
 
     pub(crate) fn file_read(&mut self, token: u64, file: Option<BinlogFile>) {
         match self.reads.answered(token) {
-            Some(Asker::Replica(replica)) => {
+            Some(Requester::Replica(replica)) => {
                 self.with_cursor(replica, |cursor, _| cursor.file_read(file));
             }
-            Some(Asker::Purge) => self.purge_located(token, file),
-            Some(Asker::Raft(_) | Asker::Retention | Asker::Listing(_) | Asker::Search(_))
+            Some(Requester::Purge) => self.purge_located(token, file),
+            Some(
+                Requester::Raft(_)
+                | Requester::Retention
+                | Requester::Listing(_)
+                | Requester::Search(_),
+            )
             | None => {}
         }
     }
 
     pub(crate) fn files_read(&mut self, token: u64, files: Vec<BinlogFile>) {
         match self.reads.answered(token) {
-            Some(Asker::Retention) => self.files_found(token, files),
-            Some(Asker::Listing(listing)) => self.listing_found(listing, files),
-            Some(Asker::Replica(replica)) => {
+            Some(Requester::Retention) => self.files_found(token, files),
+            Some(Requester::Listing(listing)) => self.listing_found(listing, files),
+            Some(Requester::Replica(replica)) => {
                 self.with_cursor(replica, |cursor, view| cursor.files_read(files, view));
             }
-            Some(Asker::Raft(_) | Asker::Purge | Asker::Search(_)) | None => {}
+            Some(Requester::Raft(_) | Requester::Purge | Requester::Search(_)) | None => {}
         }
     }
 
     pub(crate) fn body_read(&mut self, token: u64, body: Bytes) {
         match self.reads.answered(token) {
-            Some(Asker::Replica(replica)) => {
+            Some(Requester::Replica(replica)) => {
                 self.with_cursor(replica, |cursor, _| cursor.body_read(body));
             }
-            Some(Asker::Search(search)) => self.search_body_read(search, &body),
-            Some(Asker::Retention) => self.age_found(token, &body),
-            Some(Asker::Raft(_) | Asker::Purge | Asker::Listing(_)) | None => {}
+            Some(Requester::Search(search)) => self.search_body_read(search, &body),
+            Some(Requester::Retention) => self.age_found(token, &body),
+            Some(Requester::Raft(_) | Requester::Purge | Requester::Listing(_)) | None => {}
         }
     }
 }

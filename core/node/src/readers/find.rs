@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_api::search::{FoundTransaction, Sought};
-use kingbus_base::planted::{Bug, planted};
+use kingbus_api::search::{FoundTransaction, SearchKey};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Span, Tick};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_binlog::scn::Scn;
@@ -31,7 +31,7 @@ pub(crate) struct Searches(BTreeMap<u64, Search>);
 
 #[derive(Debug, Serialize)]
 struct Search {
-    sought: Sought,
+    search_key: SearchKey,
     deadline: Tick,
     /// The log's first entry when the search started. A purge removes rows that the search would
     /// count.
@@ -62,13 +62,13 @@ enum Step {
     },
     /// Rows from `middle` on. Entries before `low` were committed before the requested time; those
     /// from `high` on were not.
-    Halve {
+    Bisect {
         low: Index,
         high: Index,
         middle: Index,
     },
     /// The table of an entry whose row has no commit time.
-    HalveAt {
+    BisectAt {
         low: Index,
         high: Index,
         middle: Index,
@@ -100,20 +100,20 @@ impl Search {
 }
 
 impl Node {
-    pub(crate) fn find(&mut self, token: u64, sought: Sought) {
+    pub(crate) fn find(&mut self, token: u64, search_key: SearchKey) {
         if let Some(text) = self.lacks_index() {
             return self.refuse_request(token, &text);
         }
         if self.searches.count() >= REQUESTS_MAX {
             return self.refuse_request(token, "too many searches are running; try again later");
         }
-        self.begin_search(token, sought, self.now.after_ms(REQUEST_MS_MAX));
+        self.begin_search(token, search_key, self.now.after_ms(REQUEST_MS_MAX));
     }
 
-    fn begin_search(&mut self, token: u64, sought: Sought, deadline: Tick) {
+    fn begin_search(&mut self, token: u64, search_key: SearchKey, deadline: Tick) {
         let (low, high) = (self.applied.first(), self.applied.visible().next());
         let search = Search {
-            sought,
+            search_key,
             deadline,
             first: low,
             is_first: false,
@@ -122,8 +122,8 @@ impl Node {
             number: self.applied.purged_transactions(),
             step: Step::Checkpoint,
         };
-        match sought {
-            Sought::Gtid(gtid) => {
+        match search_key {
+            SearchKey::Gtid(gtid) => {
                 if let Some(text) = self.lacks(&gtid) {
                     return self.refuse_request(token, &text);
                 }
@@ -138,14 +138,14 @@ impl Node {
             }
             // With nothing stored yet, the starting point and thus the transaction numbering can
             // still change.
-            Sought::Time(_) if self.applied.file.is_none() => {
-                self.refuse_request(token, Sought::NOTHING_SINCE);
+            SearchKey::Time(_) if self.applied.file.is_none() => {
+                self.refuse_request(token, SearchKey::NOTHING_SINCE);
             }
-            Sought::Time(_) => {
+            SearchKey::Time(_) => {
                 self.searches.0.insert(token, search);
                 self.halve(token, low, high);
             }
-            Sought::Scn(scn) => {
+            SearchKey::Scn(scn) => {
                 if let Some(text) = self.lacks_number(scn) {
                     return self.refuse_request(token, &text);
                 }
@@ -214,7 +214,7 @@ impl Node {
     fn halve(&mut self, token: u64, low: Index, high: Index) {
         if low < high {
             let middle = Index(low.0.midpoint(high.0));
-            return self.search_rows(token, Step::Halve { low, high, middle }, middle, high);
+            return self.search_rows(token, Step::Bisect { low, high, middle }, middle, high);
         }
         let is_first = low == self.applied.first();
         let search = self.searches.0.get_mut(&token).expect("it is running");
@@ -231,9 +231,9 @@ impl Node {
     fn search_rows_from(&mut self, token: u64, step: Step, from: Index) {
         let end = self.applied.visible().next();
         if from >= end {
-            let text = match self.searches.0[&token].sought {
-                Sought::Time(_) => Sought::NOTHING_SINCE,
-                Sought::Gtid(_) | Sought::Scn(_) => "it was purged just now: try again",
+            let text = match self.searches.0[&token].search_key {
+                SearchKey::Time(_) => SearchKey::NOTHING_SINCE,
+                SearchKey::Gtid(_) | SearchKey::Scn(_) => "it was purged just now: try again",
             };
             return self.end_search_with(token, Err(text.to_owned()));
         }
@@ -263,7 +263,7 @@ impl Node {
         let Some(search) = self.searches.0.get_mut(&token) else {
             return;
         };
-        let sought = search.sought;
+        let search_key = search.search_key;
         if let Step::Number {
             low,
             high,
@@ -271,7 +271,7 @@ impl Node {
             best,
         } = std::mem::replace(&mut search.step, Step::Checkpoint)
         {
-            let Sought::Scn(scn) = sought else {
+            let SearchKey::Scn(scn) = search_key else {
                 unreachable!("numbers are looked for by number")
             };
             let found = checkpoint.filter(|found| found.applied.index >= low);
@@ -299,9 +299,9 @@ impl Node {
             return;
         };
         let behind = rows.last().map(|last| last.index.next());
-        let sought = search.sought;
+        let search_key = search.search_key;
         match std::mem::replace(&mut search.step, Step::Begins) {
-            Step::Halve { low, high, middle } => {
+            Step::Bisect { low, high, middle } => {
                 let mut rows = rows.iter();
                 let found = rows.find_map(|row| Some((row, with_transactions(&row.content)?)));
                 match (found, behind) {
@@ -310,7 +310,7 @@ impl Node {
                     }
                     (Some((row, _)), _) => {
                         let (at, span) = (row.index, row.span);
-                        let step = Step::HalveAt {
+                        let step = Step::BisectAt {
                             low,
                             high,
                             middle,
@@ -319,7 +319,7 @@ impl Node {
                         self.search_body(token, step, span);
                     }
                     (None, Some(behind)) if behind < high => {
-                        self.search_rows(token, Step::Halve { low, high, middle }, behind, high);
+                        self.search_rows(token, Step::Bisect { low, high, middle }, behind, high);
                     }
                     (None, _) => self.halve(token, low, middle),
                 }
@@ -332,10 +332,10 @@ impl Node {
                         continue;
                     };
                     let is_it = is_beginning(&row.content)
-                        && match sought {
-                            Sought::Gtid(gtid) => chunk.gtids.contains(&gtid),
-                            Sought::Time(_) => row.index >= least,
-                            Sought::Scn(scn) => (search.number
+                        && match search_key {
+                            SearchKey::Gtid(gtid) => chunk.gtids.contains(&gtid),
+                            SearchKey::Time(_) => row.index >= least,
+                            SearchKey::Scn(scn) => (search.number
                                 ..search.number + chunk.gtids.count())
                                 .contains(&(scn.number() - 1)),
                         };
@@ -356,7 +356,7 @@ impl Node {
                 }
             }
             Step::Ends(found) => self.search_end(token, found, rows),
-            Step::Checkpoint | Step::Number { .. } | Step::HalveAt { .. } | Step::Table { .. } => {
+            Step::Checkpoint | Step::Number { .. } | Step::BisectAt { .. } | Step::Table { .. } => {
                 unreachable!("no rows were asked for")
             }
         }
@@ -367,9 +367,11 @@ impl Node {
     fn halved(&mut self, between: (Index, Index, Index), at: Index, us: u64, token: u64) {
         let (low, high, middle) = between;
         let search = &self.searches.0[&token];
-        match search.sought {
-            Sought::Time(sought) if us < sought => self.halve(token, at.next(), high),
-            Sought::Time(_) | Sought::Gtid(_) | Sought::Scn(_) => self.halve(token, low, middle),
+        match search.search_key {
+            SearchKey::Time(search_key) if us < search_key => self.halve(token, at.next(), high),
+            SearchKey::Time(_) | SearchKey::Gtid(_) | SearchKey::Scn(_) => {
+                self.halve(token, low, middle)
+            }
         }
     }
 
@@ -378,9 +380,9 @@ impl Node {
             return;
         };
         let chunk = Chunk::parse(body).expect("what was applied is a chunk");
-        let (sought, is_first) = (search.sought, search.is_first);
+        let (search_key, is_first) = (search.search_key, search.is_first);
         match std::mem::replace(&mut search.step, Step::Begins) {
-            Step::HalveAt {
+            Step::BisectAt {
                 low,
                 high,
                 middle,
@@ -394,10 +396,10 @@ impl Node {
             }
             Step::Table { at, start, part } => {
                 let number = search.number;
-                let is_it = |(nth, one): &(usize, &Transaction)| match sought {
-                    Sought::Gtid(gtid) => one.gtid == gtid,
-                    Sought::Time(us) => committed(one, &chunk, body) >= us,
-                    Sought::Scn(scn) => number + *nth as u64 + 1 == scn.number(),
+                let is_it = |(nth, one): &(usize, &Transaction)| match search_key {
+                    SearchKey::Gtid(gtid) => one.gtid == gtid,
+                    SearchKey::Time(us) => committed(one, &chunk, body) >= us,
+                    SearchKey::Scn(scn) => number + *nth as u64 + 1 == scn.number(),
                 };
                 let mut all = chunk.transactions.iter().enumerate();
                 let Some((nth, one)) = all.find(is_it) else {
@@ -437,7 +439,7 @@ impl Node {
             }
             Step::Checkpoint
             | Step::Number { .. }
-            | Step::Halve { .. }
+            | Step::Bisect { .. }
             | Step::Begins
             | Step::Ends(_) => {
                 unreachable!("no entry was asked for")
@@ -471,9 +473,9 @@ impl Node {
     ) {
         let search = self.searches.0.remove(&token).expect("it is running");
         self.reads.forget_search(token);
-        let is_stale = search.first != self.applied.first() && !planted(Bug::SearchIgnoresPurge);
+        let is_stale = search.first != self.applied.first() && !injected(Bug::SearchIgnoresPurge);
         if is_stale && (found.is_ok() || search.deadline >= self.now) {
-            return self.begin_search(token, search.sought, search.deadline);
+            return self.begin_search(token, search.search_key, search.deadline);
         }
         match found {
             Ok(found) => self

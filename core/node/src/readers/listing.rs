@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Content, Row};
@@ -173,7 +173,7 @@ impl Node {
 
     fn end_listing(&mut self, token: u64) {
         let listing = self.listings.0.remove(&token).expect("it is being made");
-        if planted(Bug::ListingKept) {
+        if injected(Bug::ListingKept) {
             self.listings.0.insert(token, Listing::default());
         }
         let (files, next) = (listing.files, listing.left.front().map(|file| file.first));

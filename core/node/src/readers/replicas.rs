@@ -6,12 +6,12 @@ use kingbus_api::dump::DumpRequest;
 use kingbus_api::dump_errors::{FATAL_ERROR_READING_BINLOG, purged_text};
 use kingbus_api::report::ReplicaReport;
 use kingbus_api::status::ReplicaStatus;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, Index, ReplicaId, Span, TICK_MS};
 use kingbus_binlog::gtid::GtidSet;
 use serde::Serialize;
 
-use super::cursor::{Act, Cursor, Held, View};
+use super::cursor::{Cursor, CursorEffect, CursorUsage, View};
 use crate::Node;
 use crate::port::{Effect, ReplicaEffect, ReplicaInput};
 
@@ -47,9 +47,9 @@ impl Replicas {
     }
 
     /// Returns the field-wise maximum memory usage over all dumps.
-    pub(crate) fn held(&self) -> Held {
+    pub(crate) fn held(&self) -> CursorUsage {
         let held = self.cursors.values().map(Cursor::held);
-        held.fold(Held::default(), Held::or_more)
+        held.fold(CursorUsage::default(), CursorUsage::max_each)
     }
 }
 
@@ -66,7 +66,7 @@ impl Node {
             }
             ReplicaInput::Acknowledged { replica, at } => {
                 self.with_cursor(replica, |cursor, _| {
-                    if cursor.acknowledged.is_none() || !planted(Bug::AcknowledgementForgotten) {
+                    if cursor.acknowledged.is_none() || !injected(Bug::AcknowledgementForgotten) {
                         cursor.acknowledged = Some(at);
                     }
                 });
@@ -75,13 +75,13 @@ impl Node {
     }
 
     fn dump_asked(&mut self, replica: ReplicaId, request: DumpRequest) {
-        if !self.currency.serves() {
+        if !self.freshness.serves() {
             return self
                 .out
                 .push_back(Effect::Replica(ReplicaEffect::Close { replica }));
         }
         let missing = self.applied.purged.minus(&request.executed);
-        if request.place.is_none() && !missing.is_empty() && !planted(Bug::PurgedNotMissed) {
+        if request.place.is_none() && !missing.is_empty() && !injected(Bug::PurgedNotMissed) {
             return self.refuse(replica, purged_text(&request.executed, &missing));
         }
         self.end_same_replica(&request);
@@ -100,7 +100,7 @@ impl Node {
             .replicas
             .cursors
             .iter()
-            .find(|(_, cursor)| same(cursor) && !planted(Bug::OldDumpKept))
+            .find(|(_, cursor)| same(cursor) && !injected(Bug::OldDumpKept))
             .map(|(id, _)| *id);
         if let Some(old) = old {
             self.replicas.cursors.remove(&old);
@@ -118,7 +118,7 @@ impl Node {
     /// from another node, or from this one after the repair.
     pub(super) fn send_away(&mut self, replica: ReplicaId, span: Span) {
         self.replicas.cursors.remove(&replica);
-        match self.upkeep.flaws.refusal(span) {
+        match self.maintenance.flaws.refusal(span) {
             Some(text) => self.refuse(replica, text),
             None => self
                 .out
@@ -162,7 +162,7 @@ impl Node {
     /// Advances all cursors. If this node's data is stale, it closes the dumps instead: those that
     /// are caught up at once, and the others when they catch up or stall.
     pub(crate) fn advance_replicas(&mut self) {
-        let serves = self.currency.serves();
+        let serves = self.freshness.serves();
         let distrusted = self.distrusted().is_some();
         let mut acts = Vec::new();
         let mut cursors = std::mem::take(&mut self.replicas.cursors);
@@ -187,7 +187,7 @@ impl Node {
     /// Closes the dumps that still need entries that were just purged. When they reconnect, they
     /// get an error that names what is missing.
     pub(crate) fn end_purged_cursors(&mut self) {
-        if planted(Bug::PurgedUnderReader) {
+        if injected(Bug::PurgedUnderReader) {
             return;
         }
         let first = self.applied.first();
@@ -214,13 +214,15 @@ impl Node {
         self.replicas.cursors = cursors;
     }
 
-    fn carry_out(&mut self, replica: ReplicaId, cursor: &mut Cursor, acts: &mut Vec<Act>) {
+    fn carry_out(&mut self, replica: ReplicaId, cursor: &mut Cursor, acts: &mut Vec<CursorEffect>) {
         let is_all = cursor.at_end(&self.view());
         for act in acts.drain(..) {
             match act {
-                Act::Send { head, body } => {
-                    if let Some(text) = body.and_then(|body| self.upkeep.flaws.refusal(body.span)) {
-                        cursor.ended = !planted(Bug::RefusedDumpGoesOn);
+                CursorEffect::Send { head, body } => {
+                    if let Some(text) =
+                        body.and_then(|body| self.maintenance.flaws.refusal(body.span))
+                    {
+                        cursor.ended = !injected(Bug::RefusedDumpGoesOn);
                         return self.refuse(replica, text);
                     }
                     let send = ReplicaEffect::Send {
@@ -231,15 +233,15 @@ impl Node {
                     };
                     self.out.push_back(Effect::Replica(send));
                 }
-                Act::Ask(question) => {
+                CursorEffect::Read(question) => {
                     let has = &cursor.request.executed;
                     self.ask_for(replica, |token| question.effect(token, has));
                 }
-                Act::Refuse(text) => self.refuse(replica, text),
-                Act::Close => self
+                CursorEffect::Refuse(text) => self.refuse(replica, text),
+                CursorEffect::Close => self
                     .out
                     .push_back(Effect::Replica(ReplicaEffect::Close { replica })),
-                Act::Eof => self
+                CursorEffect::Eof => self
                     .out
                     .push_back(Effect::Replica(ReplicaEffect::Eof { replica })),
             }
@@ -261,7 +263,7 @@ impl Node {
                 position: cursor.position,
             }),
             acknowledged: cursor.acknowledged.clone(),
-            lacks: cursor.lacking(&view),
+            lacks: cursor.missing_gtids(&view),
         });
         reports.collect()
     }

@@ -1,7 +1,7 @@
 //! Decides whether this node may serve replicas. It may only while its data is fresh, because a
 //! replica never leaves a source that is stale but still connected.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Tick};
 use kingbus_log::state::catalog::Identity;
 use serde::Serialize;
@@ -12,7 +12,7 @@ use crate::port::{Effect, Serving};
 
 /// Tracks how fresh this node's data is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Currency {
+pub(crate) struct Freshness {
     /// When this node last heard from a leader, or was the leader.
     contact: Option<Tick>,
     /// The last known time at which this node was caught up with the leader.
@@ -23,7 +23,7 @@ pub(crate) struct Currency {
     told: Option<Serving>,
 }
 
-impl Currency {
+impl Freshness {
     /// Returns the reason for not serving that was last reported to the shell, if any.
     pub(crate) fn refusal(&self) -> Option<&str> {
         match &self.told {
@@ -61,30 +61,30 @@ impl Currency {
 
 impl Node {
     pub(crate) fn heard_from_leader(&mut self, commit: Index) {
-        self.currency.contact = Some(self.now);
+        self.freshness.contact = Some(self.now);
         self.reconfiguring.gone = false;
-        if self.currency.behind.is_none() {
-            self.currency.behind = Some((self.now, commit));
+        if self.freshness.behind.is_none() {
+            self.freshness.behind = Some((self.now, commit));
         }
         self.caught_up_to(self.applied.index);
     }
 
     /// Marks the node as caught up if `applied` has reached the recorded commit index.
     pub(crate) fn caught_up_to(&mut self, applied: Index) {
-        if let Some((at, commit)) = self.currency.behind
+        if let Some((at, commit)) = self.freshness.behind
             && commit <= applied
         {
-            self.currency.caught_up = Some(at);
-            self.currency.behind = None;
+            self.freshness.caught_up = Some(at);
+            self.freshness.behind = None;
         }
     }
 
     /// Decides whether to serve, and notifies the shell if that has changed.
     pub(crate) fn judge_serving(&mut self) {
         if self.leads_with_all_applied() {
-            self.currency.contact = Some(self.now);
-            self.currency.caught_up = Some(self.now);
-            self.currency.behind = None;
+            self.freshness.contact = Some(self.now);
+            self.freshness.caught_up = Some(self.now);
+            self.freshness.behind = None;
         }
         let serving = match self.refusal() {
             Some(text) => Serving::No { text },
@@ -92,7 +92,7 @@ impl Node {
                 let identity = self.applied.catalog.identity.as_ref();
                 let identity = identity.expect("asked for first");
                 // Fast path: this is the common case, and it runs after every step.
-                if self.currency.serves_as(identity) {
+                if self.freshness.serves_as(identity) {
                     return;
                 }
                 Serving::Yes {
@@ -102,16 +102,16 @@ impl Node {
                 }
             }
         };
-        if self.currency.told.as_ref() != Some(&serving) {
-            self.currency.told = Some(serving.clone());
+        if self.freshness.told.as_ref() != Some(&serving) {
+            self.freshness.told = Some(serving.clone());
             self.out.push_back(Effect::Serving(serving));
         }
     }
 
     /// Returns the reason if this node must not serve its data at all.
     pub(crate) fn distrusted(&self) -> Option<&str> {
-        let damaged = self.disk.damaged.as_deref();
-        damaged.filter(|_| !planted(Bug::DamagedNodeServes))
+        let corrupt = self.disk.corrupt.as_deref();
+        corrupt.filter(|_| !injected(Bug::CorruptNodeServes))
     }
 
     fn refusal(&self) -> Option<String> {
@@ -139,16 +139,16 @@ impl Node {
         if self.applied.index < self.applied.first() {
             return Some("this node is being brought up: it has no binlog yet".to_owned());
         }
-        if planted(Bug::StaleNodeServes) || self.serves_alone() {
+        if injected(Bug::StaleNodeServes) || self.serves_alone() {
             return None;
         }
-        let misses = planted(Bug::ServesOnlyWithAll)
+        let misses = injected(Bug::ServesOnlyWithAll)
             && self.leads_with_all_applied()
             && self.members().voters().any(|id| !self.is_heard(id));
-        if misses || self.older_than(self.currency.contact, CONTACT_LOST_MS) {
+        if misses || self.older_than(self.freshness.contact, CONTACT_LOST_MS) {
             return Some("this node has no contact to a leader".to_owned());
         }
-        if self.older_than(self.currency.caught_up, LAG_MS_MAX) {
+        if self.older_than(self.freshness.caught_up, LAG_MS_MAX) {
             return Some("this node is behind the leader".to_owned());
         }
         None
@@ -156,7 +156,7 @@ impl Node {
 
     /// Whether there is no leader and the node is configured to serve anyway.
     fn serves_alone(&self) -> bool {
-        self.config.conduct.serves_alone && self.raft.raft.leader_id == 0
+        self.config.options.serves_alone && self.raft.raft.leader_id == 0
     }
 
     fn older_than(&self, moment: Option<Tick>, ms: u64) -> bool {

@@ -16,14 +16,14 @@
 //! A truncated last frame also ends a recording: the process was killed. Any other error is
 //! corruption, and is reported with its offset.
 
-mod reading;
+mod reader;
 mod recorder;
 mod replay;
 
 use kingbus_log::Recovered;
 use serde::{Deserialize, Serialize};
 
-pub use self::reading::{Read, Reading, Unreadable};
+pub use self::reader::{Read, RecordingReader, Unreadable};
 pub use self::recorder::Recorder;
 pub use self::replay::{Difference, Replay};
 use crate::Config;
@@ -47,7 +47,7 @@ pub enum Part {
     /// The node's initial state.
     Begin(Box<Begin>),
     /// An input.
-    Input(Box<Told>),
+    Input(Box<RecordedInput>),
     /// A state fingerprint.
     State(State),
     /// The recording ended cleanly.
@@ -67,7 +67,7 @@ pub struct Begin {
 
 /// One input.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Told {
+pub struct RecordedInput {
     /// Fingerprint of all effects before it.
     pub effects: u64,
     /// The input.

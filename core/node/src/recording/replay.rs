@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Begin, Part, Recorder, State, Told};
+use super::{Begin, Part, RecordedInput, Recorder, State};
 use crate::Node;
 use crate::port::Input;
 
@@ -70,7 +70,7 @@ impl Replay {
         }
     }
 
-    fn input(&mut self, told: Told) -> Result<(), Box<Difference>> {
+    fn input(&mut self, told: RecordedInput) -> Result<(), Box<Difference>> {
         let effects = self.recorder.effects();
         self.same(effects == told.effects, "effects")?;
         self.inputs += 1;

@@ -6,13 +6,13 @@
 //! commit timestamp plus the time elapsed since.
 
 use bytes::Bytes;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{TICK_MS, Tick};
 use kingbus_binlog::event::Header;
 use kingbus_log::state::index::BinlogFile;
 use serde::Serialize;
 
-use super::{Stage, Wish};
+use super::{PurgeRequest, Stage};
 use crate::Node;
 use crate::config::FILES_READ_MAX;
 use crate::port::DiskEffect;
@@ -34,8 +34,8 @@ pub(crate) struct Clock(Option<(u64, Tick)>);
 
 /// A binary search over the files by age.
 #[derive(Debug, Serialize)]
-pub(super) struct Ages {
-    pub(super) wish: Wish,
+pub(super) struct AgeSearch {
+    pub(super) wish: PurgeRequest,
     /// Token of the pending read.
     token: u64,
     files: Vec<BinlogFile>,
@@ -80,13 +80,13 @@ impl Node {
         let is_only_clock =
             self.is_only_voter() && identity.is_none_or(|of| of.version.starts_with("5."));
         let is_confirmed =
-            clocks.len() > 1 || last.is_some() || is_only_clock || planted(Bug::OneClockBelieved);
+            clocks.len() > 1 || last.is_some() || is_only_clock || injected(Bug::OneClockBelieved);
         is_confirmed.then(|| last.map_or(most, |last| last.min(most)))
     }
 
     /// Starts the search for the files that are old enough to purge.
-    pub(super) fn ask_ages(&mut self, wish: Wish, files: Vec<BinlogFile>) {
-        let ages = Ages {
+    pub(super) fn ask_ages(&mut self, wish: PurgeRequest, files: Vec<BinlogFile>) {
+        let ages = AgeSearch {
             wish,
             token: 0,
             low: 0,
@@ -97,25 +97,25 @@ impl Node {
         self.ask_age(Box::new(ages));
     }
 
-    fn ask_age(&mut self, mut ages: Box<Ages>) {
+    fn ask_age(&mut self, mut ages: Box<AgeSearch>) {
         if ages.low == ages.high {
             return self.ages_known(*ages);
         }
         let span = ages.files[usize::midpoint(ages.low, ages.high)].span;
         ages.token = self.ask_for_retention(|token| DiskEffect::ReadBody { token, span });
-        self.retention.stage = Stage::Ages(ages);
+        self.retention.stage = Stage::AgeSearch(ages);
     }
 
     pub(crate) fn age_found(&mut self, answered: u64, body: &Bytes) {
         match &self.retention.stage {
-            Stage::Ages(ages) if ages.token == answered => {}
+            Stage::AgeSearch(ages) if ages.token == answered => {}
             Stage::Idle
             | Stage::Files { .. }
-            | Stage::Ages(_)
+            | Stage::AgeSearch(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => return,
         }
-        let Stage::Ages(mut ages) = std::mem::take(&mut self.retention.stage) else {
+        let Stage::AgeSearch(mut ages) = std::mem::take(&mut self.retention.stage) else {
             return;
         };
         let middle = usize::midpoint(ages.low, ages.high);
@@ -123,8 +123,8 @@ impl Node {
         let head = Header::parse(file.header_in(body).0).expect("a file begins with an event");
         let begun = u64::from(head.timestamp);
         let goes = match &ages.wish {
-            Wish::Time { unix_s, .. } => begun <= *unix_s,
-            Wish::Limit(_) | Wish::File { .. } => {
+            PurgeRequest::Time { unix_s, .. } => begun <= *unix_s,
+            PurgeRequest::Limit(_) | PurgeRequest::File { .. } => {
                 let limits = self.limits();
                 let age = self
                     .certain_unix_s()
@@ -147,27 +147,27 @@ impl Node {
     /// otherwise let the disks fill up.
     pub(crate) fn age_unreadable(&mut self, why: &str) {
         match std::mem::take(&mut self.retention.stage) {
-            Stage::Ages(mut ages) if matches!(ages.wish, Wish::Limit(_)) => {
+            Stage::AgeSearch(mut ages) if matches!(ages.wish, PurgeRequest::Limit(_)) => {
                 ages.files.remove(usize::midpoint(ages.low, ages.high));
                 ages.high -= 1;
                 self.ask_age(ages);
             }
-            Stage::Ages(ages) => self.refuse_wish(ages.wish, why),
+            Stage::AgeSearch(ages) => self.refuse_wish(ages.wish, why),
             other => self.retention.stage = other,
         }
     }
 
     /// Purges the files that were found to be old enough.
-    fn ages_known(&mut self, mut ages: Ages) {
-        if planted(Bug::YoungFilePurged) && ages.low < ages.files.len() {
+    fn ages_known(&mut self, mut ages: AgeSearch) {
+        if injected(Bug::YoungFilePurged) && ages.low < ages.files.len() {
             ages.low += 1;
         }
         let last = ages.low.checked_sub(1).map(|at| ages.files.swap_remove(at));
         match (ages.wish, last) {
-            (wish @ Wish::Limit(_), Some(file)) => self.ask_state_before(wish, file),
-            (Wish::Limit(limit), None) => self.is_held(limit, ages.held),
+            (wish @ PurgeRequest::Limit(_), Some(file)) => self.ask_state_before(wish, file),
+            (PurgeRequest::Limit(limit), None) => self.is_held(limit, ages.held),
             (
-                Wish::Time {
+                PurgeRequest::Time {
                     request, unix_s, ..
                 },
                 Some(file),
@@ -175,7 +175,7 @@ impl Node {
                 let (from, last) = (file.first.next(), Some(Box::new(file)));
                 self.ask_files(
                     from,
-                    Wish::Time {
+                    PurgeRequest::Time {
                         request,
                         unix_s,
                         last,
@@ -183,7 +183,7 @@ impl Node {
                 );
             }
             (
-                Wish::Time {
+                PurgeRequest::Time {
                     request,
                     unix_s,
                     last,
@@ -193,7 +193,7 @@ impl Node {
                 Some(file) => {
                     let last = None;
                     self.purge_wished(
-                        Wish::Time {
+                        PurgeRequest::Time {
                             request,
                             unix_s,
                             last,
@@ -203,7 +203,7 @@ impl Node {
                 }
                 None => self.answer_done(request),
             },
-            (Wish::File { .. }, _) => unreachable!("it is found by its name"),
+            (PurgeRequest::File { .. }, _) => unreachable!("it is found by its name"),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Determines which readers and nodes still pin old binlog.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId};
 use kingbus_log::state::consumers::ARCHIVE;
 
@@ -33,7 +33,7 @@ impl Node {
     pub(super) fn unarchived(&self) -> Option<Index> {
         let archive = self.applied.catalog.consumers.get(ARCHIVE);
         let first = archive.map_or(Index(0), |archive| archive.entry);
-        self.config.conduct.requires_archive.then_some(first)
+        self.config.options.requires_archive.then_some(first)
     }
 
     /// Records whether binlog beyond a limit is pinned, and by whom.
@@ -44,8 +44,8 @@ impl Node {
             false => None,
         };
         match by {
-            Some(by) => self.retention.hindered.insert(limit, by),
-            None => self.retention.hindered.remove(&limit),
+            Some(by) => self.retention.blocked.insert(limit, by),
+            None => self.retention.blocked.remove(&limit),
         };
     }
 
@@ -60,7 +60,7 @@ impl Node {
         });
         let consumers = self.applied.catalog.consumers.iter();
         let consumers = consumers
-            .filter(|_| !planted(Bug::ConsumerNotHeld))
+            .filter(|_| !injected(Bug::ConsumerNotHeld))
             .map(|consumer| {
                 let text = format!(
                     "the consumer {} has read up to {}",

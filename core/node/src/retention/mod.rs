@@ -14,16 +14,16 @@ pub(super) mod space;
 
 use std::collections::BTreeMap;
 
-use kingbus_api::limits::Limits;
+use kingbus_api::retention::Limits;
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, Tick};
 use kingbus_log::state::base::Base;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::index::{BinlogFile, Checkpoint};
 use serde::Serialize;
 
-use self::age::{Ages, Clock};
+use self::age::{AgeSearch, Clock};
 use super::Node;
 use super::config::{FILES_READ_MAX, REQUEST_MS_MAX, RETENTION_TICKS};
 use super::port::DiskEffect;
@@ -40,7 +40,7 @@ pub(super) struct Retention {
     /// When this node became the leader.
     led_since: Tick,
     /// Why purging is blocked, for each limit that is exceeded.
-    hindered: BTreeMap<Limit, String>,
+    blocked: BTreeMap<Limit, String>,
     /// The limit to check next.
     turn: usize,
     /// When file ages are checked next.
@@ -55,13 +55,13 @@ enum Stage {
     #[default]
     Idle,
     /// Reading the list of binlog files from the index.
-    Files { token: u64, wish: Wish },
+    Files { token: u64, wish: PurgeRequest },
     /// Reading a file's header, which contains its start time.
-    Ages(Box<Ages>),
+    AgeSearch(Box<AgeSearch>),
     /// Reading the state before a file from the index.
     State {
         token: u64,
-        wish: Wish,
+        wish: PurgeRequest,
         file: Box<BinlogFile>,
     },
     /// The purge has been proposed.
@@ -70,7 +70,7 @@ enum Stage {
 
 /// The trigger of a purge.
 #[derive(Clone, Debug, Serialize)]
-enum Wish {
+enum PurgeRequest {
     /// Automatic: a limit is exceeded.
     Limit(Limit),
     /// An admin request to purge everything before the named file.
@@ -108,10 +108,10 @@ impl Limit {
 /// The decision for everything before a given file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    Stays,
+    Retain,
     /// It would be purged if it were not pinned.
-    Held,
-    Goes,
+    Pinned,
+    Purge,
 }
 
 impl Node {
@@ -123,11 +123,11 @@ impl Node {
 
     /// Periodically checks whether a retention limit is exceeded.
     pub(super) fn keep_what_is_needed(&mut self) {
-        if !self.leads_with_all_applied() || self.disk.damaged.is_some() {
+        if !self.leads_with_all_applied() || self.disk.corrupt.is_some() {
             self.retention.needs.clear();
             self.retention.led_since = self.now;
             self.end_search("this node does not lead any more; ask the leader");
-            self.retention.hindered.clear();
+            self.retention.blocked.clear();
             return;
         }
         self.end_purge();
@@ -141,11 +141,11 @@ impl Node {
             self.retention.turn = (self.retention.turn + 1) % Limit::ALL.len();
             match self.is_due(limit) {
                 Some(true) => {
-                    return self.ask_files(self.applied.first().next(), Wish::Limit(limit));
+                    return self.ask_files(self.applied.first().next(), PurgeRequest::Limit(limit));
                 }
                 Some(false) => {}
                 None => {
-                    self.retention.hindered.remove(&limit);
+                    self.retention.blocked.remove(&limit);
                 }
             }
         }
@@ -189,13 +189,13 @@ impl Node {
         if self.leads_with_all_applied() && self.applied.first_file.as_ref() == Some(&name) {
             return self.answer_done(request);
         }
-        self.begin_purge(request, Wish::File { request, name });
+        self.begin_purge(request, PurgeRequest::File { request, name });
     }
 
     /// Handles an admin request to purge the files closed by `unix_s`.
     pub(super) fn purge_before_asked(&mut self, request: u64, unix_s: u64) {
         let last = None;
-        let wish = Wish::Time {
+        let wish = PurgeRequest::Time {
             request,
             unix_s,
             last,
@@ -203,7 +203,7 @@ impl Node {
         self.begin_purge(request, wish);
     }
 
-    fn begin_purge(&mut self, request: u64, wish: Wish) {
+    fn begin_purge(&mut self, request: u64, wish: PurgeRequest) {
         if !self.leads_with_all_applied() {
             return self.refuse_request(request, &self.who_leads());
         }
@@ -213,13 +213,16 @@ impl Node {
         self.end_purge();
         match self.retention.stage {
             Stage::Idle => self.ask_files(self.applied.first().next(), wish),
-            Stage::Files { .. } | Stage::Ages(_) | Stage::State { .. } | Stage::Proposed { .. } => {
+            Stage::Files { .. }
+            | Stage::AgeSearch(_)
+            | Stage::State { .. }
+            | Stage::Proposed { .. } => {
                 self.refuse_request(request, "another purge is under way; try again");
             }
         }
     }
 
-    fn ask_files(&mut self, from: Index, wish: Wish) {
+    fn ask_files(&mut self, from: Index, wish: PurgeRequest) {
         let token = self.ask_for_retention(|token| DiskEffect::ReadFiles {
             token,
             from,
@@ -232,7 +235,7 @@ impl Node {
     fn end_search(&mut self, why: &str) {
         match std::mem::take(&mut self.retention.stage) {
             Stage::Files { wish, .. } | Stage::State { wish, .. } => self.refuse_wish(wish, why),
-            Stage::Ages(ages) => {
+            Stage::AgeSearch(ages) => {
                 self.reads.forget_retention();
                 self.refuse_wish(ages.wish, why);
             }
@@ -240,20 +243,20 @@ impl Node {
         }
     }
 
-    fn refuse_wish(&mut self, wish: Wish, why: &str) {
+    fn refuse_wish(&mut self, wish: PurgeRequest, why: &str) {
         match wish {
-            Wish::File { request, .. } | Wish::Time { request, .. } => {
+            PurgeRequest::File { request, .. } | PurgeRequest::Time { request, .. } => {
                 self.refuse_request(request, why);
             }
-            Wish::Limit(limit) => {
-                self.retention.hindered.insert(limit, why.to_owned());
+            PurgeRequest::Limit(limit) => {
+                self.retention.blocked.insert(limit, why.to_owned());
             }
         }
     }
 
     /// Explains why binlog that exceeds a limit has not been purged.
     pub(super) fn kept_beyond_limits(&self) -> Option<String> {
-        let (limit, why) = self.retention.hindered.first_key_value()?;
+        let (limit, why) = self.retention.blocked.first_key_value()?;
         Some(format!("{}: {why}", limit.text()))
     }
 
@@ -268,34 +271,38 @@ impl Node {
             Stage::Files { token, wish } if *token == answered => wish.clone(),
             Stage::Idle
             | Stage::Files { .. }
-            | Stage::Ages(_)
+            | Stage::AgeSearch(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => return,
         };
         self.retention.stage = Stage::Idle;
-        if let (Wish::Limit(_), Some(unarchived)) = (&wish, self.unarchived()) {
+        if let (PurgeRequest::Limit(_), Some(unarchived)) = (&wish, self.unarchived()) {
             files.retain(|file| file.first <= unarchived);
         }
         let more = files.last().filter(|_| files.len() == FILES_READ_MAX);
         match &wish {
-            Wish::Limit(Limit::Seconds) | Wish::Time { .. } => self.ask_ages(wish, files),
-            Wish::Limit(limit) => match more {
+            PurgeRequest::Limit(Limit::Seconds) | PurgeRequest::Time { .. } => {
+                self.ask_ages(wish, files)
+            }
+            PurgeRequest::Limit(limit) => match more {
                 // These files are too small to be worth a purge, so read the next page.
                 Some(last) if !self.is_worth_a_purge(last) => {
                     self.ask_files(last.first.next(), wish);
                 }
                 Some(_) | None => self.purge_beyond(*limit, &files),
             },
-            Wish::File { request, name } => match files.iter().find(|file| file.name == *name) {
-                Some(file) => self.purge_wished(wish, file.clone()),
-                None => match more {
-                    Some(last) => self.ask_files(last.first.next(), wish),
-                    None => {
-                        let text = format!("the store has no binlog file {name}");
-                        self.refuse_request(*request, &text);
-                    }
-                },
-            },
+            PurgeRequest::File { request, name } => {
+                match files.iter().find(|file| file.name == *name) {
+                    Some(file) => self.purge_wished(wish, file.clone()),
+                    None => match more {
+                        Some(last) => self.ask_files(last.first.next(), wish),
+                        None => {
+                            let text = format!("the store has no binlog file {name}");
+                            self.refuse_request(*request, &text);
+                        }
+                    },
+                }
+            }
         }
     }
 
@@ -304,9 +311,9 @@ impl Node {
         let needed = self.needed();
         let verdicts = (0..files.len()).map(|at| self.verdict(limit, files, at, needed));
         let verdicts: Vec<Verdict> = verdicts.collect();
-        match verdicts.iter().rposition(|one| *one == Verdict::Goes) {
-            Some(last) => self.ask_state_before(Wish::Limit(limit), files[last].clone()),
-            None => self.is_held(limit, verdicts.contains(&Verdict::Held)),
+        match verdicts.iter().rposition(|one| *one == Verdict::Purge) {
+            Some(last) => self.ask_state_before(PurgeRequest::Limit(limit), files[last].clone()),
+            None => self.is_held(limit, verdicts.contains(&Verdict::Pinned)),
         }
     }
 
@@ -315,7 +322,7 @@ impl Node {
     fn verdict(&self, limit: Limit, files: &[BinlogFile], at: usize, needed: Index) -> Verdict {
         let (limits, file) = (self.limits(), &files[at]);
         if !self.is_worth_a_purge(file) {
-            return Verdict::Stays;
+            return Verdict::Retain;
         }
         let (is_beyond, was_held) = match limit {
             Limit::Bytes => {
@@ -332,9 +339,9 @@ impl Node {
             Limit::Seconds => unreachable!("their heads are read"),
         };
         match (is_beyond, was_held || file.first <= needed) {
-            (false, _) => Verdict::Stays,
-            (true, false) => Verdict::Held,
-            (true, true) => Verdict::Goes,
+            (false, _) => Verdict::Retain,
+            (true, false) => Verdict::Pinned,
+            (true, true) => Verdict::Purge,
         }
     }
 
@@ -352,7 +359,7 @@ impl Node {
     }
 
     /// Purges everything before this file for an admin request, unless it is pinned.
-    fn purge_wished(&mut self, wish: Wish, file: BinlogFile) {
+    fn purge_wished(&mut self, wish: PurgeRequest, file: BinlogFile) {
         if file.first > self.needed() {
             let name = &file.name;
             let text = format!(
@@ -364,7 +371,7 @@ impl Node {
         self.ask_state_before(wish, file);
     }
 
-    fn ask_state_before(&mut self, wish: Wish, file: BinlogFile) {
+    fn ask_state_before(&mut self, wish: PurgeRequest, file: BinlogFile) {
         let at = Index(file.first.0 - 1);
         let token = self.ask_for_retention(|token| DiskEffect::ReadCheckpoint { token, at });
         let file = Box::new(file);
@@ -376,7 +383,7 @@ impl Node {
             Stage::State { token, .. } if *token == answered => {}
             Stage::Idle
             | Stage::Files { .. }
-            | Stage::Ages(_)
+            | Stage::AgeSearch(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => return,
         }
@@ -392,15 +399,17 @@ impl Node {
         self.propose_purge(wish, Box::new(Base::new(*state, &file)));
     }
 
-    fn propose_purge(&mut self, wish: Wish, base: Box<Base>) {
+    fn propose_purge(&mut self, wish: PurgeRequest, base: Box<Base>) {
         let first = base.first();
-        if planted(Bug::PurgedOnlyHere) {
+        if injected(Bug::PurgedOnlyHere) {
             self.applied.purge(&base);
             return self.purge_applied();
         }
         let (by, number) = match &wish {
-            Wish::Limit(_) => (0, 0),
-            Wish::File { .. } | Wish::Time { .. } => (self.config.id.0, self.next_request()),
+            PurgeRequest::Limit(_) => (0, 0),
+            PurgeRequest::File { .. } | PurgeRequest::Time { .. } => {
+                (self.config.id.0, self.next_request())
+            }
         };
         let command = Command::Purge { by, number, base };
         if command.encode().len() > CHUNK_BYTES_MAX {
@@ -413,11 +422,11 @@ impl Node {
             return self.refuse_wish(wish, "the leadership is being handed over; try again");
         }
         match wish {
-            Wish::File { request, .. } | Wish::Time { request, .. } => {
+            PurgeRequest::File { request, .. } | PurgeRequest::Time { request, .. } => {
                 self.await_request(number, request);
             }
-            Wish::Limit(limit) => {
-                self.retention.hindered.remove(&limit);
+            PurgeRequest::Limit(limit) => {
+                self.retention.blocked.remove(&limit);
             }
         }
         let until = self.now.after_ms(REQUEST_MS_MAX);

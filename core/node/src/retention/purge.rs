@@ -8,7 +8,7 @@
 //!
 //! After a crash at any point in between, the purge resumes at startup.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, SegmentId};
 use kingbus_log::state::index::{BinlogFile, IndexOp};
 use serde::Serialize;
@@ -69,7 +69,7 @@ impl Purge {
 
     /// Restarts a pending lookup after an index rebuild, since the new index may start later than
     /// the requested entry.
-    pub(crate) fn ask_anew(&mut self) {
+    pub(crate) fn restart_lookup(&mut self) {
         if let Stage::Asking { .. } = self.stage {
             self.stage = Stage::Idle;
         }
@@ -78,7 +78,7 @@ impl Purge {
     /// Records that write `seq` makes entry `below` the start of the log.
     pub(crate) fn begun(&mut self, seq: u64, below: Index) {
         let located = match self.stage {
-            Stage::Rotating { located, .. } if !planted(Bug::SecondPurgeMissed) => located,
+            Stage::Rotating { located, .. } if !injected(Bug::SecondPurgeMissed) => located,
             Stage::Idle | Stage::Asking { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {
                 below
             }
@@ -101,7 +101,7 @@ impl Node {
 
     /// Performs the next step of the purge, if possible.
     pub(crate) fn carry_out_purge(&mut self) {
-        if self.disk.damaged.is_some() {
+        if self.disk.corrupt.is_some() {
             return;
         }
         match self.purge.stage {
@@ -130,7 +130,7 @@ impl Node {
         let file = file.expect("the index knows the first file once its entry is applied");
         let first = file.span.segment;
         self.purge.stage = if first > self.writer.first_segment() {
-            if planted(Bug::DeletedEarly) {
+            if injected(Bug::DeletedEarly) {
                 self.forget_segments(first);
             }
             Stage::Rotating {
@@ -161,7 +161,7 @@ impl Node {
     }
 
     fn forget_rows(&mut self, below: Index) {
-        let below = match planted(Bug::PurgeOneTooFar) {
+        let below = match injected(Bug::PurgeOneTooFar) {
             true => below.next(),
             false => below,
         };

@@ -88,11 +88,11 @@ impl Node {
     /// Whether the nodes with free space are not a quorum.
     pub(crate) fn is_short_of_space(&self) -> bool {
         let nearly_full = &self.disk.nearly_full;
-        !nearly_full.is_empty() && !is_majority_without(self.members(), nearly_full)
+        !nearly_full.is_empty() && !is_quorum_without(self.members(), nearly_full)
     }
 }
 
-fn is_majority_without(members: &Members, nearly_full: &NearlyFull) -> bool {
+fn is_quorum_without(members: &Members, nearly_full: &NearlyFull) -> bool {
     let ids = members.iter().map(|member| member.id);
     let others = ids.filter(|id| !nearly_full.contains(id));
     members.is_quorum(&others.collect::<Vec<_>>())
@@ -113,9 +113,9 @@ mod tests {
             )
         };
         let full = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
-        assert!(is_majority_without(&voters(3), &full(&[2])));
-        assert!(is_majority_without(&voters(3), &full(&[2, 7])));
-        assert!(!is_majority_without(&voters(3), &full(&[2, 3])));
-        assert!(!is_majority_without(&voters(1), &full(&[1])));
+        assert!(is_quorum_without(&voters(3), &full(&[2])));
+        assert!(is_quorum_without(&voters(3), &full(&[2, 7])));
+        assert!(!is_quorum_without(&voters(3), &full(&[2, 3])));
+        assert!(!is_quorum_without(&voters(1), &full(&[1])));
     }
 }

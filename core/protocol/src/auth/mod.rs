@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_keys_and_passwords_are_errors() {
+    fn corrupt_keys_and_passwords_are_errors() {
         let (key, pem) = key();
         let password = Password::new("repl");
         let cut = &pem.as_bytes()[..pem.len() / 2];

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 mod packet;
 
 pub use packet::pack_long;
-pub use packet::{BLOCK_BYTES_MAX, HEADER_LEN, PackedError, pack, unpack};
+pub use packet::{BLOCK_BYTES_MAX, DecompressError, HEADER_LEN, pack, unpack};
 
 /// Levels of zstd.
 pub const ZSTD_LEVELS: RangeInclusive<u8> = 1..=22;
@@ -101,21 +101,21 @@ impl fmt::Display for Algorithms {
 
 /// The compression settings of an outgoing connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct CompressionSettings {
     /// The first one that the server supports is used.
     pub algorithms: Algorithms,
     /// For zstd, one of [`ZSTD_LEVELS`].
     pub zstd_level: u8,
 }
 
-impl Wanted {
+impl CompressionSettings {
     /// Parses the two optional settings. The error has the name of the invalid setting and its
     /// allowed values.
     pub fn of_settings(
         algorithms: Option<&str>,
         zstd_level: Option<u8>,
-    ) -> Result<Wanted, (&'static str, String)> {
-        let mut wanted = Wanted::default();
+    ) -> Result<CompressionSettings, (&'static str, String)> {
+        let mut wanted = CompressionSettings::default();
         if let Some(text) = algorithms {
             let algorithms = text.parse();
             wanted.algorithms = algorithms.map_err(|text| ("compression_algorithms", text))?;
@@ -133,9 +133,9 @@ impl Wanted {
     }
 }
 
-impl Default for Wanted {
-    fn default() -> Wanted {
-        Wanted {
+impl Default for CompressionSettings {
+    fn default() -> CompressionSettings {
+        CompressionSettings {
             algorithms: Algorithms::uncompressed(),
             zstd_level: ZSTD_LEVEL_DEFAULT,
         }

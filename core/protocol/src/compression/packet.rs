@@ -137,7 +137,7 @@ fn pack_one(method: Method, seq: &mut u8, block: &[u8], room: &mut [u8], out: &m
 
 /// An invalid or unacceptable compressed stream. The error is fatal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PackedError {
+pub enum DecompressError {
     /// The compressed or the declared uncompressed length exceeds the limit.
     TooLong {
         /// The limit in bytes.
@@ -147,18 +147,18 @@ pub enum PackedError {
     Malformed,
 }
 
-impl fmt::Display for PackedError {
+impl fmt::Display for DecompressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PackedError::TooLong { limit } => {
+            DecompressError::TooLong { limit } => {
                 write!(f, "a compressed packet is longer than {limit} bytes")
             }
-            PackedError::Malformed => f.write_str("a compressed packet is malformed"),
+            DecompressError::Malformed => f.write_str("a compressed packet is malformed"),
         }
     }
 }
 
-impl std::error::Error for PackedError {}
+impl std::error::Error for DecompressError {}
 
 /// Consumes one compressed packet from `input` and appends its content to `plain`; None if it is
 /// incomplete. Allocates nothing if either length exceeds `limit`.
@@ -167,12 +167,12 @@ pub fn unpack(
     limit: usize,
     input: &mut BytesMut,
     plain: &mut BytesMut,
-) -> Option<Result<(), PackedError>> {
+) -> Option<Result<(), DecompressError>> {
     let &[len0, len1, len2, _, before0, before1, before2] = input.first_chunk()?;
     let len = u32::from_le_bytes([len0, len1, len2, 0]) as usize;
     let before = u32::from_le_bytes([before0, before1, before2, 0]) as usize;
     if len.max(before) > limit {
-        return Some(Err(PackedError::TooLong { limit }));
+        return Some(Err(DecompressError::TooLong { limit }));
     }
     let Some(content) = input.get(HEADER_LEN..HEADER_LEN + len) else {
         input.reserve(HEADER_LEN + len - input.len());
@@ -189,7 +189,7 @@ pub fn unpack(
         plain.resize(from + before, 0);
         if !method.decompress(content, &mut plain[from..]) {
             plain.truncate(from);
-            return Some(Err(PackedError::Malformed));
+            return Some(Err(DecompressError::Malformed));
         }
     }
     input.advance(HEADER_LEN + len);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn long_content_goes_in_several_packets_that_count_on() {
+    fn long_content_is_split_into_consecutively_numbered_packets() {
         let plain: Vec<u8> = (0..3 * BLOCK_BYTES_MAX).map(|n| (n / 999) as u8).collect();
         for method in METHODS {
             let (mut seq, mut stream) = (254, Vec::new());
@@ -273,7 +273,7 @@ mod tests {
         ] {
             let (mut input, mut plain) = (BytesMut::from(&header[..]), BytesMut::new());
             let refused = unpack(Method::Zlib, 1000, &mut input, &mut plain);
-            assert_eq!(refused, Some(Err(PackedError::TooLong { limit: 1000 })));
+            assert_eq!(refused, Some(Err(DecompressError::TooLong { limit: 1000 })));
             assert!(input.capacity() + plain.capacity() < 100);
         }
     }
@@ -286,7 +286,7 @@ mod tests {
                 stream[4..6].copy_from_slice(&wrong.to_le_bytes());
                 let (mut input, mut plain) = (BytesMut::from(&stream[..]), BytesMut::new());
                 let refused = unpack(method, 1 << 20, &mut input, &mut plain);
-                assert_eq!(refused, Some(Err(PackedError::Malformed)), "{method:?}");
+                assert_eq!(refused, Some(Err(DecompressError::Malformed)), "{method:?}");
                 assert!(plain.is_empty());
             }
         }
@@ -314,7 +314,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_do_no_harm(
+        fn arbitrary_bytes_never_panic(
             method in method(),
             header in (0_u8..60, any::<u8>(), 0_u8..3),
             rest in prop::collection::vec(any::<u8>(), 0..80),
@@ -327,7 +327,7 @@ mod tests {
         }
 
         #[test]
-        fn a_damaged_packet_has_the_length_it_says_or_is_refused(
+        fn a_corrupt_packet_has_the_length_it_says_or_is_refused(
             method in method(),
             at in HEADER_LEN..300,
             byte: u8,
@@ -340,7 +340,7 @@ mod tests {
             let read = unpack(method, 1 << 20, &mut input, &mut plain);
             match read.expect("it is all there") {
                 Ok(()) => prop_assert_eq!(plain.len(), text.len()),
-                Err(error) => prop_assert_eq!(error, PackedError::Malformed),
+                Err(error) => prop_assert_eq!(error, DecompressError::Malformed),
             }
         }
     }

@@ -22,7 +22,7 @@ pub struct Statement<'a> {
     /// `@@character_set_server`.
     pub server_charset: Option<&'static str>,
     /// Whether the statement failed partway or its exact text is unknown.
-    pub is_doubtful: bool,
+    pub is_uncertain: bool,
 }
 
 impl Statement<'_> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::tokens::{Cursor, Token};
 
 /// Keywords that start a table element other than a column. All are reserved words.
-const NO_COLUMN: [&str; 10] = [
+const NON_COLUMN_KEYWORDS: [&str; 10] = [
     "CONSTRAINT",
     "PRIMARY",
     "UNIQUE",
@@ -230,7 +230,7 @@ impl<'a> Alteration<'a> {
         } else if at.take("DROP PRIMARY KEY") {
             self.drops_key = true;
         } else if at.take_any(&["DROP COLUMN", "DROP"]) {
-            if !at.take_any(&NO_COLUMN) {
+            if !at.take_any(&NON_COLUMN_KEYWORDS) {
                 self.dropped.push(at.name()?);
             }
         } else if at.take_any(&["CHANGE COLUMN", "CHANGE"]) {
@@ -261,7 +261,7 @@ impl<'a> Alteration<'a> {
 
     /// Adds a column, an index or a constraint.
     fn add(&mut self, mut at: Cursor<'a>) -> Option<()> {
-        if !NO_COLUMN
+        if !NON_COLUMN_KEYWORDS
             .iter()
             .any(|word| at.0.first().is_some_and(|first| first.is(word)))
         {

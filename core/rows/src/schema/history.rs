@@ -114,14 +114,14 @@ impl History {
         match &ddl {
             Ddl::Other | Ddl::Keep(_) => {}
             Ddl::Unreadable => self.forget_all(number),
-            Ddl::Database { name, .. } if statement.is_doubtful => {
+            Ddl::Database { name, .. } if statement.is_uncertain => {
                 self.databases.insert(self.fold(name), None);
             }
-            Ddl::DropDatabase(name) if statement.is_doubtful => {
+            Ddl::DropDatabase(name) if statement.is_uncertain => {
                 self.databases.insert(self.fold(name), None);
                 self.set_all(number, Some(name), &State::Unknown);
             }
-            _ if statement.is_doubtful => {
+            _ if statement.is_uncertain => {
                 for table in ddl.tables() {
                     self.set(number, table, State::Unknown);
                 }
@@ -313,17 +313,17 @@ mod tests {
     use super::*;
 
     /// Returns the definition of `d.t` after these statements.
-    fn after(texts: &[&str], is_doubtful: bool) -> Option<Definition> {
+    fn after(texts: &[&str], is_uncertain: bool) -> Option<Definition> {
         let mut history = History::default();
         for (number, text) in (1..).zip(texts) {
-            let (database, text, is_doubtful) =
-                ("d".into(), (*text).into(), is_doubtful && number > 1);
+            let (database, text, is_uncertain) =
+                ("d".into(), (*text).into(), is_uncertain && number > 1);
             history.follow(
                 number,
                 &Statement {
                     database,
                     text,
-                    is_doubtful,
+                    is_uncertain,
                     ..Statement::default()
                 },
             );
@@ -429,7 +429,7 @@ mod tests {
     #[test]
     fn texts_have_the_character_set_of_their_table_or_database() {
         let makes = "CREATE TABLE t (n INT, c TEXT)";
-        let anew = [
+        let rebuild = [
             "DROP DATABASE d",
             "CREATE DATABASE IF NOT EXISTS d CHARSET sjis",
             makes,
@@ -451,8 +451,8 @@ mod tests {
                 &["DROP DATABASE d", "CREATE DATABASE d", makes],
                 Some("utf8mb4"),
             ),
-            (true, &anew, Some("sjis")),
-            (false, &anew, None),
+            (true, &rebuild, Some("sjis")),
+            (false, &rebuild, None),
             (true, &[makes, "ALTER TABLE t CHARSET sjis"], Some("latin1")),
             (
                 true,

@@ -10,7 +10,7 @@ const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Token<'a> {
     /// A keyword, a name without quotes, or a number.
-    Word(&'a str),
+    ControlMessage(&'a str),
     /// A name in quotes.
     Name(String),
     /// A string.
@@ -21,13 +21,13 @@ pub(crate) enum Token<'a> {
 impl Token<'_> {
     /// Whether it is this keyword.
     pub(crate) fn is(&self, keyword: &str) -> bool {
-        matches!(self, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
+        matches!(self, Token::ControlMessage(word) if word.eq_ignore_ascii_case(keyword))
     }
 
     /// Returns the token as an identifier.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
-            Token::Word(name) => Some(name),
+            Token::ControlMessage(name) => Some(name),
             Token::Name(name) | Token::Text(name) => Some(name),
             Token::Symbol(_) => None,
         }
@@ -39,12 +39,12 @@ impl Token<'_> {
 pub(crate) fn tokens(mut rest: &str, sql_mode: u64) -> impl Iterator<Item = Token<'_>> {
     let is_letter = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '$' || !c.is_ascii();
     iter::from_fn(move || {
-        rest = behind_comments(rest)?;
+        rest = skip_comments(rest)?;
         let first = rest.chars().next()?;
         if is_letter(first) {
             let word;
             (word, rest) = rest.split_at(rest.find(|c| !is_letter(c)).unwrap_or(rest.len()));
-            return Some(Token::Word(word));
+            return Some(Token::ControlMessage(word));
         }
         rest = &rest[1..];
         match first {
@@ -58,7 +58,7 @@ pub(crate) fn tokens(mut rest: &str, sql_mode: u64) -> impl Iterator<Item = Toke
     })
 }
 
-fn behind_comments(mut rest: &str) -> Option<&str> {
+fn skip_comments(mut rest: &str) -> Option<&str> {
     loop {
         rest = rest.trim_ascii_start();
         rest = match rest.as_bytes() {

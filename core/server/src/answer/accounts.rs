@@ -1,42 +1,44 @@
 //! Handles account management statements: builds the request for the node, and the results of SHOW
 //! GRANTS and SHOW CREATE USER.
 
-use kingbus_protocol::accounts::{Account, AccountChange, Kept, Requires, Rights, What};
+use kingbus_protocol::accounts::{
+    Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
+};
 use kingbus_protocol::auth::crypt::SALT_LEN;
 use kingbus_protocol::auth::{Password, Plugin};
 use sha2::{Digest, Sha256};
 
 use super::columns::text;
-use super::{Conversation, Known, Row};
-use crate::question::{Question, Told};
-use crate::refusal;
+use super::{Row, SessionState, StatementContext};
+use crate::errors;
+use crate::node_request::{NodeReply, NodeRequest};
 use crate::result::{ResultSet, SqlError};
-use crate::sql::{Identified, Spoken};
+use crate::sql::{AccountStatement, Identified};
 
 /// Longest account name.
 const NAME_CHARACTERS_MAX: usize = 32;
 
-impl Conversation {
+impl SessionState {
     /// Builds the node request for an account statement. Fails if privileges are missing or the
     /// statement is invalid.
     pub(super) fn account_change(
         &self,
         name: Option<&String>,
-        spoken: &Spoken,
-    ) -> Result<Question, SqlError> {
+        spoken: &AccountStatement,
+    ) -> Result<NodeRequest, SqlError> {
         let own = name.is_none_or(|name| *name == self.user.0);
         let name = name.unwrap_or(&self.user.0);
         let alters_itself = own
             && matches!(
                 spoken,
-                Spoken::Alter {
+                AccountStatement::Alter {
                     password: Some(_),
                     requires: None,
                     ..
                 }
             );
         if !self.rights.admin && !alters_itself {
-            return Err(refusal::lacks("CREATE USER"));
+            return Err(errors::missing_privilege("CREATE USER"));
         }
         if self.configured.contains(name) {
             let text = format!(
@@ -49,24 +51,24 @@ impl Conversation {
             return Err(SqlError::new(1470, "HY000", text));
         }
         let what = match spoken {
-            Spoken::Create {
+            AccountStatement::Create {
                 password,
                 requires,
                 unless_there,
-            } => What::Create {
+            } => AccountOperation::Create {
                 account: Account {
                     password: self.kept(password)?,
                     password_before: None,
-                    rights: Rights::default(),
+                    rights: Privileges::default(),
                     requires: *requires,
                 },
                 unless_there: *unless_there,
             },
-            Spoken::Alter {
+            AccountStatement::Alter {
                 password,
                 discard_old,
                 requires,
-            } => What::Alter {
+            } => AccountOperation::Alter {
                 password: match password {
                     Some((password, retain)) => Some((self.kept(password)?, *retain)),
                     None => None,
@@ -74,21 +76,21 @@ impl Conversation {
                 discard_old: *discard_old,
                 requires: *requires,
             },
-            Spoken::Grant(rights) => What::Grant(*rights),
-            Spoken::Revoke(rights) => What::Revoke(*rights),
-            Spoken::Drop { if_there } => What::Drop {
+            AccountStatement::Grant(rights) => AccountOperation::Grant(*rights),
+            AccountStatement::Revoke(rights) => AccountOperation::Revoke(*rights),
+            AccountStatement::Drop { if_there } => AccountOperation::Drop {
                 if_there: *if_there,
             },
         };
         let name = name.clone();
-        Ok(Question::ChangeAccount(AccountChange { name, what }))
+        Ok(NodeRequest::ChangeAccount(AccountChange { name, what }))
     }
 
-    fn kept(&self, password: &Identified) -> Result<Kept, SqlError> {
+    fn kept(&self, password: &Identified) -> Result<PasswordHash, SqlError> {
         let plugin = password.plugin.unwrap_or(Plugin::CachingSha2);
         let given = &password.text.0;
         if password.copied {
-            let copied = Kept::copied(plugin, given.clone());
+            let copied = PasswordHash::copied(plugin, given.clone());
             return copied.map_err(|text| {
                 let text = format!("The password hash {text}");
                 SqlError::new(1827, "HY000", text)
@@ -104,7 +106,7 @@ impl Conversation {
                         with --ssl-mode=REQUIRED, or give what MySQL keeps of it with IDENTIFIED WITH ... AS";
             return Err(SqlError::new(3159, "HY000", text));
         }
-        Ok(Kept::of(
+        Ok(PasswordHash::of(
             plugin,
             &Password::new(given.as_bytes()),
             self.salt(given),
@@ -131,11 +133,11 @@ impl Conversation {
         &self,
         name: Option<&String>,
         grants: bool,
-        known: Known<'_>,
+        known: StatementContext<'_>,
     ) -> Result<ResultSet, SqlError> {
         let name = name.unwrap_or(&self.user.0);
         let stored = match known.told {
-            Some(Told::Accounts(all)) => all.get(name),
+            Some(NodeReply::Accounts(all)) => all.get(name),
             Some(_) | None => None,
         };
         let rights = match stored {
@@ -167,13 +169,13 @@ impl Conversation {
         let is_own = name.is_none_or(|name| *name == self.user.0);
         match is_own || self.rights.admin {
             true => Ok(()),
-            false => Err(refusal::lacks("CREATE USER")),
+            false => Err(errors::missing_privilege("CREATE USER")),
         }
     }
 }
 
 /// Formats a row of SHOW GRANTS.
-fn grant(name: &str, rights: Rights) -> String {
+fn grant(name: &str, rights: Privileges) -> String {
     let names = [
         (rights.replicate, "REPLICATION SLAVE"),
         (rights.monitor, "REPLICATION CLIENT"),

@@ -2,7 +2,7 @@
 
 use mysql_common::collations::{Collation, CollationId, PadAttribute};
 
-use super::Conversation;
+use super::SessionState;
 use super::columns::{Row, long, short, text};
 use crate::result::ResultSet;
 
@@ -54,7 +54,7 @@ const CHARSETS: [(&str, &str); 41] = [
 /// Exclusive upper bound of MySQL's collation IDs.
 const COLLATION_IDS_END: u16 = 1024;
 
-impl Conversation {
+impl SessionState {
     pub(super) fn charsets(&self) -> ResultSet {
         let defaults: Vec<_> = collations().filter(Collation::is_default).collect();
         let rows = CHARSETS.iter().map(|(name, description)| {

@@ -1,6 +1,6 @@
 //! Builds column definitions that match MySQL's.
 
-use super::Conversation;
+use super::SessionState;
 use crate::result::{Column, ResultSet, column_flag, column_type};
 
 /// Values of a row; None is NULL.
@@ -62,7 +62,7 @@ pub(super) const fn short(length: u32) -> Shape {
     }
 }
 
-impl Conversation {
+impl SessionState {
     /// Builds a result set with columns of these names and types.
     pub(super) fn table(&self, columns: &[(&str, Shape)], rows: Vec<Row>) -> ResultSet {
         let columns = columns

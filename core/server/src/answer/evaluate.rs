@@ -4,9 +4,9 @@ use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 
 use super::columns::{Shape, text, text_or_null};
-use super::{Conversation, Known};
+use super::{SessionState, StatementContext};
 use crate::command::STATEMENT_BYTES_MAX;
-use crate::question::{Question, Told};
+use crate::node_request::{NodeReply, NodeRequest};
 use crate::result::{ResultSet, SqlError, column_flag};
 use crate::session::IDLE_SECONDS_MAX;
 use crate::sql::{Expression, Function, Item};
@@ -40,18 +40,22 @@ pub(super) fn lines(set: &GtidSet) -> String {
     set.to_string().replace(',', ",\n")
 }
 
-impl Known<'_> {
+impl StatementContext<'_> {
     /// Returns the node's status, if it was requested.
     pub(super) fn status(&self) -> Option<&Status> {
         match self.told {
-            Some(Told::Status(status)) => Some(status),
+            Some(NodeReply::Status(status)) => Some(status),
             Some(_) | None => None,
         }
     }
 }
 
-impl Conversation {
-    pub(super) fn select(&self, items: &[Item], known: Known<'_>) -> Result<ResultSet, SqlError> {
+impl SessionState {
+    pub(super) fn select(
+        &self,
+        items: &[Item],
+        known: StatementContext<'_>,
+    ) -> Result<ResultSet, SqlError> {
         let mut columns = Vec::new();
         let mut row = Vec::new();
         for Item { name, value } in items {
@@ -70,8 +74,8 @@ impl Conversation {
     pub(super) fn waits(
         &self,
         items: &[Item],
-        known: Known<'_>,
-    ) -> Result<Option<Question>, SqlError> {
+        known: StatementContext<'_>,
+    ) -> Result<Option<NodeRequest>, SqlError> {
         let arguments = items.iter().find_map(|item| match &item.value {
             Expression::Function(Function::WaitForGtids, arguments) => Some(arguments),
             _ => None,
@@ -90,14 +94,14 @@ impl Conversation {
         // 0 means no timeout, like an omitted argument.
         let seconds = seconds.filter(|seconds| *seconds > 0.0);
         let ms = seconds.unwrap_or(WAIT_SECONDS_MAX).min(WAIT_SECONDS_MAX) * 1000.0;
-        Ok(Some(Question::Wait(gtids, ms as u64)))
+        Ok(Some(NodeRequest::Wait(gtids, ms as u64)))
     }
 
     /// Returns the value of an expression and the column type that MySQL gives it.
     pub(super) fn evaluate(
         &self,
         expression: &Expression,
-        known: Known<'_>,
+        known: StatementContext<'_>,
     ) -> Result<(Value, Shape), SqlError> {
         Ok(match expression {
             Expression::Integer(number) => {
@@ -137,7 +141,11 @@ impl Conversation {
         })
     }
 
-    fn system_variable(&self, name: &str, known: Known<'_>) -> Result<(Value, Shape), SqlError> {
+    fn system_variable(
+        &self,
+        name: &str,
+        known: StatementContext<'_>,
+    ) -> Result<(Value, Shape), SqlError> {
         let Some(variable) = Variable::named(name).filter(|v| self.has(v)) else {
             let text = format!("Unknown system variable '{name}'");
             return Err(SqlError::new(1193, "HY000", text));
@@ -171,7 +179,7 @@ impl Conversation {
     }
 
     /// Returns the value of a system variable as SHOW prints it.
-    pub(super) fn value_of(&self, variable: &Variable, known: Known<'_>) -> String {
+    pub(super) fn value_of(&self, variable: &Variable, known: StatementContext<'_>) -> String {
         if let Some(value) = self.session.get(variable) {
             return value.to_owned();
         }
@@ -206,7 +214,7 @@ impl Conversation {
         &self,
         function: Function,
         arguments: &[Expression],
-        known: Known<'_>,
+        known: StatementContext<'_>,
     ) -> Result<(Value, Shape), SqlError> {
         let number = |number: u64, flags: u16| {
             let flags = flags | column_flag::NOT_NULL;
@@ -253,7 +261,11 @@ impl Conversation {
     }
 
     /// Evaluates an argument as a GTID set; None for NULL.
-    fn gtids(&self, argument: &Expression, known: Known<'_>) -> Result<Option<GtidSet>, SqlError> {
+    fn gtids(
+        &self,
+        argument: &Expression,
+        known: StatementContext<'_>,
+    ) -> Result<Option<GtidSet>, SqlError> {
         let Some(text) = self.evaluate(argument, known)?.0.text() else {
             return Ok(None);
         };

@@ -9,16 +9,16 @@ mod shows;
 mod source;
 
 use kingbus_api::facts::SourceVariables;
-use kingbus_protocol::accounts::Rights;
+use kingbus_protocol::accounts::Privileges;
 
 use self::columns::Row;
 pub(super) use self::shows::statistics;
+use super::errors;
 use super::handshake::Greeting;
-use super::question::{Question, Told};
-use super::refusal;
+use super::node_request::{NodeReply, NodeRequest};
 use super::result::{ResultSet, STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, SqlError};
 use super::session::Identity;
-use super::sql::{Assignment, Condition, Show, Shown, Statement};
+use super::sql::{Assignment, Condition, Show, ShowKind, Statement};
 use super::variables::{Charset, SessionVariables, UserVariables, Variable, is_like};
 
 /// The result of a successful statement.
@@ -30,16 +30,16 @@ pub(super) enum Answer {
 
 /// The inputs of a statement besides the session state.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Known<'a> {
+pub(super) struct StatementContext<'a> {
     /// Now, in seconds since 1970.
     pub(super) unix_time: u64,
-    /// The node's reply to [`Conversation::question`], if any.
-    pub(super) told: Option<&'a Told>,
+    /// The node's reply to [`SessionState::question`], if any.
+    pub(super) told: Option<&'a NodeReply>,
 }
 
 /// The session state that statements read and change.
 #[derive(Debug)]
-pub(super) struct Conversation {
+pub(super) struct SessionState {
     identity: Identity,
     version: String,
     binlog_checksum: String,
@@ -52,7 +52,7 @@ pub(super) struct Conversation {
     /// User and host.
     user: (String, String),
     /// The account's privileges.
-    pub(super) rights: Rights,
+    pub(super) rights: Privileges,
     /// Names of the accounts defined in the configuration.
     configured: Vec<String>,
     /// Random and unique per connection.
@@ -71,11 +71,11 @@ pub(super) struct Conversation {
     in_transaction: bool,
 }
 
-impl Conversation {
+impl SessionState {
     /// Creates the state of a session that has not logged in.
-    pub(super) fn new(identity: Identity, greeting: Option<&Greeting>) -> Conversation {
+    pub(super) fn new(identity: Identity, greeting: Option<&Greeting>) -> SessionState {
         let charset = Charset::of_collation(0);
-        Conversation {
+        SessionState {
             identity,
             version: greeting.map_or_else(String::new, |g| g.version.clone()),
             binlog_checksum: greeting.map_or_else(String::new, |g| g.binlog_checksum.clone()),
@@ -85,7 +85,7 @@ impl Conversation {
             user_variables: UserVariables::default(),
             session: SessionVariables::default(),
             user: (String::new(), String::new()),
-            rights: Rights::default(),
+            rights: Privileges::default(),
             configured: Vec::new(),
             seed: greeting.map_or([0; 32], |g| g.seed),
             database: None,
@@ -98,14 +98,14 @@ impl Conversation {
     }
 
     /// Sets the user, host and collation at login.
-    pub(super) fn logs_in(&mut self, user: &str, host: &str, collation: u8) {
+    pub(super) fn set_login(&mut self, user: &str, host: &str, collation: u8) {
         self.user = (user.to_owned(), host.to_owned());
         self.charset_at_login = Charset::of_collation(collation);
         self.charset = self.charset_at_login;
     }
 
     /// Sets the account's privileges and the names of the accounts in the configuration.
-    pub(super) fn may(&mut self, rights: Rights, configured: Vec<String>) {
+    pub(super) fn may(&mut self, rights: Privileges, configured: Vec<String>) {
         (self.rights, self.configured) = (rights, configured);
     }
 
@@ -142,9 +142,9 @@ impl Conversation {
         &self,
         statement: &Statement,
         unix_time: u64,
-    ) -> Result<Option<Question>, SqlError> {
+    ) -> Result<Option<NodeRequest>, SqlError> {
         let asks = |needs_status| match needs_status {
-            true => Some(Question::Status),
+            true => Some(NodeRequest::Status),
             false => None,
         };
         Ok(match statement {
@@ -155,7 +155,7 @@ impl Conversation {
                 Assignment::System(_, None) | Assignment::Names(_) | Assignment::Ignored => false,
             })),
             Statement::Select(items) => {
-                let known = Known {
+                let known = StatementContext {
                     unix_time,
                     told: None,
                 };
@@ -165,28 +165,34 @@ impl Conversation {
                 }
             }
             Statement::Show(show) => match &show.what {
-                Shown::End | Shown::Source { .. } | Shown::Files | Shown::Transaction(_)
+                ShowKind::End
+                | ShowKind::Source { .. }
+                | ShowKind::Files
+                | ShowKind::Transaction(_)
                     if !self.rights.monitor =>
                 {
-                    return Err(refusal::lacks("SUPER, REPLICATION CLIENT"));
+                    return Err(errors::missing_privilege("SUPER, REPLICATION CLIENT"));
                 }
-                Shown::Events(_) | Shown::Replicas { .. } if !self.rights.replicate => {
-                    return Err(refusal::lacks("REPLICATION SLAVE"));
+                ShowKind::Events(_) | ShowKind::Replicas { .. } if !self.rights.replicate => {
+                    return Err(errors::missing_privilege("REPLICATION SLAVE"));
                 }
-                Shown::Variables { .. } | Shown::End | Shown::Source { .. } => {
-                    Some(Question::Status)
+                ShowKind::Variables { .. } | ShowKind::End | ShowKind::Source { .. } => {
+                    Some(NodeRequest::Status)
                 }
-                Shown::Status { .. } | Shown::Processes | Shown::Replicas { .. } => {
-                    Some(Question::Clients)
+                ShowKind::Status { .. } | ShowKind::Processes | ShowKind::Replicas { .. } => {
+                    Some(NodeRequest::Clients)
                 }
-                Shown::Files => Some(Question::Files),
-                Shown::Transaction(which) => Some(Question::Find(shows::sought(which)?)),
-                Shown::Events(events) => Some(Question::Events(events.clone())),
-                Shown::Grants(name) | Shown::Account(name) => {
+                ShowKind::Files => Some(NodeRequest::Files),
+                ShowKind::Transaction(which) => Some(NodeRequest::Find(shows::search_key(which)?)),
+                ShowKind::Events(events) => Some(NodeRequest::Events(events.clone())),
+                ShowKind::Grants(name) | ShowKind::Account(name) => {
                     self.may_see(name.as_ref())?;
-                    Some(Question::Accounts)
+                    Some(NodeRequest::Accounts)
                 }
-                Shown::Warnings | Shown::Databases | Shown::Charsets | Shown::Collations => None,
+                ShowKind::Warnings
+                | ShowKind::Databases
+                | ShowKind::Charsets
+                | ShowKind::Collations => None,
             },
             Statement::Operate(operation) => Some(self.operation(operation, unix_time)?),
             Statement::Account(name, spoken) => Some(self.account_change(name.as_ref(), spoken)?),
@@ -198,10 +204,10 @@ impl Conversation {
     pub(super) fn answer(
         &mut self,
         statement: &Statement,
-        known: Known<'_>,
+        known: StatementContext<'_>,
     ) -> Result<Answer, SqlError> {
-        if let Some(Told::Refused(code, text)) = known.told {
-            let code = if *code == 0 { NO_NUMBER } else { *code };
+        if let Some(NodeReply::Refused(code, text)) = known.told {
+            let code = if *code == 0 { ER_UNKNOWN_ERROR } else { *code };
             return Err(SqlError::new(code, "HY000", text.as_str()));
         }
         match statement {
@@ -219,7 +225,11 @@ impl Conversation {
         Ok(Answer::Ok)
     }
 
-    fn assign(&mut self, assignment: &Assignment, known: Known<'_>) -> Result<(), SqlError> {
+    fn assign(
+        &mut self,
+        assignment: &Assignment,
+        known: StatementContext<'_>,
+    ) -> Result<(), SqlError> {
         match assignment {
             Assignment::User(name, value) => {
                 let value = self.evaluate(value, known)?.0;
@@ -246,7 +256,7 @@ impl Conversation {
     }
 
     /// Executes a SHOW and applies its LIKE or WHERE filter.
-    fn show(&self, show: &Show, known: Known<'_>) -> Result<ResultSet, SqlError> {
+    fn show(&self, show: &Show, known: StatementContext<'_>) -> Result<ResultSet, SqlError> {
         let mut set = self.shown(&show.what, known)?;
         if let Some(condition) = &show.filter {
             let names: Vec<String> = set.columns.iter().map(|c| c.name.clone()).collect();
@@ -257,7 +267,7 @@ impl Conversation {
 }
 
 /// `ER_UNKNOWN_ERROR`, for kingbus-specific messages.
-const NO_NUMBER: u16 = 1105;
+const ER_UNKNOWN_ERROR: u16 = 1105;
 
 /// Whether a condition holds for a row with columns of these names.
 fn holds(condition: &Condition, names: &[String], row: &Row) -> bool {

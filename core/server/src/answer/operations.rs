@@ -1,33 +1,33 @@
 //! Translates administrative statements into requests for the shell.
 
-use super::{Conversation, Known};
-use crate::question::{NewSource, Question, Secret};
+use super::{SessionState, StatementContext};
+use crate::node_request::{NewSource, NodeRequest, Secret};
 use crate::result::SqlError;
 use crate::sql::{Expression, Operation};
 use crate::time;
 
 /// Options of CHANGE REPLICATION SOURCE TO that are accepted and ignored, because kingbus already
 /// behaves that way.
-const HARMLESS: &str =
+const IGNORED_OPTIONS: &str =
     "SOURCE_AUTO_POSITION SOURCE_CONNECT_RETRY SOURCE_RETRY_COUNT SOURCE_HEARTBEAT_PERIOD";
 
-impl Conversation {
+impl SessionState {
     /// Builds the request for an administrative statement. Fails if privileges are missing or the
     /// statement is invalid.
     pub(super) fn operation(
         &self,
         operation: &Operation,
         unix_time: u64,
-    ) -> Result<Question, SqlError> {
+    ) -> Result<NodeRequest, SqlError> {
         let (question, privilege, instead) = match operation {
             // Limited to connections of the same user.
-            Operation::Kill(id) => return Ok(Question::Kill(*id)),
+            Operation::Kill(id) => return Ok(NodeRequest::Kill(*id)),
             Operation::PurgeTo(file) => {
-                let question = Question::PurgeTo(file.clone());
+                let question = NodeRequest::PurgeTo(file.clone());
                 (question, "BINLOG_ADMIN", "kingbus purge")
             }
             Operation::PurgeBefore(time) => {
-                let question = Question::PurgeBefore(self.moment(time, unix_time)?);
+                let question = NodeRequest::PurgeBefore(self.moment(time, unix_time)?);
                 (question, "BINLOG_ADMIN", "kingbus purge")
             }
             Operation::Follow(follow) => {
@@ -37,17 +37,17 @@ impl Conversation {
                     "kingbus source pause"
                 };
                 (
-                    Question::Follow(*follow),
+                    NodeRequest::Follow(*follow),
                     "REPLICATION_SLAVE_ADMIN",
                     instead,
                 )
             }
             Operation::Forget => {
-                let question = Question::SetSource(None);
+                let question = NodeRequest::SetSource(None);
                 (question, "REPLICATION_SLAVE_ADMIN", "kingbus source stop")
             }
             Operation::Change(options) => {
-                let question = Question::SetSource(Some(self.new_source(options, unix_time)?));
+                let question = NodeRequest::SetSource(Some(self.new_source(options, unix_time)?));
                 (question, "REPLICATION_SLAVE_ADMIN", "kingbus source set")
             }
         };
@@ -63,7 +63,7 @@ impl Conversation {
 
     /// Evaluates a datetime expression to seconds since 1970.
     fn moment(&self, time: &Expression, unix_time: u64) -> Result<u64, SqlError> {
-        let known = Known {
+        let known = StatementContext {
             unix_time,
             told: None,
         };
@@ -80,7 +80,7 @@ impl Conversation {
         options: &[(String, Expression)],
         unix_time: u64,
     ) -> Result<NewSource, SqlError> {
-        let known = Known {
+        let known = StatementContext {
             unix_time,
             told: None,
         };
@@ -104,7 +104,7 @@ impl Conversation {
                 }
                 "SOURCE_SSL" => new.ssl = Some(value != "0"),
                 "GET_SOURCE_PUBLIC_KEY" => new.get_public_key = value != "0",
-                name if HARMLESS.split(' ').any(|harmless| harmless == name) => {}
+                name if IGNORED_OPTIONS.split(' ').any(|harmless| harmless == name) => {}
                 name => {
                     let text = format!(
                         "kingbus does not know {name}: it follows its source by GTID. SOURCE_HOST, \

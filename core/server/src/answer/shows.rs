@@ -1,15 +1,15 @@
 //! Builds the results of SHOW statements, except SHOW REPLICA STATUS.
 
-use kingbus_api::search::Sought;
+use kingbus_api::search::SearchKey;
 use kingbus_api::status::Status;
 use kingbus_binlog::scn::Scn;
 
 use super::columns::{Row, Shape, long, short, text, text_or_null};
 use super::evaluate::lines;
-use super::{Conversation, Known};
-use crate::question::{Client, Clients, EventRow, FileSize, Told};
+use super::{SessionState, StatementContext};
+use crate::node_request::{Client, Clients, EventRow, FileSize, NodeReply};
 use crate::result::{ResultSet, SqlError, column_flag};
-use crate::sql::Shown;
+use crate::sql::ShowKind;
 use crate::time;
 use crate::variables::{Scope, VARIABLES};
 
@@ -19,22 +19,26 @@ macro_rules! row {
 }
 
 /// Parses the search key of SHOW BINLOG TRANSACTION.
-pub(super) fn sought(which: &str) -> Result<Sought, SqlError> {
-    let scn = which.parse().ok().map(|scn| Sought::Scn(Scn(scn)));
-    let gtid = which.parse().ok().map(Sought::Gtid);
-    let time = time::parse(which).map(|seconds| Sought::Time(seconds * 1_000_000));
+pub(super) fn search_key(which: &str) -> Result<SearchKey, SqlError> {
+    let scn = which.parse().ok().map(|scn| SearchKey::Scn(Scn(scn)));
+    let gtid = which.parse().ok().map(SearchKey::Gtid);
+    let time = time::parse(which).map(|seconds| SearchKey::Time(seconds * 1_000_000));
     let text = "SHOW BINLOG TRANSACTION takes an scn, a GTID, or a time in UTC such as '2026-12-01 10:00:00'";
     scn.or(gtid)
         .or(time)
         .ok_or_else(|| SqlError::new(1210, "HY000", text))
 }
 
-impl Conversation {
+impl SessionState {
     /// Returns the unfiltered result.
-    pub(super) fn shown(&self, what: &Shown, known: Known<'_>) -> Result<ResultSet, SqlError> {
+    pub(super) fn shown(
+        &self,
+        what: &ShowKind,
+        known: StatementContext<'_>,
+    ) -> Result<ResultSet, SqlError> {
         Ok(match what {
-            Shown::Variables { global } => self.variables(*global, known),
-            Shown::Status { global } => {
+            ShowKind::Variables { global } => self.variables(*global, known),
+            ShowKind::Status { global } => {
                 let table = if *global {
                     "global_status"
                 } else {
@@ -43,7 +47,7 @@ impl Conversation {
                 let rows = self.counters(known.clients());
                 self.of_schema(table, rows)
             }
-            Shown::Warnings => self.table(
+            ShowKind::Warnings => self.table(
                 &[
                     ("Level", text(7)),
                     ("Code", short(5)),
@@ -52,24 +56,24 @@ impl Conversation {
                 Vec::new(),
             ),
             // What MySQL shows to an account without table privileges.
-            Shown::Databases => {
+            ShowKind::Databases => {
                 self.table(&[("Database", text(64))], vec![row!["information_schema"]])
             }
-            Shown::Charsets => self.charsets(),
-            Shown::Collations => self.collations(),
-            Shown::Grants(name) => return self.shown_account(name.as_ref(), true, known),
-            Shown::Account(name) => return self.shown_account(name.as_ref(), false, known),
-            Shown::Processes => self.processes(known.clients()),
-            Shown::Files => self.files(known.files()),
-            Shown::End => self.end(known.status()),
-            Shown::Transaction(_) => self.transaction(known),
-            Shown::Events(_) => self.events(known.events()),
-            Shown::Replicas { old } => self.replicas(known.clients(), *old),
-            Shown::Source { old } => self.source_status(known, *old),
+            ShowKind::Charsets => self.charsets(),
+            ShowKind::Collations => self.collations(),
+            ShowKind::Grants(name) => return self.shown_account(name.as_ref(), true, known),
+            ShowKind::Account(name) => return self.shown_account(name.as_ref(), false, known),
+            ShowKind::Processes => self.processes(known.clients()),
+            ShowKind::Files => self.files(known.files()),
+            ShowKind::End => self.end(known.status()),
+            ShowKind::Transaction(_) => self.transaction(known),
+            ShowKind::Events(_) => self.events(known.events()),
+            ShowKind::Replicas { old } => self.replicas(known.clients(), *old),
+            ShowKind::Source { old } => self.source_status(known, *old),
         })
     }
 
-    fn variables(&self, global: bool, known: Known<'_>) -> ResultSet {
+    fn variables(&self, global: bool, known: StatementContext<'_>) -> ResultSet {
         let table = if global {
             "global_variables"
         } else {
@@ -179,9 +183,9 @@ impl Conversation {
         )
     }
 
-    fn transaction(&self, known: Known<'_>) -> ResultSet {
+    fn transaction(&self, known: StatementContext<'_>) -> ResultSet {
         let mut rows = Vec::new();
-        if let Some(Told::Found(found)) = known.told {
+        if let Some(NodeReply::Found(found)) = known.told {
             let us = found.committed_us;
             let committed = format!("{}.{:06}", time::text(us / 1_000_000), us % 1_000_000);
             rows.push(row![
@@ -277,25 +281,25 @@ static NO_CLIENTS: Clients = Clients {
     uptime_s: 0,
 };
 
-/// Accessors for the node's reply to [`Conversation::question`].
-impl<'a> Known<'a> {
+/// Accessors for the node's reply to [`SessionState::question`].
+impl<'a> StatementContext<'a> {
     fn clients(&self) -> &'a Clients {
         match self.told {
-            Some(Told::Clients(clients)) => clients,
+            Some(NodeReply::Clients(clients)) => clients,
             Some(_) | None => &NO_CLIENTS,
         }
     }
 
     fn files(&self) -> &'a [FileSize] {
         match self.told {
-            Some(Told::Files(files)) => files,
+            Some(NodeReply::Files(files)) => files,
             Some(_) | None => &[],
         }
     }
 
     fn events(&self) -> &'a [EventRow] {
         match self.told {
-            Some(Told::Events(events)) => events,
+            Some(NodeReply::Events(events)) => events,
             Some(_) | None => &[],
         }
     }

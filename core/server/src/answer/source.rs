@@ -5,7 +5,7 @@ use kingbus_api::status::Status;
 
 use super::columns::{Row, Shape, long, short, text};
 use super::evaluate::lines;
-use super::{Conversation, Known};
+use super::{SessionState, StatementContext};
 use crate::result::ResultSet;
 
 /// After this long without new events the lag is reported as 0: an idle source has sent everything.
@@ -100,8 +100,8 @@ enum Value {
     OfSource(&'static str),
 }
 
-impl Conversation {
-    pub(super) fn source_status(&self, known: Known<'_>, old: bool) -> ResultSet {
+impl SessionState {
+    pub(super) fn source_status(&self, known: StatementContext<'_>, old: bool) -> ResultSet {
         let columns = COLUMNS.map(|(name, shape, _)| {
             let name = match old {
                 true => name
@@ -154,7 +154,7 @@ impl Conversation {
                 Some(number.to_string())
             }
             Value::ErrorText => Some(source.error.clone().unwrap_or_default()),
-            Value::Behind if receives == "Yes" => Some(behind_s(status, unix_time).to_string()),
+            Value::Behind if receives == "Yes" => Some(lag_s(status, unix_time).to_string()),
             Value::Behind => None,
             Value::Executed => Some(lines(&status.executed)),
             Value::OfSource(name) => Some(self.source.get(*name).cloned().unwrap_or_default()),
@@ -165,7 +165,7 @@ impl Conversation {
 
 /// Returns the lag in seconds: the age of the last commit received while events keep arriving,
 /// otherwise 0.
-fn behind_s(status: &Status, unix_time: u64) -> u64 {
+fn lag_s(status: &Status, unix_time: u64) -> u64 {
     match status.last_commit_us {
         Some(committed) if status.quiet_ms < NEW_MS => {
             unix_time.saturating_sub(committed / 1_000_000)

@@ -2,15 +2,15 @@
 
 use kingbus_api::dump::DumpRequest;
 
-use super::super::answer::{self, Answer, Known};
+use super::super::answer::{self, Answer, StatementContext};
 use super::super::command::{self, BadCommand, Command, Dump};
+use super::super::errors;
 use super::super::frame::Framer;
 use super::super::handshake::{self, capability};
-use super::super::question::{Question, Told};
-use super::super::refusal;
+use super::super::node_request::{NodeReply, NodeRequest};
 use super::super::result::SqlError;
 use super::super::sql::{self, Operation, Statement};
-use super::{Asking, Output, Phase, Session, printable};
+use super::{AwaitingReply, Output, Phase, Session, printable};
 
 /// Shortest heartbeat interval.
 const HEARTBEAT_MS_MIN: u64 = 1;
@@ -40,17 +40,17 @@ impl Session {
                         self.prepared.clear();
                         self.log_in(&response);
                     }
-                    None => self.fail(refusal::bad_handshake()),
+                    None => self.fail(errors::bad_handshake()),
                 }
             }
-            Ok(Command::Statistics) => self.ask(Asking::Statistics, Question::Clients),
+            Ok(Command::Statistics) => self.ask(AwaitingReply::Statistics, NodeRequest::Clients),
             Ok(Command::Kill(id)) => {
-                self.carry_out(Statement::Operate(Operation::Kill(id)), false, unix_time);
+                self.execute_command(Statement::Operate(Operation::Kill(id)), false, unix_time);
             }
             Ok(Command::Query(sql)) => {
                 self.questions += 1;
                 match sql::parse(&String::from_utf8_lossy(sql)) {
-                    Ok(statement) => self.carry_out(statement, false, unix_time),
+                    Ok(statement) => self.execute_command(statement, false, unix_time),
                     Err(error) => self.write(|writer| writer.error(&error)),
                 }
             }
@@ -64,7 +64,7 @@ impl Session {
             Ok(Command::Execute(body)) => {
                 self.questions += 1;
                 match self.prepared.execute(body, query_attributes) {
-                    Ok(statement) => self.carry_out(statement, true, unix_time),
+                    Ok(statement) => self.execute_command(statement, true, unix_time),
                     Err(error) => self.write(|writer| writer.error(&error)),
                 }
             }
@@ -83,13 +83,16 @@ impl Session {
     }
 
     /// Executes a statement, immediately or after the node's reply.
-    fn carry_out(&mut self, statement: Statement, binary: bool, unix_time: u64) {
+    fn execute_command(&mut self, statement: Statement, binary: bool, unix_time: u64) {
         match self.conversation.question(&statement, unix_time) {
             Ok(Some(question)) => {
-                self.ask(Asking::Statement(Box::new(statement), binary), question);
+                self.ask(
+                    AwaitingReply::Statement(Box::new(statement), binary),
+                    question,
+                );
             }
             Ok(None) => {
-                let known = Known {
+                let known = StatementContext {
                     unix_time,
                     told: None,
                 };
@@ -99,30 +102,30 @@ impl Session {
         }
     }
 
-    fn ask(&mut self, asking: Asking, question: Question) {
-        self.phase = Phase::Asking(asking);
+    fn ask(&mut self, asking: AwaitingReply, question: NodeRequest) {
+        self.phase = Phase::AwaitingReply(asking);
         self.outputs.push_back(Output::Ask(question));
     }
 
     /// Resumes the pending command with the node's reply.
-    pub(super) fn told(&mut self, told: &Told, unix_time: u64) {
+    pub(super) fn told(&mut self, told: &NodeReply, unix_time: u64) {
         let asking = match std::mem::replace(&mut self.phase, Phase::Commands) {
-            Phase::Asking(asking) => asking,
+            Phase::AwaitingReply(asking) => asking,
             phase => {
                 self.phase = phase;
                 return;
             }
         };
         match (asking, told) {
-            (Asking::Statement(statement, binary), told) => {
+            (AwaitingReply::Statement(statement, binary), told) => {
                 let told = Some(told);
-                self.answer(&statement, Known { unix_time, told }, binary);
+                self.answer(&statement, StatementContext { unix_time, told }, binary);
             }
-            (Asking::Statistics, Told::Clients(clients)) => {
+            (AwaitingReply::Statistics, NodeReply::Clients(clients)) => {
                 let text = answer::statistics(clients);
                 self.write(|writer| writer.payload(text.as_bytes()));
             }
-            (Asking::Statistics, _) => {
+            (AwaitingReply::Statistics, _) => {
                 let error = SqlError::new(1105, "HY000", "the node does not answer");
                 self.write(|writer| writer.error(&error));
             }
@@ -130,7 +133,7 @@ impl Session {
         self.read(unix_time);
     }
 
-    fn answer(&mut self, statement: &Statement, known: Known<'_>, binary: bool) {
+    fn answer(&mut self, statement: &Statement, known: StatementContext<'_>, binary: bool) {
         let answer = self.conversation.answer(statement, known);
         self.write(|writer| match &answer {
             Ok(Answer::Ok) => writer.ok(),
@@ -141,12 +144,12 @@ impl Session {
 
     fn dump(&mut self, dump: Dump) {
         if !self.conversation.rights.replicate {
-            return self.fail(refusal::lacks("REPLICATION SLAVE"));
+            return self.fail(errors::missing_privilege("REPLICATION SLAVE"));
         }
         let variables = &self.conversation.user_variables;
         let checksum = variables.text(["source_binlog_checksum", "master_binlog_checksum"]);
         if checksum.is_none() && self.conversation.has_checksums() {
-            return self.fail(refusal::checksums_not_understood());
+            return self.fail(errors::checksums_not_understood());
         }
         let period_ns = variables.number(["source_heartbeat_period", "master_heartbeat_period"]);
         let heartbeat_ms = match period_ns {

@@ -15,17 +15,17 @@ use kingbus_protocol::auth;
 use kingbus_protocol::compression::Method;
 use kingbus_protocol::packet::{self, Inbound, PacketError};
 
-use super::answer::Conversation;
+use super::answer::SessionState;
 use super::command::Registration;
+use super::compressed::CompressedStream;
 use super::frame::Framer;
 use super::handshake::{self, Greeting, Response, Tls, capability};
 use super::login::{Account, Login, ServerKey, Step};
-use super::packed::Packed;
+use super::node_request::{NodeReply, NodeRequest};
 use super::prepared::Prepared;
-use super::question::{Question, Told};
 use super::result::{STATUS_AUTOCOMMIT, SqlError, Writer};
 use super::sql::Statement;
-use super::{command, refusal, semi_sync};
+use super::{command, errors, semi_sync};
 
 /// The error sent instead of the greeting: `ER_SERVER_SHUTDOWN`. It is one of the few that replicas
 /// of every version treat as a lost connection (`is_network_error` in `sql/rpl_replica.cc`), so
@@ -79,13 +79,13 @@ pub enum Input<'a> {
     /// The reply to [`Output::LogIn`].
     Admitted {
         /// Whether a connection slot is free; if not, the client gets error 1040.
-        has_place: bool,
+        has_slot: bool,
         /// Seconds since 1970.
         unix_time: u64,
     },
     /// The reply to [`Output::Ask`].
-    Told {
-        told: Told,
+    NodeReply {
+        told: NodeReply,
         /// Seconds since 1970.
         unix_time: u64,
     },
@@ -105,8 +105,8 @@ pub enum Output {
     Denied(String),
     /// Ask the node for a dump; its events go through [`Session::frame`].
     Dump(DumpRequest),
-    /// A request to the node. The next input must be [`Input::Told`].
-    Ask(Question),
+    /// A request to the node. The next input must be [`Input::NodeReply`].
+    Ask(NodeRequest),
     /// A semi-sync replica has acknowledged everything up to this position.
     Acknowledged(Coordinate),
     /// Close the connection once everything is sent. The text is the reason, for the server log.
@@ -129,7 +129,7 @@ pub struct Session {
     peer: String,
     user: String,
     registration: Option<Registration>,
-    conversation: Conversation,
+    conversation: SessionState,
     prepared: Prepared,
     /// Statements since the last call of `take_questions`.
     questions: u64,
@@ -141,7 +141,7 @@ pub struct Session {
     /// The compression that takes effect after the login.
     compression: Option<Method>,
     /// The compression state, after the login.
-    packed: Option<Packed>,
+    packed: Option<CompressedStream>,
     input: BytesMut,
     /// Size limit and state of the payload being received.
     inbound: Option<Inbound>,
@@ -155,11 +155,11 @@ enum Phase {
     /// Authentication needs more packets.
     Login(Login),
     /// Authenticated and waiting for a connection slot; the result is sent then.
-    Entering { fast: bool },
+    Admitting { fast: bool },
     /// Ready for commands.
     Commands,
     /// Waiting for the node's reply.
-    Asking(Asking),
+    AwaitingReply(AwaitingReply),
     /// Streaming events.
     Dumping,
     /// `Output::Close` has been emitted.
@@ -168,7 +168,7 @@ enum Phase {
 
 /// The command that is waiting for the node's reply.
 #[derive(Debug)]
-enum Asking {
+enum AwaitingReply {
     /// A statement, and whether its rows use the binary protocol.
     Statement(Box<Statement>, bool),
     /// COM_STATISTICS.
@@ -196,7 +196,7 @@ impl Session {
             subject: None,
             account,
             key,
-            conversation: Conversation::new(identity, greeting.as_ref()),
+            conversation: SessionState::new(identity, greeting.as_ref()),
             prepared: Prepared::default(),
             questions: 0,
             greeting,
@@ -266,13 +266,13 @@ impl Session {
                 self.subject = subject;
             }
             Input::Admitted {
-                has_place,
+                has_slot,
                 unix_time,
             } => {
-                self.admitted(has_place);
+                self.admitted(has_slot);
                 self.read_all(unix_time);
             }
-            Input::Told { told, unix_time } => self.told(&told, unix_time),
+            Input::NodeReply { told, unix_time } => self.told(&told, unix_time),
         }
     }
 
@@ -285,7 +285,7 @@ impl Session {
     pub fn is_logged_in(&self) -> bool {
         matches!(
             self.phase,
-            Phase::Commands | Phase::Asking(_) | Phase::Dumping
+            Phase::Commands | Phase::AwaitingReply(_) | Phase::Dumping
         )
     }
 
@@ -316,7 +316,7 @@ impl Session {
     fn read(&mut self, unix_time: u64) {
         while !matches!(
             self.phase,
-            Phase::Closed | Phase::Asking(_) | Phase::Entering { .. }
+            Phase::Closed | Phase::AwaitingReply(_) | Phase::Admitting { .. }
         ) {
             if self.inbound.is_none() {
                 let Some(limit) = self.payload_bytes_max() else {
@@ -340,9 +340,9 @@ impl Session {
     fn payload_bytes_max(&self) -> Option<usize> {
         match self.phase {
             Phase::Greeted | Phase::Login(_) => Some(command::LOGIN_BYTES_MAX),
-            Phase::Entering { .. }
+            Phase::Admitting { .. }
             | Phase::Commands
-            | Phase::Asking(_)
+            | Phase::AwaitingReply(_)
             | Phase::Dumping
             | Phase::Closed => {
                 let (len, _) = packet::parse_header(&self.input)?;
@@ -361,8 +361,8 @@ impl Session {
 
     fn bad_packet(&mut self, error: PacketError) {
         let sql_error = match error {
-            PacketError::TooLong { .. } => refusal::packet_too_long(),
-            PacketError::Sequence => refusal::out_of_order(),
+            PacketError::TooLong { .. } => errors::packet_too_long(),
+            PacketError::Sequence => errors::out_of_order(),
         };
         if !matches!(self.phase, Phase::Dumping) {
             // The response's sequence number follows that of the last header read.
@@ -379,18 +379,18 @@ impl Session {
             Phase::Greeted | Phase::Login(_) => {
                 if seq != self.seq {
                     self.seq = seq.wrapping_add(1);
-                    return self.fail(refusal::out_of_order());
+                    return self.fail(errors::out_of_order());
                 }
                 self.seq = seq.wrapping_add(1);
                 self.login(payload);
             }
             Phase::Commands => {
-                let packed = self.packed.as_ref().map(Packed::seq);
+                let packed = self.packed.as_ref().map(CompressedStream::seq);
                 self.seq = packed.unwrap_or(seq.wrapping_add(1));
                 self.command(payload, unix_time);
             }
             Phase::Dumping if command::is_quit(payload) => self.close("client quit".to_owned()),
-            Phase::Asking(_) | Phase::Entering { .. } => {
+            Phase::AwaitingReply(_) | Phase::Admitting { .. } => {
                 unreachable!("nothing is read before the answer has come")
             }
             Phase::Dumping if self.framer.is_semi_sync() => self.acknowledged(payload),
@@ -422,10 +422,10 @@ impl Session {
             return self.outputs.push_back(Output::Encrypt(begun));
         }
         let Some(response) = handshake::parse_response(payload, greeting) else {
-            return self.fail(refusal::bad_handshake());
+            return self.fail(errors::bad_handshake());
         };
         if greeting.tls == Tls::Required && !self.encrypted {
-            return self.fail(refusal::not_encrypted());
+            return self.fail(errors::not_encrypted());
         }
         match response.compression(&greeting.compression) {
             Ok(compression) => {
@@ -443,7 +443,7 @@ impl Session {
         self.user = printable(response.user);
         let host = host(&self.peer);
         self.conversation
-            .logs_in(&self.user, host, response.collation);
+            .set_login(&self.user, host, response.collation);
         let database = response.database.filter(|name| !name.is_empty());
         self.conversation.database = database.map(printable);
         let secured = match (&self.conversation.encryption, &self.subject) {
@@ -463,14 +463,16 @@ impl Session {
         let tls = self.greeting.as_ref().map(|greeting| greeting.tls);
         match step {
             Step::Ask(payload) => self.write(|writer| writer.payload(&payload)),
-            Step::Accepted { .. } if tls == Some(Tls::Certified) && self.subject.is_none() => {
+            Step::Accepted { .. }
+                if tls == Some(Tls::ClientCertRequired) && self.subject.is_none() =>
+            {
                 let user = &self.user;
                 let reason =
                     format!("user `{user}` showed no certificate, and require_x509 is set");
                 self.deny(reason, true);
             }
             Step::Accepted { fast } => {
-                self.phase = Phase::Entering { fast };
+                self.phase = Phase::Admitting { fast };
                 self.outputs.push_back(Output::LogIn);
             }
             Step::Denied { with_password } => {
@@ -489,24 +491,24 @@ impl Session {
     }
 
     /// Completes the login of an authenticated client.
-    fn admitted(&mut self, has_place: bool) {
-        let Phase::Entering { fast } = self.phase else {
+    fn admitted(&mut self, has_slot: bool) {
+        let Phase::Admitting { fast } = self.phase else {
             return;
         };
-        let full = refusal::too_many_connections();
+        let full = errors::too_many_connections();
         self.write(|writer| {
             if fast {
                 writer.payload(auth::FAST_AUTH_OK);
             }
-            match has_place {
+            match has_slot {
                 true => writer.ok(),
                 false => writer.error(&full),
             }
         });
-        if !has_place {
+        if !has_slot {
             return self.close(full.text);
         }
-        self.packed = self.compression.map(Packed::new);
+        self.packed = self.compression.map(CompressedStream::new);
         if let Some(packed) = &mut self.packed {
             packed.received(&self.input.split());
         }

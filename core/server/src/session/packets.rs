@@ -2,14 +2,14 @@
 
 use kingbus_protocol::compression::Method;
 
+use super::super::compressed::CompressedStream;
+use super::super::errors;
 use super::super::frame::Framed;
-use super::super::packed::Packed;
-use super::super::refusal;
 use super::{Phase, Session};
 
 impl Session {
     /// Frames `events` as packets in `room`, which must have at least
-    /// [`PACKETS_ROOM_MIN`](crate::PACKETS_ROOM_MIN) bytes. A packet is a 4-byte header, status
+    /// [`PACKETS_BUFFER_MIN`](crate::PACKETS_BUFFER_MIN) bytes. A packet is a 4-byte header, status
     /// byte 0, two more bytes for a semi-sync replica, and the event; it is split at 16 MiB - 1.
     ///
     /// Stops when the buffer is full, and before a long event fragment, which is not copied. Call
@@ -21,9 +21,9 @@ impl Session {
             Phase::Dumping => self.framer.frame(events, room),
             Phase::Greeted
             | Phase::Login(_)
-            | Phase::Entering { .. }
+            | Phase::Admitting { .. }
             | Phase::Commands
-            | Phase::Asking(_)
+            | Phase::AwaitingReply(_)
             | Phase::Closed => Framed {
                 filled: 0,
                 direct: &[],
@@ -35,7 +35,7 @@ impl Session {
     /// Returns the client's compression method. If set, the output of [`frame`](Self::frame) must
     /// go through [`pack`](Self::pack).
     pub fn compression(&self) -> Option<Method> {
-        self.packed.as_ref().map(Packed::method)
+        self.packed.as_ref().map(CompressedStream::method)
     }
 
     /// Appends these packets to `out`, compressed.
@@ -94,7 +94,7 @@ impl Session {
             Some(Ok(())) => true,
             Some(Err(error)) => {
                 if !matches!(self.phase, Phase::Dumping) {
-                    self.write(|writer| writer.error(&refusal::not_uncompressed()));
+                    self.write(|writer| writer.error(&errors::decompression_failed()));
                 }
                 self.close(error.to_string());
                 false

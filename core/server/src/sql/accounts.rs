@@ -1,17 +1,17 @@
 //! Parses account management statements.
 
-use kingbus_protocol::accounts::{Requires, Rights};
+use kingbus_protocol::accounts::{Privileges, Requires};
 use kingbus_protocol::auth::Plugin;
 
 use super::Parser;
-use super::statement::{Identified, Spoken, Statement};
+use super::statement::{AccountStatement, Identified, Statement};
 use super::token::Kind;
-use crate::question::Secret;
+use crate::node_request::Secret;
 use crate::result::SqlError;
 
 /// Privileges commonly granted to binlog readers that have no effect, because kingbus has no
 /// tables.
-const OF_TABLES: &str = "USAGE, SELECT, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, TRIGGER, SHOW VIEW, \
+const IGNORED_PRIVILEGES: &str = "USAGE, SELECT, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, TRIGGER, SHOW VIEW, \
     BACKUP_ADMIN, REPLICATION_APPLIER";
 
 impl Parser<'_> {
@@ -35,7 +35,7 @@ impl Parser<'_> {
             self.defaults();
             return Some(Statement::Account(
                 name,
-                Spoken::Create {
+                AccountStatement::Create {
                     password,
                     requires,
                     unless_there,
@@ -49,7 +49,10 @@ impl Parser<'_> {
         }
         if self.words(&["drop", "user"]) {
             let if_there = self.words(&["if", "exists"]);
-            return Some(Statement::Account(self.user()?, Spoken::Drop { if_there }));
+            return Some(Statement::Account(
+                self.user()?,
+                AccountStatement::Drop { if_there },
+            ));
         }
         if self.words(&["set", "password"]) {
             let name = match self.word("for") {
@@ -65,7 +68,7 @@ impl Parser<'_> {
             let retain = self.retains();
             return Some(Statement::Account(
                 name,
-                Spoken::Alter {
+                AccountStatement::Alter {
                     password: Some((password, retain)),
                     discard_old: false,
                     requires: None,
@@ -78,7 +81,8 @@ impl Parser<'_> {
     fn alter(&mut self, name: Option<String>) -> Option<Statement> {
         let discard_old = self.words(&["discard", "old", "password"]);
         let is_given = |word: &str| word.eq_ignore_ascii_case("identified");
-        let password = match matches!(self.peek(), Some(Kind::Word(word)) if is_given(word)) {
+        let password = match matches!(self.peek(), Some(Kind::ControlMessage(word)) if is_given(word))
+        {
             true => {
                 let password = self.identified()?;
                 if self.word("replace") {
@@ -93,7 +97,7 @@ impl Parser<'_> {
         self.defaults();
         Some(Statement::Account(
             name,
-            Spoken::Alter {
+            AccountStatement::Alter {
                 password,
                 discard_old,
                 requires,
@@ -151,7 +155,7 @@ impl Parser<'_> {
     /// Parses `0x...`, as SHOW CREATE USER prints it with `print_identified_with_as_hex`.
     fn hexadecimal(&mut self) -> Option<String> {
         self.at += 1;
-        let Kind::Word(word) = self.next()? else {
+        let Kind::ControlMessage(word) = self.next()? else {
             return None;
         };
         let digits = word.strip_prefix(['x', 'X'])?;
@@ -183,7 +187,7 @@ impl Parser<'_> {
     fn defaults(&mut self) {
         const WORDS: &str =
             "password expire default account unlock history reuse interval require current";
-        while let Some(Kind::Word(word)) = self.peek()
+        while let Some(Kind::ControlMessage(word)) = self.peek()
             && WORDS
                 .split(' ')
                 .any(|known| word.eq_ignore_ascii_case(known))
@@ -194,10 +198,10 @@ impl Parser<'_> {
 
     /// Parses GRANT or REVOKE.
     fn grant(&mut self, of: &str) -> Result<Option<Statement>, SqlError> {
-        let mut rights = Rights::default();
+        let mut rights = Privileges::default();
         loop {
             let mut named = Vec::new();
-            while let Some(Kind::Word(word)) = self.peek()
+            while let Some(Kind::ControlMessage(word)) = self.peek()
                 && !word.eq_ignore_ascii_case("on")
             {
                 named.push(word.to_uppercase());
@@ -212,9 +216,9 @@ impl Parser<'_> {
                 | "BINLOG_ADMIN"
                 | "CONNECTION_ADMIN"
                 | "REPLICATION_SLAVE_ADMIN" => rights.admin = true,
-                "ALL" | "ALL PRIVILEGES" => rights = Rights::ALL,
+                "ALL" | "ALL PRIVILEGES" => rights = Privileges::ALL,
                 "" => return Ok(None),
-                other if OF_TABLES.split(", ").any(|known| known == other) => {}
+                other if IGNORED_PRIVILEGES.split(", ").any(|known| known == other) => {}
                 other => {
                     let text = format!(
                         "kingbus has no privilege {other}: REPLICATION SLAVE reads the binlog, REPLICATION \
@@ -236,8 +240,8 @@ impl Parser<'_> {
         };
         let _ = self.words(&["with", "grant", "option"]);
         let spoken = match of {
-            "to" => Spoken::Grant(rights),
-            _ => Spoken::Revoke(rights),
+            "to" => AccountStatement::Grant(rights),
+            _ => AccountStatement::Revoke(rights),
         };
         Ok(Some(Statement::Account(name, spoken)))
     }

@@ -10,8 +10,8 @@ mod token;
 
 pub use self::statement::Events;
 pub(super) use self::statement::{
-    Assignment, Condition, Expression, Function, Identified, Item, Operation, Show, Shown, Spoken,
-    Statement,
+    AccountStatement, Assignment, Condition, Expression, Function, Identified, Item, Operation,
+    Show, ShowKind, Statement,
 };
 use self::token::{Kind, Token, tokens};
 use super::result::SqlError;
@@ -87,12 +87,12 @@ impl<'a> Parser<'a> {
             self.name().map(|name| Statement::Use(name.to_owned()))
         } else {
             let operation = self.operation().map(Statement::Operate);
-            operation.or_else(|| self.habit())
+            operation.or_else(|| self.transaction_control())
         })
     }
 
     /// Parses transaction control statements, which clients routinely send.
-    fn habit(&mut self) -> Option<Statement> {
+    fn transaction_control(&mut self) -> Option<Statement> {
         self.at = 0;
         let begins = self.word("begin") || self.words(&["start", "transaction"]);
         let ends = !begins && (self.word("commit") || self.word("rollback"));
@@ -106,7 +106,7 @@ impl<'a> Parser<'a> {
     /// Whether the statement starts like a MySQL statement.
     fn is_known(&self) -> bool {
         match &self.tokens[0].kind {
-            Kind::Word(word) => KNOWN
+            Kind::ControlMessage(word) => KNOWN
                 .split(' ')
                 .any(|known| word.eq_ignore_ascii_case(known)),
             Kind::Symbol('(') => true,
@@ -120,7 +120,7 @@ impl<'a> Parser<'a> {
             .tokens
             .iter()
             .map_while(|token| match &token.kind {
-                Kind::Word(word) => Some(word.to_uppercase()),
+                Kind::ControlMessage(word) => Some(word.to_uppercase()),
                 _ => None,
             })
             .take(3)
@@ -149,7 +149,8 @@ impl<'a> Parser<'a> {
 
     /// Consumes this keyword if it is next.
     fn word(&mut self, keyword: &str) -> bool {
-        let is = matches!(self.peek(), Some(Kind::Word(w)) if w.eq_ignore_ascii_case(keyword));
+        let is =
+            matches!(self.peek(), Some(Kind::ControlMessage(w)) if w.eq_ignore_ascii_case(keyword));
         self.at += usize::from(is);
         is
     }
@@ -174,7 +175,7 @@ impl<'a> Parser<'a> {
     /// Consumes an identifier or a string.
     fn name(&mut self) -> Option<&'a str> {
         match self.next()? {
-            Kind::Word(name) | Kind::Quoted(name) | Kind::Text(name) => Some(name),
+            Kind::ControlMessage(name) | Kind::Quoted(name) | Kind::Text(name) => Some(name),
             Kind::Number(_) | Kind::UserVariable(_) | Kind::SystemVariable(_) | Kind::Symbol(_) => {
                 None
             }

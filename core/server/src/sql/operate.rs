@@ -63,12 +63,12 @@ impl Parser<'_> {
     fn change(&mut self) -> Option<Operation> {
         let mut options = Vec::new();
         loop {
-            let Kind::Word(name) = self.next()? else {
+            let Kind::ControlMessage(name) = self.next()? else {
                 return None;
             };
             self.assign()?;
             let value = match self.peek()? {
-                Kind::Word(word) if !word.eq_ignore_ascii_case("null") => {
+                Kind::ControlMessage(word) if !word.eq_ignore_ascii_case("null") => {
                     self.at += 1;
                     Expression::Text(word.clone())
                 }

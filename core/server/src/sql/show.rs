@@ -1,7 +1,7 @@
 //! Parses SHOW statements.
 
 use super::Parser;
-use super::statement::{Condition, Events, Show, Shown, Statement};
+use super::statement::{Condition, Events, Show, ShowKind, Statement};
 use super::token::Kind;
 
 impl Parser<'_> {
@@ -18,29 +18,29 @@ impl Parser<'_> {
         Some(Statement::Show(Show { what, filter }))
     }
 
-    fn shown(&mut self) -> Option<Shown> {
+    fn shown(&mut self) -> Option<ShowKind> {
         let global = self.word("global");
         let scoped = global || self.word("session") || self.word("local");
         if self.word("variables") {
-            return Some(Shown::Variables { global });
+            return Some(ShowKind::Variables { global });
         }
         if self.word("status") {
-            return Some(Shown::Status { global });
+            return Some(ShowKind::Status { global });
         }
         if scoped {
             return None;
         }
         if self.words(&["binary", "logs"]) || self.words(&["master", "logs"]) {
-            return Some(Shown::Files);
+            return Some(ShowKind::Files);
         }
         if self.words(&["binary", "log", "status"]) || self.words(&["master", "status"]) {
-            return Some(Shown::End);
+            return Some(ShowKind::End);
         }
         if self.word("replicas") {
-            return Some(Shown::Replicas { old: false });
+            return Some(ShowKind::Replicas { old: false });
         }
         if self.words(&["slave", "hosts"]) {
-            return Some(Shown::Replicas { old: true });
+            return Some(ShowKind::Replicas { old: true });
         }
         if self.word("replica") {
             return self.source(false);
@@ -49,49 +49,49 @@ impl Parser<'_> {
             return self.source(true);
         }
         if self.words(&["binlog", "transaction"]) {
-            return self.constant().map(Shown::Transaction);
+            return self.constant().map(ShowKind::Transaction);
         }
         if self.words(&["binlog", "events"]) {
-            return self.events().map(Shown::Events);
+            return self.events().map(ShowKind::Events);
         }
         if self.word("warnings") || self.word("errors") {
             self.limit()?;
-            return Some(Shown::Warnings);
+            return Some(ShowKind::Warnings);
         }
         if self.word("databases") || self.word("schemas") {
-            return Some(Shown::Databases);
+            return Some(ShowKind::Databases);
         }
         if self.words(&["character", "set"]) || self.word("charset") {
-            return Some(Shown::Charsets);
+            return Some(ShowKind::Charsets);
         }
         if self.word("collation") {
-            return Some(Shown::Collations);
+            return Some(ShowKind::Collations);
         }
         if self.word("grants") {
             return match self.word("for") {
-                true => self.user().map(Shown::Grants),
-                false => Some(Shown::Grants(None)),
+                true => self.user().map(ShowKind::Grants),
+                false => Some(ShowKind::Grants(None)),
             };
         }
         if self.words(&["create", "user"]) {
             return match self.at_end() {
-                true => Some(Shown::Account(None)),
-                false => self.user().map(Shown::Account),
+                true => Some(ShowKind::Account(None)),
+                false => self.user().map(ShowKind::Account),
             };
         }
         let _ = self.word("full");
-        self.word("processlist").then_some(Shown::Processes)
+        self.word("processlist").then_some(ShowKind::Processes)
     }
 
     /// Parses the rest of SHOW REPLICA or SHOW SLAVE. There is only one channel.
-    fn source(&mut self, old: bool) -> Option<Shown> {
+    fn source(&mut self, old: bool) -> Option<ShowKind> {
         if !self.word("status") {
             return None;
         }
         if self.words(&["for", "channel"]) {
             self.name()?;
         }
-        Some(Shown::Source { old })
+        Some(ShowKind::Source { old })
     }
 
     /// Parses the rest of SHOW BINLOG EVENTS.
@@ -158,7 +158,7 @@ impl Parser<'_> {
             return self.symbol(')').then_some(inner);
         }
         let column = match self.next()? {
-            Kind::Word(column) | Kind::Quoted(column) => Some(column.clone()),
+            Kind::ControlMessage(column) | Kind::Quoted(column) => Some(column.clone()),
             _ => return None,
         };
         let negated = self.word("not");

@@ -1,9 +1,9 @@
 //! Defines the syntax tree of the supported SQL statements.
 
-use kingbus_protocol::accounts::{Requires, Rights};
+use kingbus_protocol::accounts::{Privileges, Requires};
 use kingbus_protocol::auth::Plugin;
 
-use crate::question::Secret;
+use crate::node_request::Secret;
 
 /// A statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,12 +21,12 @@ pub(crate) enum Statement {
     /// An administrative statement.
     Operate(Operation),
     /// An account management statement; without a name, for the client's own account.
-    Account(Option<String>, Spoken),
+    Account(Option<String>, AccountStatement),
 }
 
 /// An account management statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Spoken {
+pub(crate) enum AccountStatement {
     /// CREATE USER.
     Create {
         password: Identified,
@@ -45,9 +45,9 @@ pub(crate) enum Spoken {
         requires: Option<Requires>,
     },
     /// GRANT.
-    Grant(Rights),
+    Grant(Privileges),
     /// REVOKE.
-    Revoke(Rights),
+    Revoke(Privileges),
     /// DROP USER.
     Drop {
         /// IF EXISTS.
@@ -134,7 +134,7 @@ pub(crate) enum Function {
 /// A SHOW statement with its row filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Show {
-    pub(crate) what: Shown,
+    pub(crate) what: ShowKind,
     /// LIKE or WHERE.
     pub(crate) filter: Option<Condition>,
 }
@@ -142,7 +142,7 @@ pub(crate) struct Show {
 /// The kinds of SHOW. `old` marks the syntax from before 8.0.22, which also uses the old column
 /// names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Shown {
+pub(crate) enum ShowKind {
     /// System variables.
     Variables {
         /// SHOW GLOBAL VARIABLES.

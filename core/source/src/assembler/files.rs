@@ -1,14 +1,14 @@
 //! Matches the source's binlog files to the stored ones, and validates their header events against
 //! the stored history.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::event::{
-    Checksum, FileMark, Header, Rotate, kind, parse_previous_gtids, rotate_to,
+    Checksum, FileFingerprint, Header, Rotate, kind, parse_previous_gtids, rotate_to,
 };
 use kingbus_binlog::gtid::GtidSet;
 
-use super::super::history::Finding;
-use super::super::stored::{StoredFile, number, raise_behind, raised};
+use super::super::history::HistoryMismatch;
+use super::super::stored::{StoredFile, number, raise_after, raised};
 use super::super::{Failure, purged_text};
 use super::Assembler;
 
@@ -66,9 +66,9 @@ impl Assembler {
         let (ordinal, raise) = match &self.stored {
             Some(last) => {
                 let raise = if last.of_source { last.raise } else { 0 };
-                let raise = match planted(Bug::FileNumberNotRaised) {
+                let raise = match injected(Bug::FileNumberNotRaised) {
                     true => raise,
-                    false => raise_behind(&last.name, file, raise),
+                    false => raise_after(&last.name, file, raise),
                 };
                 (last.ordinal + 1, raise)
             }
@@ -79,7 +79,7 @@ impl Assembler {
             ordinal,
             raise,
             of_source: true,
-            mark: FileMark::default(),
+            mark: FileFingerprint::default(),
             position: FIRST_POSITION,
             last: None,
         });
@@ -90,7 +90,7 @@ impl Assembler {
     }
 
     /// Assigns the following chunks to the current file.
-    pub(super) fn say_file(&mut self, checksum: Checksum) {
+    pub(super) fn announce_file(&mut self, checksum: Checksum) {
         let stored = self.stored.as_ref().expect("a ROTATE names the file");
         let has_checksums = checksum == Checksum::Crc32;
         self.chunks
@@ -122,17 +122,17 @@ impl Assembler {
 
     /// Validates a complete file header: the stored history must still be the source's, with
     /// nothing missing in between.
-    pub(super) fn judge_head(&mut self) -> Result<(), Failure> {
+    pub(super) fn validate_head(&mut self) -> Result<(), Failure> {
         let first = std::mem::take(&mut self.first);
         let known = self.stored.as_ref().map(|stored| stored.mark);
         let is_stored = self.header == FileHeader::Stored;
-        let is_known = known == Some(self.head.mark()) || planted(Bug::FileHeadNotCompared);
+        let is_known = known == Some(self.head.mark()) || injected(Bug::FileHeadNotCompared);
         let goes_on = is_stored && is_known || self.header == FileHeader::Before;
         if let Some(last) = self.last.filter(|_| !goes_on) {
             let lost = GtidSet::of(last.gtid);
             return Err(self.lost("the store's last transaction is in another file", lost));
         }
-        if goes_on && !self.history.has_doubts() {
+        if goes_on && !self.history.has_unverified_gtids() {
             return Ok(());
         }
         let names = parse_previous_gtids(&self.head.previous, self.checksum()?)
@@ -148,11 +148,11 @@ impl Assembler {
         if !missing.is_empty() {
             return Err(purged_text(&missing).into());
         }
-        if self.history.has_doubts() {
+        if self.history.has_unverified_gtids() {
             let gtids = self.history.never_sent();
             let text = format!("the source has GTIDs that never were in its binlog: {gtids}");
             return Err(Failure {
-                finding: Some(Finding::NeverSent(gtids)),
+                alert: Some(HistoryMismatch::NeverSent(gtids)),
                 ..text.into()
             });
         }
@@ -167,7 +167,7 @@ impl Assembler {
     pub(super) fn replace_file(&mut self) -> Result<(), Failure> {
         let file = self.file.clone().expect("a ROTATE names the file");
         self.name_file(&file);
-        self.say_file(self.checksum()?);
+        self.announce_file(self.checksum()?);
         self.put_format();
         let behind = FIRST_POSITION + self.head.format.len() as u64;
         self.chunks.begin_event(behind, None);
@@ -186,7 +186,7 @@ impl FileHead {
         }
     }
 
-    pub(super) fn mark(&self) -> FileMark {
-        FileMark::of_format(&self.format).and_previous(&self.previous)
+    pub(super) fn mark(&self) -> FileFingerprint {
+        FileFingerprint::of_format(&self.format).and_previous(&self.previous)
     }
 }

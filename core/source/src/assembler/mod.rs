@@ -6,7 +6,7 @@ mod files;
 use bytes::Bytes;
 use bytes::buf::Limit;
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Epoch;
 use kingbus_binlog::event::boundary::{Boundary, Step};
 use kingbus_binlog::event::crc::{self, Crc};
@@ -18,7 +18,7 @@ use kingbus_log::state::meta::LastTransaction;
 
 use self::files::{FIRST_POSITION, FileHead, FileHeader};
 use super::chunks::Chunks;
-use super::history::{Finding, History};
+use super::history::{History, HistoryMismatch};
 use super::stored::StoredFile;
 use super::{Failure, lost_text};
 
@@ -116,7 +116,7 @@ impl Assembler {
     /// Returns the next chunk with its sequence number. Call it until None after new events and
     /// after `committed`.
     pub fn poll(&mut self) -> Option<(u64, Bytes)> {
-        let hold_back = self.header == FileHeader::Begun && !planted(Bug::FileHeaderAlone);
+        let hold_back = self.header == FileHeader::Begun && !injected(Bug::FileHeaderAlone);
         self.chunks.poll(hold_back)
     }
 
@@ -153,13 +153,13 @@ impl Assembler {
     }
 
     /// Processes more bytes of the long event.
-    pub fn go_on(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub fn feed_more(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let long = self.long.as_mut().expect("a long event was begun");
         long.pass(bytes, &mut self.head);
         if long.stored {
             self.chunks.append(bytes);
         }
-        self.behind_piece()
+        self.after_piece()
     }
 
     /// Returns a buffer for up to `len` more bytes of the long event, to avoid a copy. Call
@@ -176,11 +176,11 @@ impl Assembler {
         let len = bytes.len();
         long.pass(bytes, &mut self.head);
         self.chunks.keep_arrived();
-        self.behind_piece()?;
+        self.after_piece()?;
         Ok(len)
     }
 
-    fn behind_piece(&mut self) -> Result<(), Failure> {
+    fn after_piece(&mut self) -> Result<(), Failure> {
         match self.long.take_if(|long| long.left == 0) {
             Some(long) => self.end_long(long),
             None => Ok(()),
@@ -189,7 +189,7 @@ impl Assembler {
 
     /// Handles the artificial ROTATE that names the file of the following events.
     fn rotate(&mut self, event: &[u8]) -> Result<(), Failure> {
-        let rotate = Rotate::parse(event, crc::of_made_up(event))
+        let rotate = Rotate::parse(event, crc::of_artificial(event))
             .map_err(|error| self.wrong(&format!("malformed ROTATE: {error}")))?;
         if let Some(gtid) = self.boundary.open() {
             return Err(self.wrong(&format!("the file ends inside of transaction {gtid}")));
@@ -203,7 +203,7 @@ impl Assembler {
 
     /// Updates the position from a heartbeat, which also stands in for skipped transactions.
     fn heartbeat(&mut self, head: &Header, event: &[u8]) -> Result<(), Failure> {
-        let beat = Heartbeat::parse(event, crc::of_made_up(event))
+        let beat = Heartbeat::parse(event, crc::of_artificial(event))
             .map_err(|error| self.wrong(&format!("malformed heartbeat: {error}")))?;
         if self.boundary.open().is_none() && self.file.as_deref() == Some(&beat.file) {
             self.position = match head.kind {
@@ -220,7 +220,7 @@ impl Assembler {
         self.head.format = event.to_vec();
         if !checksum_ok(event) {
             match format.checksum {
-                Checksum::Crc32 => return Err(self.damaged(head, self.position)),
+                Checksum::Crc32 => return Err(self.corrupt(head, self.position)),
                 Checksum::None => self.head.format = with_checksum(event.to_vec()),
             }
         }
@@ -230,7 +230,7 @@ impl Assembler {
         }
         self.step(head, event, Checksum::Crc32)?;
         self.checksum = Some(format.checksum);
-        self.say_file(format.checksum);
+        self.announce_file(format.checksum);
         // An artificial one, sent when a dump starts mid-file, has end position 0.
         if self.header == FileHeader::Wanted && head.next_position != 0 {
             if self.position != FIRST_POSITION {
@@ -250,7 +250,7 @@ impl Assembler {
         let checksum = self.checksum()?;
         let start = self.locate(head)?;
         if checksum == Checksum::Crc32 && !crc::matches(event) {
-            return Err(self.damaged(head, start));
+            return Err(self.corrupt(head, start));
         }
         let step = self.step(head, event, checksum)?;
         let stored = !self.is_in_store(head, step, start)?;
@@ -341,12 +341,12 @@ impl Assembler {
             step,
             stored,
         });
-        self.go_on(prefix)
+        self.feed_more(prefix)
     }
 
     fn end_long(&mut self, long: Long) -> Result<(), Failure> {
         if long.crc.is_some_and(|crc| !crc.finish()) {
-            return Err(self.damaged(&long.head, long.start));
+            return Err(self.corrupt(&long.head, long.start));
         }
         if long.stored {
             self.chunks.end_event(long.step == Step::End);
@@ -357,7 +357,7 @@ impl Assembler {
     /// Finishes an event and advances the position.
     fn behind(&mut self, head: &Header, start: u64) -> Result<(), Failure> {
         if head.kind == kind::PREVIOUS_GTIDS {
-            self.judge_head()?;
+            self.validate_head()?;
         }
         self.position = start + u64::from(head.len);
         if self.header == FileHeader::Begun {
@@ -397,7 +397,7 @@ impl Assembler {
         Ok(end - u64::from(head.len))
     }
 
-    fn damaged(&self, head: &Header, start: u64) -> Failure {
+    fn corrupt(&self, head: &Header, start: u64) -> Failure {
         let file = self.place().0;
         let text = format!(
             "an event does not match its checksum: {file}:{start}, kind {}, {} bytes. It was \
@@ -417,7 +417,7 @@ impl Assembler {
     fn lost(&self, seen: &str, lost: GtidSet) -> Failure {
         let text = self.wrong(&format!("{seen}: {}", lost_text(&lost))).text;
         Failure {
-            finding: Some(Finding::Lost(lost)),
+            alert: Some(HistoryMismatch::Lost(lost)),
             ..text.into()
         }
     }

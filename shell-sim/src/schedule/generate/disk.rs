@@ -1,7 +1,7 @@
 //! Generates disk faults: corruption of durable data, bad reads, and a hung `fdatasync`.
 
 use super::super::{
-    BadReads, Fault, Hardware, Harm, IndexLoss, Moment, Settings, Structure, Target, What,
+    BadReads, CorruptionKind, Fault, Hardware, IndexLoss, Moment, Settings, Structure, Target, What,
 };
 use crate::rng::Rng;
 
@@ -13,7 +13,7 @@ const SCHEDULES_PPM: u64 = 400_000;
 
 /// The share of schedules that corrupt individual structures, and the maximum number of such
 /// faults.
-const ATLAS_PPM: u64 = 150_000;
+const FAULT_MATRIX_PPM: u64 = 150_000;
 const ROTS_MAX: u64 = 16;
 
 /// The share of schedules with a lower size threshold for block-aligned bodies.
@@ -21,8 +21,8 @@ const PADDED_PPM: u64 = 300_000;
 
 /// The share of schedules in which a crash leaves stale records after a lost one, and the duration
 /// of that scenario.
-const GHOSTS_PPM: u64 = 60_000;
-const GHOSTS_MS: u64 = 9_000;
+const STALE_RECORDS_PPM: u64 = 60_000;
+const STALE_RECORDS_MS: u64 = 9_000;
 
 /// The share of schedules in which the leader's disk hangs, and the duration of the hang.
 const STUCK_PPM: u64 = 30_000;
@@ -66,15 +66,15 @@ pub(super) fn only_stuck(seed: u64, settings: &mut Settings, faults: &mut Vec<Fa
 /// lost and the later ones survive. The node then writes a different vote at that offset and
 /// crashes before anything else is durable, so the records that follow on disk do not belong to its
 /// log.
-pub(super) fn ghosts(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault> {
+pub(super) fn stale_records(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "ghosts", 0);
-    if nodes < 3 || !rng.chance(GHOSTS_PPM) {
+    if nodes < 3 || !rng.chance(STALE_RECORDS_PPM) {
         return Vec::new();
     }
     settings.keep_later_ppm = 1_000_000;
     let node = Target::Node(rng.range(1, nodes));
     let at_ms = rng.range(1_500, 3_000);
-    settings.faults_ms = settings.faults_ms.max(at_ms + GHOSTS_MS);
+    settings.faults_ms = settings.faults_ms.max(at_ms + STALE_RECORDS_MS);
     let one = |after_ms, for_ms, what| Fault {
         at_ms: at_ms + after_ms,
         for_ms,
@@ -94,9 +94,9 @@ pub(super) fn ghosts(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Faul
     let again_ms = both_ms + by_ms + rng.range(1_300, 1_900);
     let mut soon = || rng.range(5, 50);
     vec![
-        one(0, GHOSTS_MS, What::SourceCrash),
+        one(0, STALE_RECORDS_MS, What::SourceCrash),
         one(50, soon(), die(Target::Leader)),
-        one(200, GHOSTS_MS, slow),
+        one(200, STALE_RECORDS_MS, slow),
         one(1_150, soon(), die(Target::Leader)),
         one(both_ms, soon(), die(node)),
         one(both_ms, soon(), die(Target::Leader)),
@@ -105,9 +105,9 @@ pub(super) fn ghosts(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Faul
 }
 
 /// Occasionally corrupts random structures on random nodes.
-pub(super) fn atlas(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault> {
+pub(super) fn fault_matrix(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "atlas", 0);
-    if !rng.chance(ATLAS_PPM) {
+    if !rng.chance(FAULT_MATRIX_PPM) {
         return Vec::new();
     }
     settings.scrub_s = *rng.pick(&[2, 3, 6]);
@@ -115,7 +115,7 @@ pub(super) fn atlas(seed: u64, nodes: u64, settings: &mut Settings) -> Vec<Fault
         let (target, structure, harm) = (
             Target::Node(rng.range(1, nodes)),
             rng.pick(&Structure::ALL).0,
-            *rng.pick(&Harm::ALL),
+            *rng.pick(&CorruptionKind::ALL),
         );
         let what = What::Hardware(Hardware::Rot {
             target,
@@ -166,7 +166,7 @@ const KINDS: usize = 5;
 fn fault(rng: &mut Rng, weights: &[u64], sick: Target, nodes: u64, world: &Settings) -> Vec<Fault> {
     let at_ms = rng.range(600, world.faults_ms);
     let any = super::target(rng, nodes);
-    let damaged = if rng.chance(800_000) { sick } else { any };
+    let corrupt = if rng.chance(800_000) { sick } else { any };
     let lasts_ms = rng.range(100, 4_000);
     let count = *rng.pick(&[1, 1, 1, 3, 8, 40]);
     let one = |for_ms, what| Fault {
@@ -176,9 +176,9 @@ fn fault(rng: &mut Rng, weights: &[u64], sick: Target, nodes: u64, world: &Setti
     };
     match super::pick(rng, weights) {
         0 => {
-            let harm = *rng.pick(&Harm::ALL);
+            let harm = *rng.pick(&CorruptionKind::ALL);
             let corrupt = Hardware::Corrupt {
-                target: damaged,
+                target: corrupt,
                 harm,
                 count,
             };
@@ -187,10 +187,10 @@ fn fault(rng: &mut Rng, weights: &[u64], sick: Target, nodes: u64, world: &Setti
         1 => {
             let elsewhere = rng.chance(400_000);
             let lose = Hardware::LoseWrite {
-                target: damaged,
+                target: corrupt,
                 elsewhere,
             };
-            then_crash(rng, one(0, lose), damaged)
+            then_crash(rng, one(0, lose), corrupt)
         }
         2 | 3 => {
             let how = *rng.pick(&BadReads::ALL);

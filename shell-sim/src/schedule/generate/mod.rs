@@ -1,30 +1,30 @@
-//! A schedule from a seed. Swarm style: how likely each thing is, is itself drawn, and often 0, so
-//! that seeds differ in kind and not only in detail.
+//! Generates a schedule from a seed. Uses swarm testing: the probability of each feature is itself
+//! random, and often 0, so that seeds differ in kind and not only in detail.
 
 mod clocks;
 mod disk;
-mod handover;
+mod leadership_transfer;
 mod links;
 mod members;
 mod outage;
-mod programs;
 mod purge;
 mod replicas;
+mod source_partitions;
 mod standby;
 mod steady;
+mod upgrades;
 mod upstream;
-mod walls;
 mod wipe;
 
 use super::{Fault, Hardware, IndexLoss, Moment, Schedule, Settings, Sides, Target, What};
 use crate::rng::Rng;
 
-/// Faults in one schedule at most.
+/// The maximum number of basic faults per schedule.
 const FAULTS_MAX: u64 = 24;
 
 impl Schedule {
-    /// The schedule of a seed. It chooses how many nodes there are, unless told: then all of them begin
-    /// as voters.
+    /// Generates the schedule for a seed. The seed chooses the number of nodes unless `nodes` is
+    /// given, in which case all of them start as voters.
     pub fn generate(seed: u64, nodes: Option<u64>) -> Schedule {
         let mut settings = settings(&mut Rng::new(seed, "settings", 0));
         lighten(seed, &mut settings);
@@ -35,23 +35,24 @@ impl Schedule {
         faults.extend(members::recoveries(seed, nodes, &settings));
         disk::settings(seed, &mut settings);
         faults.extend(disk::faults(seed, nodes, &settings));
-        faults.extend(disk::atlas(seed, nodes, &mut settings));
-        faults.extend(disk::ghosts(seed, nodes, &mut settings));
+        faults.extend(disk::fault_matrix(seed, nodes, &mut settings));
+        faults.extend(disk::stale_records(seed, nodes, &mut settings));
         links::settings(seed, &mut settings);
         faults.extend(links::faults(seed, nodes, &settings));
         faults.extend(clocks::faults(seed, nodes, &settings));
         faults.extend(wipe::faults(seed, nodes, &settings));
         disk::only_stuck(seed, &mut settings, &mut faults);
         faults.extend(purge::faults(seed, nodes, &settings));
-        faults.extend(handover::faults(seed, &settings));
+        faults.extend(leadership_transfer::faults(seed, &settings));
         faults.extend(replicas::faults(seed, &settings));
-        faults.extend(walls::faults(seed, nodes, &settings));
+        faults.extend(source_partitions::faults(seed, nodes, &settings));
         standby::settings(seed, &mut settings);
         faults.extend(standby::faults(seed, &settings));
         let is_wipe = |fault: &Fault| matches!(fault.what, What::Hardware(Hardware::Wipe { .. }));
         if !faults.iter().any(is_wipe) {
-            // An emptied node takes no part, and its program keeps the others from speaking the next version.
-            faults.extend(programs::faults(seed, nodes, &mut settings));
+            // A wiped node does not participate, so its old binary would keep the others from
+            // raising the cluster version.
+            faults.extend(upgrades::faults(seed, nodes, &mut settings));
         }
         faults.sort_by_key(|fault| fault.at_ms);
         let mut schedule = Schedule {
@@ -66,13 +67,14 @@ impl Schedule {
         schedule.generate_upstream();
         schedule.generate_outage();
         schedule.generate_steady();
-        schedule.keep_majority();
+        schedule.keep_quorum();
         schedule.generate_rejoin();
         schedule
     }
 }
 
-/// 0 half of the time, else up to `most`, small values as likely as large ones.
+/// Returns 0 half of the time, otherwise a rate up to `most`. Small and large magnitudes are both
+/// likely.
 fn rate(rng: &mut Rng, most: u64) -> u64 {
     if rng.chance(500_000) {
         return 0;
@@ -146,8 +148,8 @@ fn settings(rng: &mut Rng) -> Settings {
     }
 }
 
-/// A heavy load takes ten times as long as the usual one, and most of that goes into copying bytes. One
-/// schedule in eight that has drawn it keeps it.
+/// Reduces a heavy load in seven out of eight schedules. A heavy load runs ten times as long as a
+/// normal one, mostly copying bytes.
 fn lighten(seed: u64, settings: &mut Settings) {
     if Rng::new(seed, "heavy", 0).chance(125_000) {
         return;
@@ -158,7 +160,7 @@ fn lighten(seed: u64, settings: &mut Settings) {
     }
 }
 
-/// How likely each kind of fault is in this schedule.
+/// The relative probability of each kind of fault in a schedule.
 struct Weights(Vec<u64>);
 
 const KINDS: usize = 17;
@@ -265,8 +267,8 @@ fn fault(
             },
         ),
         13 => (0, What::ReplicaFresh { replica }),
-        14 => return inside_huge(rng, at_ms, lasts, target, index),
-        15 => return again_and_again(rng, at_ms, nodes, index),
+        14 => return fault_mid_transaction(rng, at_ms, lasts, target, index),
+        15 => return repeated_crashes(rng, at_ms, nodes, index),
         _ => (
             lasts,
             What::ReplicaSlow {
@@ -282,9 +284,9 @@ fn fault(
     }]
 }
 
-/// A node with a slow disk dies while it writes, and again soon after each start: what one crash
-/// left behind a torn tail meets what was written since.
-fn again_and_again(rng: &mut Rng, at_ms: u64, nodes: u64, index: IndexLoss) -> Vec<Fault> {
+/// Crashes a node with a slow disk while it writes, and again soon after each restart, so that
+/// leftovers after a torn tail meet newer writes.
+fn repeated_crashes(rng: &mut Rng, at_ms: u64, nodes: u64, index: IndexLoss) -> Vec<Fault> {
     let target = Target::Node(rng.range(1, nodes));
     let moment = Moment::Syncing;
     let mut faults = vec![Fault {
@@ -312,8 +314,8 @@ fn again_and_again(rng: &mut Rng, at_ms: u64, nodes: u64, index: IndexLoss) -> V
     faults
 }
 
-/// A transaction in parts, and something that happens when only some of them are there.
-fn inside_huge(
+/// Generates a multi-chunk transaction and a fault that occurs while it is partially stored.
+fn fault_mid_transaction(
     rng: &mut Rng,
     at_ms: u64,
     lasts: u64,
@@ -356,7 +358,7 @@ fn inside_huge(
     ]
 }
 
-/// One of the kinds with these weights.
+/// Picks an index by weight.
 fn pick(rng: &mut Rng, weights: &[u64]) -> usize {
     let mut at = rng.below(weights.iter().sum::<u64>().max(1));
     for (kind, weight) in weights.iter().enumerate() {
@@ -368,7 +370,7 @@ fn pick(rng: &mut Rng, weights: &[u64]) -> usize {
     0
 }
 
-/// Any node.
+/// Picks a random target.
 fn target(rng: &mut Rng, nodes: u64) -> Target {
     match rng.below(3) {
         0 => Target::Leader,

@@ -5,7 +5,7 @@ use crate::rng::Rng;
 use crate::schedule::{Fault, IndexLoss, Schedule, Settings, Upstream, What};
 
 /// The maximum number of such events per schedule.
-const HAPPENINGS_MAX: u64 = 6;
+const UPSTREAM_EVENTS_MAX: u64 = 6;
 
 const KINDS: usize = 9;
 
@@ -24,12 +24,12 @@ impl Schedule {
             }
         };
         let weights: Vec<u64> = (0..KINDS).map(weight).collect();
-        let most = *rng.pick(&[0, 0, 1, 2, HAPPENINGS_MAX]);
+        let most = *rng.pick(&[0, 0, 1, 2, UPSTREAM_EVENTS_MAX]);
         for number in 0..most {
             let rng = &mut Rng::new(self.seed, "upstream happens", number);
             let kind = rng.weighted(&weights);
             let at_ms = rng.range(500, self.settings.faults_ms);
-            let faults = happening(rng, kind, at_ms, self.settings.replicas);
+            let faults = upstream_event(rng, kind, at_ms, self.settings.replicas);
             self.faults.extend(faults);
         }
         self.faults.extend(rewritten(self.seed, &self.settings));
@@ -71,7 +71,7 @@ fn rewritten(seed: u64, settings: &Settings) -> Vec<Fault> {
     faults
 }
 
-fn happening(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u64) -> Vec<Fault> {
+fn upstream_event(rng: &mut Rng, kind: usize, at_ms: u64, replicas: u64) -> Vec<Fault> {
     let lasts = rng.range(1, 1_500);
     let lag = *rng.pick(&[0, 0, 1, 2, 5, 20]);
     let at = |at_ms: u64, for_ms: u64, what: What| Fault {

@@ -8,7 +8,7 @@ const SCHEDULES_PPM: u64 = 200_000;
 
 /// The share of those in which other nodes also lag, and the share of these in which they missed
 /// the cluster's bootstrap.
-const STORIES_PPM: u64 = 500_000;
+const LAGGING_PPM: u64 = 500_000;
 const BEGINNINGS_PPM: u64 = 400_000;
 
 /// The share in which the node rejoins, and the share of these in which it is wiped again.
@@ -20,9 +20,9 @@ pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
     if nodes == 1 || !rng.chance(SCHEDULES_PPM) {
         return Vec::new();
     }
-    let voters = nodes.saturating_sub(world.spares + world.learners);
-    if voters >= 3 && rng.chance(STORIES_PPM) {
-        return meets_lagging(rng, voters);
+    let voters = nodes.saturating_sub(world.repair_copies + world.learners);
+    if voters >= 3 && rng.chance(LAGGING_PPM) {
+        return wipe_with_lagging_nodes(rng, voters);
     }
     let node = Target::Node(rng.range(1, nodes));
     let target = *rng.pick(&[node, node, Target::Leader, Target::Follower]);
@@ -53,7 +53,7 @@ impl Schedule {
             .clone();
         let at_ms = first.at_ms + first.for_ms + later_ms;
         self.settings.faults_ms = self.settings.faults_ms.max(at_ms + 1);
-        let own = first.what.damages().expect("it loses a disk");
+        let own = first.what.corruptions().expect("it loses a disk");
         let what = What::Crash {
             target: *rng.pick(&[own, own, Target::Leader]),
             moment: Moment::Now,
@@ -83,7 +83,7 @@ fn wipe(at_ms: u64, for_ms: u64, target: Target) -> Fault {
 
 /// Partitions some nodes so that they lag. One of the remaining nodes is wiped and the rest crash.
 /// Only the lagging nodes and the empty one are left, and together they would form a quorum.
-fn meets_lagging(rng: &mut Rng, voters: u64) -> Vec<Fault> {
+fn wipe_with_lagging_nodes(rng: &mut Rng, voters: u64) -> Vec<Fault> {
     let begins = rng.chance(BEGINNINGS_PPM);
     let (from_ms, to_ms) = if begins { (850, 1_350) } else { (900, 3_000) };
     let deaf_ms = rng.range(from_ms, to_ms);

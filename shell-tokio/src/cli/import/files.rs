@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::archive::{Manifest, Survey};
+use kingbus_core::archive::{FileScanner, Manifest};
 use kingbus_core::binlog::event::Checksum;
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::source::number;
@@ -50,10 +50,10 @@ impl Files {
     ) -> Result<Files, String> {
         let url = match said {
             [url] if url.contains("://") => url.clone(),
-            [folder] if Path::new(folder).is_dir() => {
-                let wrong = |error| format!("{folder}: {error}");
-                let folder = std::path::absolute(folder).map_err(wrong)?;
-                let paths = folder
+            [directory] if Path::new(directory).is_dir() => {
+                let wrong = |error| format!("{directory}: {error}");
+                let directory = std::path::absolute(directory).map_err(wrong)?;
+                let paths = directory
                     .read_dir()
                     .map_err(wrong)?
                     .map(|entry| Ok(entry?.path()));
@@ -64,7 +64,7 @@ impl Files {
                     paths.retain(|path| number(&name(path)).is_some());
                     return Files::plain(paths);
                 }
-                folder.display().to_string()
+                directory.display().to_string()
             }
             // The glob `binlog.*` also matches the index file.
             _ => {
@@ -210,15 +210,15 @@ impl File {
                 Reader::Plain(std::fs::File::open(path).map_err(|error| error.to_string())?)
             }
             Origin::Archived(bucket, file) => {
-                Reader::Archived(Box::new(Download::proving(bucket, file)?))
+                Reader::Archived(Box::new(Download::with_digest(bucket, file)?))
             }
         })
     }
 
     /// Reads the file's first two events.
-    async fn head(&self) -> Result<Survey, String> {
+    async fn head(&self) -> Result<FileScanner, String> {
         let read = async {
-            let (mut reader, mut survey) = (self.open()?, Survey::verifying());
+            let (mut reader, mut survey) = (self.open()?, FileScanner::verifying());
             while survey.previous.is_none() {
                 let bytes = reader
                     .next()

@@ -15,7 +15,7 @@ use crate::cli::archive::block_on;
 use crate::cli::progress::Progress;
 use crate::cli::say;
 use crate::config::Config;
-use crate::disk::data_dir::Folder;
+use crate::disk::data_dir::Directory;
 use crate::os;
 
 /// What, and for which node.
@@ -38,7 +38,7 @@ pub struct ImportArgs {
 impl ImportArgs {
     /// Runs the command. The error is a message for the user.
     pub fn run(&self) -> Result<(), String> {
-        os::keep_files_private();
+        os::set_private_umask();
         let config = Config::load(&self.config).map_err(|error| error.to_string())?;
         let executed = block_on(async {
             let files = match self.archive {
@@ -46,8 +46,8 @@ impl ImportArgs {
                 false => Files::named(&self.from, &config, self.key_file.as_deref()).await?,
             };
             let facts = files.facts().await?;
-            let folder = Folder::open(&config.data)?;
-            let mut node = OfflineNode::open(&config, &folder)?;
+            let directory = Directory::open(&config.data)?;
+            let mut node = OfflineNode::open(&config, &directory)?;
             let copied = match node.begin(facts).await {
                 Ok(stored) => copy(&files.all, stored, &mut node).await,
                 Err(text) => Err(text),
@@ -88,7 +88,7 @@ async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> R
                 node.take(&bytes).await?;
             }
             node.import().end(nth == all.len())?;
-            node.settle().await
+            node.wait_committed().await
         };
         let again = "What came before stays; the same command goes on from there";
         copied

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::api::limits::Limits;
+use kingbus_core::api::retention::Limits;
 use kingbus_core::api::status::Status;
 use kingbus_core::archive::Import;
 use kingbus_core::base::sealed::Sealed;
@@ -20,14 +20,14 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::{Instant, timeout};
 
 use crate::config::Config;
-use crate::disk::data_dir::Folder;
-use crate::disk::open::{self as opening, Trouble};
+use crate::disk::data_dir::Directory;
+use crate::disk::open::{self, OpenError};
 use crate::disk::{Cache, Disk, Reader};
 use crate::node::identity::Identity;
 use crate::serve;
 
 /// The import fails if the node makes no progress for this long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The placeholder source host during an import. The status still shows it after a killed import.
 /// It cannot be connected to.
@@ -49,8 +49,8 @@ pub(super) struct OfflineNode {
 
 impl OfflineNode {
     /// Opens the node as the sole member of a store that contains only imported data.
-    pub(super) fn open(config: &Config, folder: &Folder) -> Result<OfflineNode, String> {
-        let identity = Identity::find(config, folder)?;
+    pub(super) fn open(config: &Config, directory: &Directory) -> Result<OfflineNode, String> {
+        let identity = Identity::find(config, directory)?;
         let mut given = serve::node_config(config, &identity);
         let own = given.members.get(given.id).cloned();
         given.members = Members::new(vec![
@@ -58,9 +58,9 @@ impl OfflineNode {
         ]);
         given.limits = Limits::default();
         let opened =
-            opening::open(&config.data, identity.server_uuid).map_err(|trouble| match trouble {
-                Trouble::Damaged(damage) => damage.to_string(),
-                Trouble::Failed(text) => text,
+            open::open(&config.data, identity.server_uuid).map_err(|trouble| match trouble {
+                OpenError::Corrupt(corruption) => corruption.to_string(),
+                OpenError::Failed(text) => text,
             })?;
         let applied = &opened.recovered.applied;
         let has_source = applied
@@ -77,12 +77,12 @@ impl OfflineNode {
         }
         let (to, answers) = mpsc::unbounded_channel();
         let reader = Reader::new(
-            opened.shelf.files.clone(),
+            opened.storage.files.clone(),
             Arc::new(Cache::new(0)),
             to.clone(),
         );
         Ok(OfflineNode {
-            disk: Disk::start(opened.shelf, &reader, to),
+            disk: Disk::start(opened.storage, &reader, to),
             node: Node::new(given, opened.recovered),
             answers,
             status: None,
@@ -100,7 +100,7 @@ impl OfflineNode {
             let status = this.status();
             status.role == "leader"
                 && status.applied == status.last
-                && status.speaks == status.knows
+                && status.cluster_version == status.supported_version
         })
         .await?;
         let status = self.status();
@@ -144,13 +144,13 @@ impl OfflineNode {
     }
 
     /// Waits until all complete transactions are durable.
-    pub(super) async fn settle(&mut self) -> Result<(), String> {
+    pub(super) async fn wait_committed(&mut self) -> Result<(), String> {
         self.until(|this| this.committed == this.given).await
     }
 
     /// Removes the source, stops the disk and returns the executed GTID set.
     pub(super) async fn end(mut self) -> Result<GtidSet, String> {
-        let settled = self.settle().await;
+        let settled = self.wait_committed().await;
         self.epoch = None;
         self.set_source(None);
         let left = self.until(|this| this.status().source.host.is_none()).await;
@@ -183,7 +183,7 @@ impl OfflineNode {
             if is_done(self) {
                 return Ok(());
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > STALL_TIMEOUT {
                 let disk = self.status().disk;
                 self.failure = Some(format!(
                     "the log takes nothing more; its disk is {}",
@@ -194,7 +194,7 @@ impl OfflineNode {
                 return Err(self.status().source.error.unwrap_or(text));
             }
             match timeout(Duration::from_millis(TICK_MS), self.answers.recv()).await {
-                Ok(Some(DiskInput::Damaged { text } | DiskInput::IndexFailed(text))) => {
+                Ok(Some(DiskInput::Corrupt { text } | DiskInput::IndexFailed(text))) => {
                     self.failure = Some(text)
                 }
                 Ok(Some(answer)) => self.step(Input::Disk(answer)),

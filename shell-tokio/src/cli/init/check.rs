@@ -27,7 +27,7 @@ pub async fn check(
         keys: keys.clone(),
         means: Default::default(),
     };
-    match source::try_out(&identity, source).await {
+    match source::test_connection(&identity, source).await {
         Ok(facts) => Ok((found(source, &facts), facts)),
         Err(text) => Err(with_remedy(&text, &source.user)),
     }

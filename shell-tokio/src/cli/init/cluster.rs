@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use super::text::Answers;
-use crate::config::typed;
+use super::render::Answers;
+use crate::config::user_input;
 use crate::secret::Secret;
 
 /// Default peer port.
@@ -25,7 +25,7 @@ pub fn parse(text: &str) -> Result<Vec<(String, u16)>, String> {
     let mut nodes: Vec<(String, u16)> = Vec::new();
     let is_between = |c: char| c == ',' || c == ';' || c.is_whitespace();
     for text in text.split(is_between).filter(|text| !text.is_empty()) {
-        let (host, port) = typed::host(text)?;
+        let (host, port) = user_input::host(text)?;
         let same = nodes.iter().filter(|(known, _)| *known == host).count();
         let port = port.unwrap_or(PEERS_PORT + same as u16);
         nodes.push((host, port));

@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::terminal::note;
-use super::{InitArgs, old};
+use super::{InitArgs, legacy_config};
 use crate::cli::text_of;
-use crate::config::typed;
+use crate::config::user_input;
 use crate::secret::Secret;
 
 /// What `kingbus convert` is told.
@@ -54,7 +54,8 @@ impl ConvertArgs {
     pub fn run(self) -> Result<(), String> {
         let mut init = self.init;
         let text = text_of(&self.old, "OLD.YAML")?;
-        let keys = old::parse(&text).map_err(|text| format!("{}: {text}", self.old.display()))?;
+        let keys = legacy_config::parse(&text)
+            .map_err(|text| format!("{}: {text}", self.old.display()))?;
         for (key, value) in &keys {
             if let Some(said) = take(&mut init, key, value)? {
                 note(&format!("{key}: {said}\n"));
@@ -89,7 +90,7 @@ fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, S
         "initial-cluster" => {
             let urls: Vec<&str> = value.split(',').map(url_of).collect();
             if urls.len() > 1 && init.nodes.is_none() {
-                let hosts: Result<Vec<_>, _> = urls.into_iter().map(typed::host).collect();
+                let hosts: Result<Vec<_>, _> = urls.into_iter().map(user_input::host).collect();
                 let hosts = hosts.map_err(|text| format!("{key}: {text}"))?;
                 let hosts: Vec<String> = hosts.into_iter().map(|(host, _)| host).collect();
                 init.nodes = Some(hosts.join(","));
@@ -99,8 +100,8 @@ fn take(init: &mut InitArgs, key: &str, value: &str) -> Result<Option<String>, S
         }
         "initial-cluster-state" => return Ok(None),
         "data-dir" => {
-            let folder = format!("{}-new", value.trim_end_matches('/'));
-            let data = init.place.data.get_or_insert(PathBuf::from(folder));
+            let directory = format!("{}-new", value.trim_end_matches('/'));
+            let data = init.place.data.get_or_insert(PathBuf::from(directory));
             format!(
                 "the old binlog cannot be read; the new one goes to {}",
                 data.display()

@@ -4,14 +4,14 @@
 pub mod check;
 mod cluster;
 mod convert;
-mod old;
+mod legacy_config;
 mod outcome;
-mod place;
-mod questions;
+mod paths;
+mod prompts;
+mod render;
 mod replica;
 mod source_args;
 mod terminal;
-mod text;
 
 use std::path::PathBuf;
 
@@ -20,11 +20,11 @@ use clap::Args;
 use self::cluster::Cluster;
 pub use self::convert::ConvertArgs;
 use self::outcome::Outcome;
-use self::place::PlaceArgs;
-use self::questions::Questions;
+use self::paths::PathArgs;
+use self::prompts::Questions;
+use self::render::{Account, Answers};
 use self::source_args::SourceArgs;
 use self::terminal::{Terminal, note};
-use self::text::{Account, Answers};
 use crate::cli::secret;
 use crate::config::ADMIN_DEFAULT;
 use crate::os;
@@ -34,7 +34,7 @@ use crate::secret::{Keys, Secret};
 #[derive(Debug, Args)]
 pub struct InitArgs {
     #[command(flatten)]
-    place: PlaceArgs,
+    place: PathArgs,
     #[command(flatten)]
     source: SourceArgs,
     /// All nodes of a cluster, with commas; writes a file for each [default: this node is alone]
@@ -76,7 +76,7 @@ impl InitArgs {
         let file = self.place.file(owner.as_ref())?;
         let is_enough = self.source.source.is_some() && self.source.password()?.is_some();
         let questions = Questions(if is_enough { None } else { Terminal::open() });
-        terminal::end_cleanly(questions.0.as_ref());
+        terminal::handle_interrupt(questions.0.as_ref());
         if questions.0.is_some() {
             note("Enter takes what is in brackets. Ctrl-C ends this, and nothing is written.\n\n");
         }

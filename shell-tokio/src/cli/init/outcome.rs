@@ -7,10 +7,10 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use super::cluster::{is_here, with_number};
-use super::place::{self, Owner, SERVICE_CONFIG, SERVICE_DATA};
+use super::paths::{self, Owner, SERVICE_CONFIG, SERVICE_DATA};
+use super::render::Answers;
 use super::replica;
 use super::terminal::note;
-use super::text::Answers;
 use crate::cli::say;
 use crate::config::Config;
 use crate::os;
@@ -54,7 +54,7 @@ impl Outcome {
         let reached = self.reached(&config, &nodes)?;
         self.check_new(&nodes)?;
         let text = |node: &Node| (node.file.clone(), self.answers.text(node.id));
-        place::write(
+        paths::write(
             &nodes.iter().map(text).collect::<Vec<_>>(),
             self.owner.as_ref(),
         )?;
@@ -108,8 +108,8 @@ impl Outcome {
     /// Rejects existing data of another cluster, whose passwords the new secret cannot decrypt.
     fn check_new(&self, nodes: &[Node]) -> Result<(), String> {
         let here = nodes.iter().filter(|node| node.is_here);
-        let mut folders = here.map(|node| self.answers.of_node(node.id).data);
-        let used = folders.find(|data| data.join("node.toml").exists());
+        let mut directories = here.map(|node| self.answers.of_node(node.id).data);
+        let used = directories.find(|data| data.join("node.toml").exists());
         match used.filter(|_| self.answers.cluster.is_some()) {
             None => Ok(()),
             Some(data) => Err(format!(

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::questions::Questions;
-use super::text::{Account, Source, quoted};
+use super::prompts::Questions;
+use super::render::{Account, Source, quoted};
 use crate::cli::secret;
-use crate::config::typed;
+use crate::config::user_input;
 use crate::secret::Secret;
 
 const MYSQL_PORT: u16 = 3306;
@@ -76,7 +76,7 @@ impl SourceArgs {
             "--source",
             "MySQL server to follow, HOST or HOST:PORT",
             address.as_deref(),
-            |text| typed::server(text, MYSQL_PORT),
+            |text| user_input::server(text, MYSQL_PORT),
         )?;
         let user = questions.text(
             given(&self.source_user),

@@ -97,7 +97,7 @@ impl Terminal {
 }
 
 /// Installs a Ctrl-C handler that restores the terminal and leaves no file half-written.
-pub fn end_cleanly(terminal: Option<&Terminal>) {
+pub fn handle_interrupt(terminal: Option<&Terminal>) {
     let usual = terminal.map(|terminal| terminal.usual.clone());
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()

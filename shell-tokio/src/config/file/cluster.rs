@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use kingbus_core::node::members::rejoin::REJOIN_STEP;
 
-use super::Reading;
+use super::ConfigReader;
 use crate::config::sections::ClusterSection;
 use crate::config::{Cluster, ConfigError};
 use crate::peers;
@@ -13,7 +13,7 @@ use crate::secret::{Keys, SECRET_BYTES_MIN, Secret};
 
 const NODES_MAX: usize = 7;
 
-impl Reading<'_> {
+impl ConfigReader<'_> {
     pub(super) fn cluster(&self, section: ClusterSection) -> Result<Cluster, ConfigError> {
         let mut nodes = BTreeMap::new();
         for node in section.nodes {
@@ -68,7 +68,7 @@ impl Reading<'_> {
         )?;
         let files = [section.ssl_ca, section.ssl_cert, section.ssl_key];
         Ok(Cluster {
-            certificates: self.between_nodes(files)?,
+            certificates: self.peer_tls(files)?,
             secret_before: before.map(|before| before.meant),
             id,
             listen,
@@ -96,10 +96,7 @@ impl Reading<'_> {
     }
 
     /// Reads the CA, certificate and key for peer connections.
-    fn between_nodes(
-        &self,
-        files: [Option<PathBuf>; 3],
-    ) -> Result<Option<peers::Given>, ConfigError> {
+    fn peer_tls(&self, files: [Option<PathBuf>; 3]) -> Result<Option<peers::Given>, ConfigError> {
         let keys = ["cluster.ssl_ca", "cluster.ssl_cert", "cluster.ssl_key"];
         if files.iter().all(Option::is_none) {
             return Ok(None);
@@ -118,7 +115,7 @@ impl Reading<'_> {
             certificate: next()?,
             key: Secret::new(next()?),
         };
-        let usable = peers::Encryption::by_given(&given, &Keys::new(&Secret::new("")));
+        let usable = peers::Encryption::from_certificates(&given, &Keys::new(&Secret::new("")));
         usable.map_err(|(key, text)| self.error(&format!("cluster.{key}"), text))?;
         Ok(Some(given))
     }

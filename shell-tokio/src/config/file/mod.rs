@@ -7,18 +7,18 @@ use std::cell::RefCell;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use kingbus_core::api::limits::{HELD_BYTES_DEFAULT, Limits};
+use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, Limits};
 use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::node::config::{Conduct, LEARNER_BYTES_S_DEFAULT, SEGMENT_BYTES_DEFAULT};
+use kingbus_core::node::config::{LEARNER_BYTES_S_DEFAULT, NodeOptions, SEGMENT_BYTES_DEFAULT};
 use kingbus_core::node::members::rejoin::REJOIN_STEP;
-use kingbus_core::protocol::compression::{Algorithms, Wanted};
+use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
 
 use super::sections::{
     AdminSection, File, IdentitySection, OperatorSection, ReplicasSection, SourceSection,
 };
 use super::{
     ADMIN_DEFAULT, Admin, CONNECTIONS_MAX_DEFAULT, Config, ConfigError, Identity, Replicas, Source,
-    archive, hooks, log, parse_start, typed,
+    archive, hooks, log, parse_start, user_input,
 };
 use crate::secret::Secret;
 use crate::tls;
@@ -29,11 +29,11 @@ const LEARNER_BYTES_S_MIN: u64 = 1_000_000;
 const EXAMPLE: &str = "change me";
 
 /// The context for reading one configuration file.
-struct Reading<'a> {
+struct ConfigReader<'a> {
     file: &'a Path,
     env: &'a dyn Fn(&str) -> Option<String>,
     /// Validity periods of the certificates read so far.
-    certificates: RefCell<Vec<tls::Good>>,
+    certificates: RefCell<Vec<tls::Validity>>,
 }
 
 /// A secret as read from the configuration, a file or the environment.
@@ -48,7 +48,7 @@ pub(super) fn parse(
     text: &str,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Config, ConfigError> {
-    let at = Reading {
+    let at = ConfigReader {
         file: path,
         env,
         certificates: RefCell::default(),
@@ -60,7 +60,7 @@ pub(super) fn parse(
         .map(|section| at.cluster(section))
         .transpose()?;
     let identity = at.identity(file.identity)?;
-    let conduct = Conduct {
+    let options = NodeOptions {
         serves_alone: file.replicas.serve_without_leader,
         learner_bytes_s: at.join_rate(file.join_bytes_per_second)?,
         scrub_s: at.scrub_s(file.scrub_within)?,
@@ -81,7 +81,7 @@ pub(super) fn parse(
         segment_bytes: segment_mib << 20,
         limits: Limits {
             bytes: at.size("retain_bytes", file.retain_bytes)?,
-            seconds: match file.retain_for.as_deref().map(typed::span) {
+            seconds: match file.retain_for.as_deref().map(user_input::span) {
                 Some(None) => {
                     let text = "must be a time such as \"7d\", \"12h\" or \"30min\"";
                     return Err(at.error("retain_for", text));
@@ -90,17 +90,17 @@ pub(super) fn parse(
             },
             held_bytes: at
                 .size("retain_slack_bytes", file.retain_slack_bytes)?
-                .unwrap_or(HELD_BYTES_DEFAULT),
+                .unwrap_or(GRACE_BYTES_DEFAULT),
             ..Limits::default()
         },
-        conduct,
+        options,
         replicas: at.replicas(file.replicas)?,
         admin: at.admin(file.admin)?,
         identity,
         source: file.source.map(|section| at.source(section)).transpose()?,
         cluster,
         log: log::read(file.log).map_err(|(key, text)| at.error(key, text))?,
-        name_servers: typed::name_servers(&file.name_servers)
+        name_servers: user_input::name_servers(&file.name_servers)
             .map_err(|text| at.error("name_servers", &text))?,
         hooks: hooks::read(file.hooks).map_err(|(key, text)| at.error(key, text))?,
         archive: (file.archive.map(archive::read).transpose())
@@ -116,7 +116,7 @@ pub fn is_address(text: &str) -> bool {
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }
 
-impl Reading<'_> {
+impl ConfigReader<'_> {
     fn error(&self, key: &str, text: impl Into<String>) -> ConfigError {
         ConfigError {
             file: self.file.to_owned(),
@@ -132,7 +132,7 @@ impl Reading<'_> {
         let copied = text
             .lines()
             .nth(line - 1)
-            .filter(|line| line.contains(typed::TYPOGRAPHIC));
+            .filter(|line| line.contains(user_input::TYPOGRAPHIC));
         let copied = copied.map_or("", |_| {
             " (the line has typographic quotes or spaces, as copied from a page: type them anew)"
         });
@@ -143,7 +143,7 @@ impl Reading<'_> {
             .and_then(|line| line.split_once('='));
         let key = key.map(|(key, _)| key.trim()).filter(is_key);
         let key = key.map_or(String::new(), |key| format!("{key}: "));
-        let what = typed::without_value(error.message());
+        let what = user_input::without_value(error.message());
         self.error(
             "",
             format!("line {line}: {key}{what}{copied}; kingbus.example.toml shows every key"),
@@ -151,7 +151,7 @@ impl Reading<'_> {
     }
 
     fn path(&self, key: &str, path: &Path) -> Result<PathBuf, ConfigError> {
-        let meant = typed::path(path, (self.env)("HOME"));
+        let meant = user_input::path(path, (self.env)("HOME"));
         meant.map_err(|text| self.error(key, text))
     }
 
@@ -159,7 +159,7 @@ impl Reading<'_> {
         let size = match &value {
             None => return Ok(None),
             Some(toml::Value::Integer(number)) => u64::try_from(*number).ok(),
-            Some(toml::Value::String(text)) => typed::size(text),
+            Some(toml::Value::String(text)) => user_input::size(text),
             Some(_) => None,
         };
         let wrong = || {
@@ -173,7 +173,7 @@ impl Reading<'_> {
 
     fn scrub_s(&self, given: Option<String>) -> Result<u64, ConfigError> {
         let Some(text) = given else {
-            return Ok(Conduct::default().scrub_s);
+            return Ok(NodeOptions::default().scrub_s);
         };
         let wrong = || {
             self.error(
@@ -181,7 +181,7 @@ impl Reading<'_> {
                 format!("`{text}` is not a time, such as \"14d\" or \"12h\""),
             )
         };
-        Ok(typed::span(&text).ok_or_else(wrong)?.as_secs())
+        Ok(user_input::span(&text).ok_or_else(wrong)?.as_secs())
     }
 
     fn join_rate(&self, given: Option<toml::Value>) -> Result<u64, ConfigError> {
@@ -207,25 +207,25 @@ impl Reading<'_> {
                 return Err(self.error(key, format!("given twice: remove it or {key}_file")));
             }
             (Some(value), None) => {
-                self.warn_of_readers(key, self.file);
+                self.warn_if_world_readable(key, self.file);
                 (value.clone(), value)
             }
             (None, Some(file)) => {
                 let key = format!("{key}_file");
                 let file = self.path(&key, &file)?;
-                let text = typed::read(&file).map_err(|error| {
+                let text = user_input::read(&file).map_err(|error| {
                     let file = file.display();
                     let text =
                         format!("cannot read {file}: {error}. Name a file that this user may read");
                     self.error(&key, text)
                 })?;
-                self.warn_of_readers(&key, &file);
+                self.warn_if_world_readable(&key, &file);
                 let literal = std::fs::read_to_string(&file).unwrap_or_else(|_| text.clone());
                 let literal = literal.trim_end_matches(['\r', '\n']).to_owned();
-                (typed::secret(&text).to_owned(), literal)
+                (user_input::secret(&text).to_owned(), literal)
             }
             (None, None) => match (self.env)(variable) {
-                Some(text) => (typed::secret(&text).to_owned(), text),
+                Some(text) => (user_input::secret(&text).to_owned(), text),
                 None => return Ok(None),
             },
         };
@@ -244,8 +244,8 @@ impl Reading<'_> {
     }
 
     /// Warns if a secret is world-readable, which is rarely intended.
-    fn warn_of_readers(&self, key: &str, file: &Path) {
-        if typed::others_may_read(file) {
+    fn warn_if_world_readable(&self, key: &str, file: &Path) {
+        if user_input::is_world_readable(file) {
             let file = file.display();
             tracing::warn!("{key}: every user of this machine can read {file}: chmod o-rwx {file}");
         }
@@ -364,10 +364,10 @@ impl Reading<'_> {
     fn pem(&self, key: &str, file: Option<&Path>) -> Result<Option<String>, ConfigError> {
         let Some(file) = file else { return Ok(None) };
         let file = self.path(key, file)?;
-        let text = typed::read(&file);
+        let text = user_input::read(&file);
         let wrong = |error| self.error(key, format!("{} cannot be read: {error}", file.display()));
         let text = text.map_err(wrong)?;
-        let good = tls::Good::of_file(key, &file, &text);
+        let good = tls::Validity::of_file(key, &file, &text);
         self.certificates.borrow_mut().extend(good);
         Ok(Some(text))
     }
@@ -490,8 +490,8 @@ impl Reading<'_> {
         }
         let start = parse_start(&section.start).map_err(|text| self.error("source.start", text))?;
         let host = self.name("source.host", section.host)?;
-        let (host, port) =
-            typed::server(&host, section.port).map_err(|text| self.error("source.host", text))?;
+        let (host, port) = user_input::server(&host, section.port)
+            .map_err(|text| self.error("source.host", text))?;
         let password = self.needed(
             "source.password",
             section.password,
@@ -499,8 +499,9 @@ impl Reading<'_> {
             "KINGBUS_SOURCE_PASSWORD",
         )?;
         let algorithms = section.compression_algorithms.as_deref();
-        let compression = Wanted::of_settings(algorithms, section.zstd_compression_level)
-            .map_err(|(key, text)| self.error(&format!("source.{key}"), text))?;
+        let compression =
+            CompressionSettings::of_settings(algorithms, section.zstd_compression_level)
+                .map_err(|(key, text)| self.error(&format!("source.{key}"), text))?;
         let tls = tls::Given {
             mode: section.ssl_mode,
             ca: self.pem("source.ssl_ca", section.ssl_ca.as_deref())?,

@@ -2,12 +2,12 @@
 
 use kingbus_core::rows::Filter;
 
-use super::Reading;
+use super::ConfigReader;
 use crate::config::sections::ReaderEntry;
 use crate::config::{ChangeReader, ConfigError};
 use crate::secret::Secret;
 
-impl Reading<'_> {
+impl ConfigReader<'_> {
     /// Validates the readers. `admin` is the admin token, if it is already known.
     pub(super) fn readers(
         &self,

@@ -17,7 +17,7 @@ use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_core::log::state::search::last_within;
 
 use self::volume::{Items, KINDS, Volume};
-use super::shortage::patiently;
+use super::retry::retry_on_emfile;
 
 const ROWS: usize = 0;
 const FILES: usize = 1;
@@ -27,7 +27,7 @@ const CHECKPOINTS: usize = 2;
 const VOLUME_BYTES: u32 = 16 << 20;
 
 /// A file that identifies RocksDB, in which version 0.1 stored the index.
-const OF_FIRST: &str = "CURRENT";
+const ROCKSDB_MARKER: &str = "CURRENT";
 
 /// An index failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,14 +37,14 @@ pub enum IndexError {
     /// The index must be rebuilt from the segments.
     Unusable(String),
     /// The index was written by a newer binary.
-    Later(String),
+    NewerVersion(String),
 }
 
 impl std::fmt::Display for IndexError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             IndexError::Full => f.write_str("no space left"),
-            IndexError::Unusable(what) | IndexError::Later(what) => f.write_str(what),
+            IndexError::Unusable(what) | IndexError::NewerVersion(what) => f.write_str(what),
         }
     }
 }
@@ -61,7 +61,7 @@ impl From<io::Error> for IndexError {
 /// An open index.
 #[derive(Debug)]
 pub struct Index {
-    folder: PathBuf,
+    directory: PathBuf,
     /// In ascending order. The last one is open.
     volumes: Vec<Volume>,
     /// Per kind, the lowest key that has not been purged.
@@ -72,31 +72,31 @@ pub struct Index {
 
 impl Index {
     /// Opens the index in `folder`, creating it if it is missing.
-    pub fn open(folder: &Path) -> Result<Index, IndexError> {
-        Index::with_volumes_of(folder, VOLUME_BYTES)
+    pub fn open(directory: &Path) -> Result<Index, IndexError> {
+        Index::with_volumes_of(directory, VOLUME_BYTES)
     }
 
     /// Replaces the contents of `folder` with an empty index.
-    pub fn anew(folder: &Path) -> Result<Index, IndexError> {
-        if folder.exists() {
+    pub fn recreate(directory: &Path) -> Result<Index, IndexError> {
+        if directory.exists() {
             // Newest first, so that a crash leaves a valid but shorter index.
-            for number in volume::list(folder)?.into_iter().rev() {
-                fs::remove_file(volume::path(folder, number))?;
+            for number in volume::list(directory)?.into_iter().rev() {
+                fs::remove_file(volume::path(directory, number))?;
             }
-            patiently(|| fs::remove_dir_all(folder))?;
+            retry_on_emfile(|| fs::remove_dir_all(directory))?;
         }
-        Index::open(folder)
+        Index::open(directory)
     }
 
-    fn with_volumes_of(folder: &Path, volume_bytes: u32) -> Result<Index, IndexError> {
-        fs::create_dir_all(folder)?;
-        if folder.join(OF_FIRST).exists() {
+    fn with_volumes_of(directory: &Path, volume_bytes: u32) -> Result<Index, IndexError> {
+        fs::create_dir_all(directory)?;
+        if directory.join(ROCKSDB_MARKER).exists() {
             let text = "an earlier version kept it, in another form";
             return Err(IndexError::Unusable(text.to_owned()));
         }
         let (mut volumes, mut is_whole) = (Vec::<Volume>::new(), true);
-        for number in volume::list(folder)? {
-            let Some(volume) = Volume::open(folder, number)? else {
+        for number in volume::list(directory)? {
+            let Some(volume) = Volume::open(directory, number)? else {
                 let text = format!("volume {number} is of another form");
                 return Err(IndexError::Unusable(text));
             };
@@ -110,7 +110,7 @@ impl Index {
             }
         }
         let mut index = Index {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             volumes,
             from: [0; KINDS],
             volume_bytes,
@@ -122,13 +122,13 @@ impl Index {
     }
 
     /// Returns the index directory.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     fn begin_volume(&mut self) -> Result<(), IndexError> {
         let number = self.volumes.last().map_or(1, |last| last.number + 1);
-        self.volumes.push(Volume::create(&self.folder, number)?);
+        self.volumes.push(Volume::create(&self.directory, number)?);
         Ok(())
     }
 
@@ -165,7 +165,7 @@ impl Index {
         }
         let last = self.volumes.last_mut().expect("one is open");
         if last.len() > self.volume_bytes {
-            last.fill()?;
+            last.seal()?;
             self.begin_volume()?;
         }
         let last = self.volumes.last_mut().expect("one is open");
@@ -299,7 +299,7 @@ impl Index {
 
 fn read<T>(value: &[u8], decode: fn(&[u8]) -> Result<T, Unreadable>) -> Result<T, IndexError> {
     decode(value).map_err(|what| match what.is_later() {
-        true => IndexError::Later(what.to_string()),
+        true => IndexError::NewerVersion(what.to_string()),
         false => IndexError::Unusable(what.to_string()),
     })
 }

@@ -8,8 +8,8 @@ use super::*;
 /// A volume size that a few items fill.
 const SMALL: u32 = 2_000;
 
-fn small(folder: &Path) -> Index {
-    Index::with_volumes_of(folder, SMALL).expect("opened")
+fn small(directory: &Path) -> Index {
+    Index::with_volumes_of(directory, SMALL).expect("opened")
 }
 
 fn row(index: u64) -> IndexOp {
@@ -47,8 +47,8 @@ fn file(ordinal: u64, first: u64) -> IndexOp {
 
 #[test]
 fn rows_and_files_are_found_by_index() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut index = small(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut index = small(directory.path());
     index
         .put(&(1..=600).map(row).collect::<Vec<_>>())
         .expect("put");
@@ -97,8 +97,8 @@ fn checkpoint(index: u64) -> IndexOp {
 
 #[test]
 fn last_checkpoint_within_a_set_is_found() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut index = small(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut index = small(directory.path());
     let every_tenth: Vec<IndexOp> = (1..=100).map(|n| checkpoint(10 * n)).collect();
     index.put(&every_tenth).expect("put");
     let found = |last, from, to| {
@@ -115,8 +115,8 @@ fn last_checkpoint_within_a_set_is_found() {
 
 #[test]
 fn what_is_purged_is_gone_from_the_index() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut index = small(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut index = small(directory.path());
     index
         .put(&(1..=600).map(row).collect::<Vec<_>>())
         .expect("put");
@@ -136,19 +136,19 @@ fn what_is_purged_is_gone_from_the_index() {
 }
 
 #[test]
-fn index_of_the_first_version_is_made_anew() {
-    let folder = tempfile::tempdir().expect("a folder");
-    fs::write(folder.path().join(OF_FIRST), "MANIFEST-000005").expect("written");
-    let opened = Index::open(folder.path());
+fn index_of_the_first_version_is_rebuilt() {
+    let directory = tempfile::tempdir().expect("a folder");
+    fs::write(directory.path().join(ROCKSDB_MARKER), "MANIFEST-000005").expect("written");
+    let opened = Index::open(directory.path());
     assert!(matches!(opened, Err(IndexError::Unusable(_))), "{opened:?}");
 }
 
 #[test]
 fn flipped_bit_is_noticed_when_it_is_read() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut index = small(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut index = small(directory.path());
     (1..=200).for_each(|number| index.put(&[row(number)]).expect("put"));
-    let first = folder.path().join("00000001.volume");
+    let first = directory.path().join("00000001.volume");
     let mut bytes = fs::read(&first).expect("read");
     bytes[100] ^= 1;
     fs::write(&first, bytes).expect("written");
@@ -224,8 +224,8 @@ fn wanted(puts: &[Vec<IndexOp>], before: u64) -> Keys {
 proptest! {
     #[test]
     fn index_has_all_that_was_put_up_to_some_put(steps in prop::collection::vec(step(), 1..120)) {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut index = small(folder.path());
+        let directory = tempfile::tempdir().expect("a folder");
+        let mut index = small(directory.path());
         let (mut puts, mut next, mut before) = (Vec::<Vec<IndexOp>>::new(), 1, 1);
         for step in steps {
             match step {
@@ -246,17 +246,17 @@ proptest! {
                     before = before.max(next * part / 100).max(1);
                     index.put(&[IndexOp::Forget(LogIndex(before))]).expect("put");
                 }
-                Step::Reopen => index = small(folder.path()),
+                Step::Reopen => index = small(directory.path()),
                 Step::Crash { lost, zeros } => {
                     let last = index.volumes.last().expect("one is open");
-                    let path = folder.path().join(format!("{:08}.volume", last.number));
+                    let path = directory.path().join(format!("{:08}.volume", last.number));
                     let mut bytes = fs::read(&path).expect("read");
                     let left = bytes.len().saturating_sub(lost);
                     let len = if zeros { bytes.len() } else { left };
                     bytes.truncate(left);
                     bytes.resize(len, 0);
                     fs::write(&path, bytes).expect("written");
-                    index = small(folder.path());
+                    index = small(directory.path());
                     index.put(&[IndexOp::Forget(LogIndex(before))]).expect("put");
                     let has = keys(&index);
                     let upto = (0..=puts.len()).rev().find(|upto| has == wanted(&puts[..*upto], before));
@@ -285,16 +285,16 @@ proptest! {
 }
 
 #[test]
-fn rotten_volume_gives_no_false_row() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut index = small(folder.path());
+fn corrupt_volume_returns_no_wrong_row() {
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut index = small(directory.path());
     for at in 1..=60 {
         index.put(&[row(at), file(at, at)]).expect("put");
     }
     let rows = |index: &Index| index.rows(LogIndex(1), LogIndex(61), 100);
     let sound = rows(&index).expect("read");
-    let first = volume::list(folder.path()).expect("volumes")[0];
-    let path = folder.path().join(format!("{first:08}.volume"));
+    let first = volume::list(directory.path()).expect("volumes")[0];
+    let path = directory.path().join(format!("{first:08}.volume"));
     let mut bytes = fs::read(&path).expect("a volume");
     let mut errors = 0;
     for at in 0..bytes.len() {

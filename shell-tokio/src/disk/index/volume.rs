@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use kingbus_core::base::checksum::crc32c;
 
-use crate::disk::shortage::patiently;
+use crate::disk::retry::retry_on_emfile;
 use crate::os::read_buffer;
 
 /// Identifies the file format. A different value means a different version.
@@ -124,9 +124,9 @@ impl Items {
 
 impl Volume {
     /// Creates an empty volume.
-    pub(super) fn create(folder: &Path, number: u64) -> io::Result<Volume> {
-        let path = path(folder, number);
-        patiently(|| fs::write(&path, MAGIC))?;
+    pub(super) fn create(directory: &Path, number: u64) -> io::Result<Volume> {
+        let path = path(directory, number);
+        retry_on_emfile(|| fs::write(&path, MAGIC))?;
         let end = MAGIC.len() as u32;
         let all = Default::default();
         let tables = Tables::Open { all, end };
@@ -139,18 +139,18 @@ impl Volume {
 
     /// Opens a volume and truncates it after the last complete put, so a machine crash loses only a
     /// suffix of the puts. Returns `None` if the file is not a volume.
-    pub(super) fn open(folder: &Path, number: u64) -> io::Result<Option<Volume>> {
-        let path = path(folder, number);
-        let file = patiently(|| File::open(&path))?;
+    pub(super) fn open(directory: &Path, number: u64) -> io::Result<Option<Volume>> {
+        let path = path(directory, number);
+        let file = retry_on_emfile(|| File::open(&path))?;
         let len = file.metadata()?.len();
         let tables = match full(&file, len)? {
             Some(tables) => Tables::Full(tables),
             None => {
-                let mut bytes = patiently(|| fs::read(&path))?;
+                let mut bytes = retry_on_emfile(|| fs::read(&path))?;
                 let mut head = bytes.iter().zip(MAGIC);
                 if !bytes.starts_with(&MAGIC) && head.all(|(is, was)| [0, was].contains(is)) {
                     // A machine crash lost the whole file.
-                    patiently(|| fs::write(&path, MAGIC))?;
+                    retry_on_emfile(|| fs::write(&path, MAGIC))?;
                     bytes = MAGIC.to_vec();
                 }
                 let Some(items) = bytes.strip_prefix(&MAGIC) else {
@@ -158,7 +158,7 @@ impl Volume {
                 };
                 let (all, end) = scan(items);
                 // Otherwise leftover bytes could be mistaken for items after the next put.
-                let file = patiently(|| File::options().write(true).open(&path))?;
+                let file = retry_on_emfile(|| File::options().write(true).open(&path))?;
                 file.set_len(u64::from(end))?;
                 Tables::Open { all, end }
             }
@@ -189,7 +189,7 @@ impl Volume {
         let Tables::Open { all, end } = &mut self.tables else {
             unreachable!("a full volume does not change");
         };
-        let file = patiently(|| File::options().write(true).open(&self.path))?;
+        let file = retry_on_emfile(|| File::options().write(true).open(&self.path))?;
         file.write_all_at(&items.bytes, u64::from(*end))?;
         for (kind, mut entry) in items.entries {
             entry.offset += *end;
@@ -200,7 +200,7 @@ impl Volume {
     }
 
     /// Seals the volume by writing its tables. Its items are durable afterwards.
-    pub(super) fn fill(&mut self) -> io::Result<()> {
+    pub(super) fn seal(&mut self) -> io::Result<()> {
         let Tables::Open { all, end } = &self.tables else {
             return Ok(());
         };
@@ -218,7 +218,7 @@ impl Volume {
                 bytes.extend_from_slice(&entry.len.to_le_bytes());
             }
         }
-        let file = patiently(|| File::options().write(true).open(&self.path))?;
+        let file = retry_on_emfile(|| File::options().write(true).open(&self.path))?;
         // A put may have been partially written when the disk was full.
         file.set_len(u64::from(*end))?;
         file.write_all_at(&bytes, u64::from(*end))?;
@@ -254,21 +254,21 @@ impl Volume {
     }
 
     /// Opens the volume for lookups.
-    pub(super) fn read(&self) -> io::Result<Reading<'_>> {
-        Ok(Reading {
-            file: patiently(|| File::open(&self.path))?,
+    pub(super) fn read(&self) -> io::Result<VolumeReader<'_>> {
+        Ok(VolumeReader {
+            file: retry_on_emfile(|| File::open(&self.path))?,
             tables: &self.tables,
         })
     }
 }
 
 /// A volume opened for lookups.
-pub(super) struct Reading<'a> {
+pub(super) struct VolumeReader<'a> {
     file: File,
     tables: &'a Tables,
 }
 
-impl Reading<'_> {
+impl VolumeReader<'_> {
     fn count(&self, kind: usize) -> usize {
         match self.tables {
             Tables::Open { all, .. } => all[kind].len(),
@@ -378,9 +378,9 @@ impl Reading<'_> {
 }
 
 /// Lists the volume numbers in a directory, in ascending order.
-pub(super) fn list(folder: &Path) -> io::Result<Vec<u64>> {
+pub(super) fn list(directory: &Path) -> io::Result<Vec<u64>> {
     let mut all = Vec::new();
-    for entry in patiently(|| fs::read_dir(folder))? {
+    for entry in retry_on_emfile(|| fs::read_dir(directory))? {
         let name = entry?.file_name();
         let number = name.to_str().and_then(|name| name.strip_suffix(".volume"));
         all.extend(number.and_then(|number| number.parse::<u64>().ok()));
@@ -389,8 +389,8 @@ pub(super) fn list(folder: &Path) -> io::Result<Vec<u64>> {
     Ok(all)
 }
 
-pub(super) fn path(folder: &Path, number: u64) -> PathBuf {
-    folder.join(format!("{number:08}.volume"))
+pub(super) fn path(directory: &Path, number: u64) -> PathBuf {
+    directory.join(format!("{number:08}.volume"))
 }
 
 fn number(bytes: &[u8]) -> u64 {

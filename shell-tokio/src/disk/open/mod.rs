@@ -11,77 +11,85 @@ use kingbus_core::base::types::{Index as LogIndex, SegmentId};
 use kingbus_core::base::version::Version;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::index::{Checkpoint, IndexOp, Row};
-use kingbus_core::log::{Damage, Recovered, Recovery, beginning};
+use kingbus_core::log::{Corruption, Recovered, Recovery, find_log_start};
 use kingbus_core::node::config::CHECKPOINT_BYTES_DEFAULT;
 use tracing::{info, warn};
 
 use crate::disk::files::{Files, read_at};
 use crate::disk::index::{Index, IndexError};
-pub use crate::disk::log_folder;
-use crate::disk::{Shelf, index_folder, shelf};
+pub use crate::disk::log_directory;
+use crate::disk::{Storage, index_directory, storage};
 
 /// Batch size of index updates during a rebuild.
 const PUT_OPS_MAX: usize = 4096;
 
 /// Number of segments that a crashed process may have left unsynced: the one it was writing, and
 /// the next, preallocated or just started.
-const UNSETTLED_MAX: usize = 2;
+const UNSYNCED_SEGMENTS_MAX: usize = 2;
 
 /// The recovered storage that a node starts with.
 pub struct Opened {
     /// The segments, and the index up to the known commit index.
-    pub shelf: Shelf,
+    pub storage: Storage,
     /// The remaining recovered state.
     pub recovered: Recovered,
 }
 
 /// Why a node's storage cannot be opened.
 #[derive(Debug)]
-pub enum Trouble {
+pub enum OpenError {
     /// Stored data is corrupt. The node must not vote or serve.
-    Damaged(Damage),
+    Corrupt(Corruption),
     /// A problem that the operator can fix. No data is lost.
     Failed(String),
 }
 
-impl From<Damage> for Trouble {
-    fn from(damage: Damage) -> Trouble {
-        match damage.later {
-            true => Trouble::Failed(damage.to_string()),
-            false => Trouble::Damaged(damage),
+impl From<Corruption> for OpenError {
+    fn from(corruption: Corruption) -> OpenError {
+        match corruption.later {
+            true => OpenError::Failed(corruption.to_string()),
+            false => OpenError::Corrupt(corruption),
         }
     }
 }
 
 /// Opens the log and index in the data directory, bringing the index fully up to date.
-pub fn open(data: &Path, cluster: Uuid) -> Result<Opened, Trouble> {
+pub fn open(data: &Path, cluster: Uuid) -> Result<Opened, OpenError> {
     open_from(data, cluster, |_| Bytes::new())
 }
 
 /// Like `open`, for a node that must join quickly: it rebuilds a missing or stale index while it
 /// runs.
-pub fn open_soon(data: &Path, cluster: Uuid) -> Result<Opened, Trouble> {
-    open_from(data, cluster, |files| shelf::note(files, shelf::BOOKMARK))
+pub fn open_deferring_index(data: &Path, cluster: Uuid) -> Result<Opened, OpenError> {
+    open_from(data, cluster, |files| {
+        storage::note(files, storage::BOOKMARK)
+    })
 }
 
-fn open_from(data: &Path, cluster: Uuid, bookmark: fn(&Files) -> Bytes) -> Result<Opened, Trouble> {
+fn open_from(
+    data: &Path,
+    cluster: Uuid,
+    bookmark: fn(&Files) -> Bytes,
+) -> Result<Opened, OpenError> {
     let failed = |error: io::Error| {
-        Trouble::Failed(format!(
+        OpenError::Failed(format!(
             "{}: cannot be read: {error}",
-            log_folder(data).display()
+            log_directory(data).display()
         ))
     };
-    let files = Files::open(&log_folder(data)).map_err(failed)?;
+    let files = Files::open(&log_directory(data)).map_err(failed)?;
     let segments = files.list().map_err(failed)?;
-    for &segment in segments.keys().rev().take(UNSETTLED_MAX) {
-        files.settle(segment).map_err(|error| Damage {
-            segment,
-            offset: 0,
-            what: format!("it cannot be made durable: {error}"),
-            later: false,
-        })?;
+    for &segment in segments.keys().rev().take(UNSYNCED_SEGMENTS_MAX) {
+        files
+            .sync_and_uncache(segment)
+            .map_err(|error| Corruption {
+                segment,
+                offset: 0,
+                what: format!("it cannot be made durable: {error}"),
+                later: false,
+            })?;
     }
-    let (mut index, known) = open_index(&index_folder(data))?;
+    let (mut index, known) = open_index(&index_directory(data))?;
     let bookmark = bookmark(&files);
     let recover =
         |index: &mut Index, known| recover(&files, &segments, index, cluster, known, &bookmark);
@@ -94,14 +102,14 @@ fn open_from(data: &Path, cluster: Uuid, bookmark: fn(&Files) -> Bytes) -> Resul
             .rows(first, first.next(), 1)
             .is_ok_and(|rows| rows.is_empty())
     {
-        index = index_anew(index.folder(), "its first volume is missing")?;
-        recovered = recover(&mut index, Known::default())?;
+        index = recreate_index(index.directory(), "its first volume is missing")?;
+        recovered = recover(&mut index, IndexTail::default())?;
     }
-    recovered.notes = shelf::note(&files, shelf::NOTES);
+    recovered.notes = storage::note(&files, storage::NOTES);
     files.discard_next();
     files.delete(&recovered.discard).map_err(failed)?;
     Ok(Opened {
-        shelf: Shelf {
+        storage: Storage {
             files: Arc::new(files),
             index,
             is_gone: recovered.unindexed.is_some(),
@@ -112,34 +120,35 @@ fn open_from(data: &Path, cluster: Uuid, bookmark: fn(&Files) -> Bytes) -> Resul
 
 /// The last checkpoint and last row of an index.
 #[derive(Default)]
-struct Known {
+struct IndexTail {
     checkpoint: Option<Checkpoint>,
     row: Option<Row>,
 }
 
 /// Opens the index and reads its tail. A missing or unusable index is replaced by an empty one.
-fn open_index(folder: &Path) -> Result<(Index, Known), Trouble> {
+fn open_index(directory: &Path) -> Result<(Index, IndexTail), OpenError> {
     let last = |index: Index| {
-        let known = Known {
+        let known = IndexTail {
             checkpoint: index.checkpoint(LogIndex(u64::MAX))?,
             row: index.last_row()?,
         };
         Ok((index, known))
     };
-    let failed = |what: String| Trouble::Failed(format!("{}: {what}", folder.display()));
-    let what = match Index::open(folder).and_then(last) {
+    let failed = |what: String| OpenError::Failed(format!("{}: {what}", directory.display()));
+    let what = match Index::open(directory).and_then(last) {
         Ok(found) => return Ok(found),
         Err(IndexError::Full) => return Err(failed("no space left: make room".to_owned())),
-        Err(IndexError::Later(what)) => return Err(failed(what)),
+        Err(IndexError::NewerVersion(what)) => return Err(failed(what)),
         Err(IndexError::Unusable(what)) => what,
     };
-    Ok((index_anew(folder, &what)?, Known::default()))
+    Ok((recreate_index(directory, &what)?, IndexTail::default()))
 }
 
-fn index_anew(folder: &Path, why: &str) -> Result<Index, Trouble> {
+fn recreate_index(directory: &Path, why: &str) -> Result<Index, OpenError> {
     warn!("the index cannot be used ({why}); it is made anew from the segments");
-    Index::anew(folder)
-        .map_err(|error| Trouble::Failed(format!("{}: cannot be made: {error}", folder.display())))
+    Index::recreate(directory).map_err(|error| {
+        OpenError::Failed(format!("{}: cannot be made: {error}", directory.display()))
+    })
 }
 
 fn recover(
@@ -147,9 +156,9 @@ fn recover(
     segments: &BTreeMap<SegmentId, u64>,
     index: &mut Index,
     cluster: Uuid,
-    known: Known,
+    known: IndexTail,
     bookmark: &[u8],
-) -> Result<Recovered, Trouble> {
+) -> Result<Recovered, OpenError> {
     let mut sink = Sink {
         index,
         ops: Vec::new(),
@@ -177,14 +186,14 @@ pub(crate) fn read_log(
     cluster: Uuid,
     (checkpoint, bookmark): (Option<Checkpoint>, &[u8]),
     each: &mut dyn FnMut(Vec<IndexOp>),
-) -> Result<Recovery, Damage> {
+) -> Result<Recovery, Corruption> {
     let ids: Vec<SegmentId> = segments.keys().copied().collect();
     let mut read = |segment, offset, len| {
         let file = files.get(segment);
         file.and_then(|file| read_at(&file, offset, len))
             .map_err(|error| error.to_string())
     };
-    let beginning = beginning(cluster, &ids, &mut read);
+    let beginning = find_log_start(cluster, &ids, &mut read);
     let mut recovery = Recovery::new(
         cluster,
         CHECKPOINT_BYTES_DEFAULT,
@@ -195,7 +204,7 @@ pub(crate) fn read_log(
     let first = recovery.from_segment();
     let begun = !recovery.makes_index() || first > SegmentId(1);
     if begun && !segments.contains_key(&first) {
-        return Err(Damage {
+        return Err(Corruption {
             segment: first,
             offset: 0,
             what: format!(
@@ -223,23 +232,23 @@ pub(crate) fn read_log(
         if !recovery.wants(segment) {
             continue;
         }
-        let damage = |error: io::Error| Damage {
+        let corruption = |error: io::Error| Corruption {
             segment,
             offset: 0,
             what: error.to_string(),
             later: false,
         };
-        let file = files.get(segment).map_err(damage)?;
+        let file = files.get(segment).map_err(corruption)?;
         let mut read = |offset, len| read_at(&file, offset, len).map_err(|e| e.to_string());
         recovery.segment(segment, len, last == Some(segment), &mut read, each)?;
     }
     Ok(recovery)
 }
 
-fn index_failed(index: &Index, error: &IndexError) -> Trouble {
-    Trouble::Failed(format!(
+fn index_failed(index: &Index, error: &IndexError) -> OpenError {
+    OpenError::Failed(format!(
         "{}: {error}; make room, or delete this folder while kingbus is stopped",
-        index.folder().display()
+        index.directory().display()
     ))
 }
 

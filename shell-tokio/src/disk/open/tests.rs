@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::disk::{Cache, Disk, Reader};
-use crate::node::driver::{self, Driver, Outlets};
-use crate::node::handle::Requests;
+use crate::node::driver::{self, Driver, EffectSinks};
+use crate::node::handle::NodeHandle;
 use crate::node::serving::ServingState;
 use crate::peers::Peers;
 use crate::replicas::Registry;
@@ -31,7 +31,7 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let (inbox, answers, inputs) = driver::queues();
     let cache = Arc::new(Cache::new(0));
-    let reader = Reader::new(opened.shelf.files.clone(), cache, answers.clone());
+    let reader = Reader::new(opened.storage.files.clone(), cache, answers.clone());
     let keys = Keys::new(&Secret::new("0123456789abcdef"));
     let identity = Identity {
         server_id: 1,
@@ -40,14 +40,14 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         keys: keys.clone(),
         means: Default::default(),
     };
-    let requests = Arc::new(Requests::new(inbox.clone()));
-    let outlets = Outlets {
+    let requests = Arc::new(NodeHandle::new(inbox.clone()));
+    let outlets = EffectSinks {
         peers: Peers::default(),
         source: Connector::new(identity, inbox),
         replicas: Registry::default(),
         serving: ServingState::not(""),
         accounts: Arc::default(),
-        disk: Disk::start(opened.shelf, &reader, answers),
+        disk: Disk::start(opened.storage, &reader, answers),
         requests: requests.clone(),
     };
     let config = Config {
@@ -62,8 +62,8 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         checkpoint_bytes: CHECKPOINT_BYTES_DEFAULT,
         recent_rows_max: RECENT_ROWS_MAX_DEFAULT,
         limits: Default::default(),
-        conduct: Default::default(),
-        knows: Version::LAST,
+        options: Default::default(),
+        supported_version: Version::LAST,
     };
     let (stop, stopped) = oneshot::channel();
     let driver = Driver::new(Node::new(config, opened.recovered), inputs, outlets, None);
@@ -98,7 +98,7 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
 
 /// Returns the segment files in ascending order.
 fn segments(data: &Path) -> Vec<PathBuf> {
-    let files = Files::open(&log_folder(data)).expect("opened");
+    let files = Files::open(&log_directory(data)).expect("opened");
     let ids = files.list().expect("listed");
     ids.keys().map(|id| files.path(*id)).collect()
 }
@@ -124,7 +124,7 @@ fn flip(path: &Path, at: u64) {
 }
 
 #[test]
-fn node_goes_on_where_it_was_stopped() {
+fn node_resumes_after_a_restart() {
     let data = tempfile::tempdir().expect("a folder");
     let before = run(data.path(), &["127.0.0.2", "127.0.0.3"]);
     let after = run(data.path(), &[]);
@@ -133,7 +133,7 @@ fn node_goes_on_where_it_was_stopped() {
 }
 
 #[test]
-fn deleted_or_broken_index_is_made_anew() {
+fn deleted_or_broken_index_is_rebuilt() {
     let data = tempfile::tempdir().expect("a folder");
     let hosts: Vec<String> = (0..600).map(|n| format!("127.0.{}.1", n % 250)).collect();
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
@@ -142,10 +142,10 @@ fn deleted_or_broken_index_is_made_anew() {
         segments(data.path()).len() > 1,
         "more than one segment is read"
     );
-    std::fs::remove_dir_all(index_folder(data.path())).expect("deleted");
+    std::fs::remove_dir_all(index_directory(data.path())).expect("deleted");
     let after = run(data.path(), &[]);
     assert_eq!(after.source.host, before.source.host);
-    let current = index_folder(data.path()).join("CURRENT");
+    let current = index_directory(data.path()).join("CURRENT");
     std::fs::write(current, "of version 0.1").expect("written");
     let after = run(data.path(), &["127.9.9.9"]);
     assert_eq!(after.source.host.as_deref(), Some("127.9.9.9"));
@@ -179,13 +179,13 @@ fn flipped_bit_is_refused_with_segment_and_offset() {
     let path = segments(data.path()).pop().expect("a segment");
     let at = find(&path, "127.0.0.77");
     flip(&path, at);
-    std::fs::remove_dir_all(index_folder(data.path())).expect("deleted");
+    std::fs::remove_dir_all(index_directory(data.path())).expect("deleted");
     match open(data.path(), CLUSTER) {
-        Err(Trouble::Damaged(damage)) => {
-            assert_eq!(damage.segment, SegmentId(1));
-            assert!(damage.offset < at && damage.offset + 200 > at);
+        Err(OpenError::Corrupt(corruption)) => {
+            assert_eq!(corruption.segment, SegmentId(1));
+            assert!(corruption.offset < at && corruption.offset + 200 > at);
         }
-        Err(Trouble::Failed(text)) => panic!("damage, not {text}"),
+        Err(OpenError::Failed(text)) => panic!("damage, not {text}"),
         Ok(_) => panic!("opened"),
     }
     flip(&path, at);
@@ -198,9 +198,9 @@ fn log_that_is_gone_is_not_taken_for_an_empty_one() {
     let data = tempfile::tempdir().expect("a folder");
     let hosts = vec!["127.0.0.2"; 600];
     run(data.path(), &hosts);
-    std::fs::remove_dir_all(log_folder(data.path())).expect("deleted");
+    std::fs::remove_dir_all(log_directory(data.path())).expect("deleted");
     assert!(matches!(
         open(data.path(), CLUSTER),
-        Err(Trouble::Damaged(_))
+        Err(OpenError::Corrupt(_))
     ));
 }

@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use kingbus_core::server::{PACKETS_ROOM_MIN, Session};
+use kingbus_core::server::{PACKETS_BUFFER_MIN, Session};
 use tokio::time::{Instant, timeout};
 
-use super::super::line::Line;
-use super::super::outbox::{HOLD_MAX, Outbox, let_others_go_first};
+use super::super::client_writer::ClientWriter;
+use super::super::outbox::{HOLD_MAX, Outbox, reset_time_slice_and_yield};
 use super::sending::Sent;
-use super::{Connection, Over};
+use super::{CloseReason, Connection};
 
 /// Returns the buffer for uncompressed packets, if the client uses compression.
 pub(super) fn block(session: &Session) -> Option<Outbox> {
     let compression = session.compression()?;
-    Some(Outbox::with_room(compression.block_bytes_max()))
+    Some(Outbox::with_capacity(compression.block_bytes_max()))
 }
 
 /// Minimum write size while more events are pending. A compressed packet may be only a hundred
@@ -22,7 +22,7 @@ pub(super) fn block(session: &Session) -> Option<Outbox> {
 const WRITTEN_BYTES_MIN: usize = 32 << 10;
 
 /// The task yields after this long.
-const TURN: Duration = Duration::from_micros(500);
+const TIME_SLICE: Duration = Duration::from_micros(500);
 
 /// The result of buffering events.
 enum Gathered<'a> {
@@ -39,10 +39,10 @@ impl Connection<'_> {
     /// the client is not accepting data, in which case the outbox must be flushed first.
     pub(super) async fn send_compressed(
         &self,
-        line: &mut Line,
+        line: &mut ClientWriter,
         events: &[u8],
         sent: &mut Sent,
-    ) -> Result<bool, Over> {
+    ) -> Result<bool, CloseReason> {
         // Output left from earlier events is written without waiting for these.
         let mut written_min = 1;
         let mut began = Instant::now();
@@ -60,8 +60,8 @@ impl Connection<'_> {
                 Gathered::Full => line.pack(),
                 Gathered::Long(piece) => line.pack_with(piece),
             }
-            if began.elapsed() >= TURN {
-                let_others_go_first();
+            if began.elapsed() >= TIME_SLICE {
+                reset_time_slice_and_yield();
                 tokio::task::yield_now().await;
                 began = Instant::now();
             }
@@ -70,7 +70,7 @@ impl Connection<'_> {
 }
 
 /// Frames events into the block, which may have to be sent before there is space for more.
-fn gather<'a>(line: &mut Line, events: &'a [u8], sent: &mut Sent) -> Gathered<'a> {
+fn gather<'a>(line: &mut ClientWriter, events: &'a [u8], sent: &mut Sent) -> Gathered<'a> {
     let block = line.block.as_mut().expect("the client compresses");
     loop {
         let direct = &events[sent.bytes..sent.framed];
@@ -80,7 +80,7 @@ fn gather<'a>(line: &mut Line, events: &'a [u8], sent: &mut Sent) -> Gathered<'a
         }
         sent.bytes += block.take(direct);
         let room = block.room();
-        let is_full = sent.bytes < sent.framed || room.len() < PACKETS_ROOM_MIN;
+        let is_full = sent.bytes < sent.framed || room.len() < PACKETS_BUFFER_MIN;
         if is_full || line.session.ends_block() {
             return Gathered::Full;
         }

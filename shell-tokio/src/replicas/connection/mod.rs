@@ -2,7 +2,7 @@
 //! events from the log.
 
 mod compressed;
-mod entering;
+mod login;
 mod sending;
 
 use std::io;
@@ -21,18 +21,18 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::{Instrument as _, debug, info, info_span};
 
-use self::entering::CountsAs;
+use self::login::ConnectionSlot;
 use super::access::Access;
-use super::clients::Place;
+use super::client_writer::{self, ClientWriter, DIRECT_SEND_CLIENTS_MAX, EffectReceiver};
+use super::clients::ClientEntry;
 use super::feed::Feed;
-use super::halves::{FromClient, ToClient};
-use super::line::{self, Effects, Line, SENT_AT_ONCE_MAX};
 use super::outbox::{self, Outbox};
-use super::shared::Shared;
-use super::strangers::Stranger;
+use super::pending_logins::PendingLogin;
+use super::shared_packets::Shared;
+use super::split_stream::{FromClient, ToClient};
 use super::{Port, Registry};
 use crate::disk::Reader;
-use crate::metrics::gauge::Counted;
+use crate::metrics::gauge::CountGuard;
 use crate::node::driver::NodeGone;
 use crate::os::{self, TcpStream};
 
@@ -62,12 +62,12 @@ pub(super) async fn refuse(mut stream: TcpStream, text: &'static str) {
 pub(super) struct Connection<'a> {
     port: &'a Port,
     access: Arc<Access>,
-    place: Place,
-    counts_as: CountsAs,
+    place: ClientEntry,
+    counts_as: ConnectionSlot,
     stream: FromClient,
     address: SocketAddr,
     /// Held by this task, and lent to the node's thread while the dump is idle.
-    line: Arc<Mutex<Line>>,
+    line: Arc<Mutex<ClientWriter>>,
     dump: Option<Dump>,
     shared: Shared,
     began: Instant,
@@ -78,7 +78,7 @@ pub(super) struct Connection<'a> {
 struct Dump {
     feed: Feed,
     client: String,
-    effects: Effects,
+    effects: EffectReceiver,
     reader: Reader,
     /// Whether there were at most `FEW` dumps when this one started.
     one_of_few: bool,
@@ -88,17 +88,17 @@ struct Dump {
 }
 
 /// The reason a connection ended, for the server log.
-struct Over(String);
+struct CloseReason(String);
 
-impl From<NodeGone> for Over {
-    fn from(NodeGone: NodeGone) -> Over {
-        Over("this node is being stopped".to_owned())
+impl From<NodeGone> for CloseReason {
+    fn from(NodeGone: NodeGone) -> CloseReason {
+        CloseReason("this node is being stopped".to_owned())
     }
 }
 
-impl From<io::Error> for Over {
-    fn from(error: io::Error) -> Over {
-        Over(error.to_string())
+impl From<io::Error> for CloseReason {
+    fn from(error: io::Error) -> CloseReason {
+        CloseReason(error.to_string())
     }
 }
 
@@ -115,7 +115,7 @@ impl<'a> Connection<'a> {
         port: &'a Port,
         stream: TcpStream,
         address: SocketAddr,
-        (place, stranger): (Place, Stranger),
+        (place, stranger): (ClientEntry, PendingLogin),
         shared: Shared,
         key: Option<Arc<ServerKey>>,
     ) -> Self {
@@ -129,10 +129,10 @@ impl<'a> Connection<'a> {
             greeting,
         );
         let (stream, to_client) = stream.into_split();
-        let line = Line {
+        let line = ClientWriter {
             stream: ToClient::Plain(to_client),
             session,
-            out: Outbox::of_one_among(usize::MAX),
+            out: Outbox::for_client_count(usize::MAX),
             block: None,
             drained: 0,
             lent: false,
@@ -141,7 +141,7 @@ impl<'a> Connection<'a> {
             port,
             access,
             place,
-            counts_as: CountsAs::Stranger(stranger),
+            counts_as: ConnectionSlot::PendingLogin(stranger),
             stream: FromClient::Plain(stream),
             address,
             line: Arc::new(Mutex::new(line)),
@@ -153,9 +153,9 @@ impl<'a> Connection<'a> {
     }
 
     pub(super) async fn run(mut self) {
-        let over = match self.converse().await {
+        let over = match self.run_session().await {
             Ok(never) => match never {},
-            Err(Over(text)) => text,
+            Err(CloseReason(text)) => text,
         };
         // Shut down cleanly, so that the last write arrives even if the client has sent unread
         // data.
@@ -167,7 +167,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    async fn converse(&mut self) -> Result<std::convert::Infallible, Over> {
+    async fn run_session(&mut self) -> Result<std::convert::Infallible, CloseReason> {
         let mut input = vec![0; READ_BYTES];
         let line = self.line.clone();
         let mut held = line.lock().await;
@@ -177,7 +177,7 @@ impl<'a> Connection<'a> {
                 let has_all = dump.has_all;
                 let event;
                 let next = self.next_of_dump(&mut input);
-                (held, event) = line::lend(&line, held, has_all, next).await;
+                (held, event) = client_writer::lend(&line, held, has_all, next).await;
                 event
             } else {
                 self.next(&mut input).await
@@ -186,7 +186,7 @@ impl<'a> Connection<'a> {
                 Event::Read(read) => {
                     let read = read?;
                     if read == 0 {
-                        return Err(Over("the client closed the connection".to_owned()));
+                        return Err(CloseReason("the client closed the connection".to_owned()));
                     }
                     self.heard = Instant::now();
                     let (bytes, unix_time) = (&input[..read], os::unix_time());
@@ -202,19 +202,19 @@ impl<'a> Connection<'a> {
                 }
                 Event::Effect(effect) => self.effects(&mut held, effect).await?,
                 Event::ServingEnded(text) => {
-                    return Err(Over(format!(
+                    return Err(CloseReason(format!(
                         "closed, since this node does not serve now: {text}"
                     )));
                 }
-                Event::Idle => return Err(Over("it was silent for too long".to_owned())),
+                Event::Idle => return Err(CloseReason("it was silent for too long".to_owned())),
             }
         }
     }
 
     async fn next(&mut self, input: &mut [u8]) -> Event {
         let until = match self.counts_as {
-            CountsAs::LoggedIn(_) => self.heard + IDLE_MAX,
-            CountsAs::Stranger(_) => self.began + LOGIN_MAX,
+            ConnectionSlot::LoggedIn(_) => self.heard + IDLE_MAX,
+            ConnectionSlot::PendingLogin(_) => self.began + LOGIN_MAX,
         };
         tokio::select! {
             biased;
@@ -226,10 +226,12 @@ impl<'a> Connection<'a> {
 
     async fn next_of_dump(&mut self, input: &mut [u8]) -> Event {
         let dump = self.dump.as_mut().expect("a dump runs");
-        let _waiting = dump.has_all.then(|| Counted::new(&dump.registry.waiting));
+        let _waiting = dump
+            .has_all
+            .then(|| CountGuard::new(&dump.registry.waiting));
         if dump.has_all && dump.one_of_few {
             // The next wakeup is for a commit.
-            os::take_short_turns();
+            os::set_short_time_slice();
         }
         tokio::select! {
             biased;
@@ -242,7 +244,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Executes the session's outputs.
-    async fn outputs(&mut self, line: &mut Line) -> Result<(), Over> {
+    async fn outputs(&mut self, line: &mut ClientWriter) -> Result<(), CloseReason> {
         while let Some(output) = line.session.poll() {
             match output {
                 Output::Send(bytes) => line.out.push(&bytes),
@@ -252,7 +254,7 @@ impl<'a> Connection<'a> {
                 }
                 Output::LogIn => {
                     let input = Input::Admitted {
-                        has_place: self.log_in().await,
+                        has_slot: self.log_in().await,
                         unix_time: os::unix_time(),
                     };
                     line.session.step(input);
@@ -272,26 +274,26 @@ impl<'a> Connection<'a> {
                         .instrument(info_span!("client", at = %self.address))
                         .await;
                     let unix_time = os::unix_time();
-                    line.session.step(Input::Told { told, unix_time });
+                    line.session.step(Input::NodeReply { told, unix_time });
                 }
                 Output::Acknowledged(at) => self.acknowledged(at).await?,
                 Output::Close(text) => {
                     self.flush(line).await?;
-                    return Err(Over(text));
+                    return Err(CloseReason(text));
                 }
             }
         }
         self.flush(line).await
     }
 
-    async fn acknowledged(&self, at: Coordinate) -> Result<(), Over> {
+    async fn acknowledged(&self, at: Coordinate) -> Result<(), CloseReason> {
         let dump = self.dump.as_ref().expect("only a dump is acknowledged");
         Ok(dump.feed.acknowledged(at).await?)
     }
 
-    fn begin(&mut self, line: &mut Line, request: DumpRequest) -> Result<(), Over> {
+    fn begin(&mut self, line: &mut ClientWriter, request: DumpRequest) -> Result<(), CloseReason> {
         let Some(reader) = self.port.reader.get() else {
-            return Err(Over("this node has no log to serve".to_owned()));
+            return Err(CloseReason("this node has no log to serve".to_owned()));
         };
         let id = ReplicaId(u64::from(self.place.number()));
         line.block = compressed::block(&line.session);
@@ -300,14 +302,14 @@ impl<'a> Connection<'a> {
             let mut dumps = registry.dumps();
             let clients = 1 + dumps.len();
             // Compressing takes longer than waking a thread.
-            let at_once = clients <= SENT_AT_ONCE_MAX && line.block.is_none();
+            let at_once = clients <= DIRECT_SEND_CLIENTS_MAX && line.block.is_none();
             let direct = at_once.then(|| (self.line.clone(), reader.cache().clone()));
-            let (way, effects) = line::way(direct);
+            let (way, effects) = client_writer::way(direct);
             dumps.insert(id, way);
             (clients, effects)
         };
         assert!(line.out.is_empty(), "what was said before is written");
-        line.out = Outbox::of_one_among(clients);
+        line.out = Outbox::for_client_count(clients);
         outbox::bound_queue(&line.stream, clients)?;
         let client = request.client.clone();
         let dump = ClientDump {
@@ -335,7 +337,11 @@ impl<'a> Connection<'a> {
     }
 
     /// Executes an effect from the node and all effects queued after it.
-    async fn effects(&mut self, line: &mut Line, first: ReplicaEffect) -> Result<(), Over> {
+    async fn effects(
+        &mut self,
+        line: &mut ClientWriter,
+        first: ReplicaEffect,
+    ) -> Result<(), CloseReason> {
         self.dump.as_ref().expect("a dump runs").effects.begun();
         let mut next = Some(first);
         while let Some(effect) = next {
@@ -374,7 +380,7 @@ impl<'a> Connection<'a> {
                 }
                 ReplicaEffect::Close { .. } => {
                     self.flush(line).await?;
-                    return Err(Over(
+                    return Err(CloseReason(
                         "closed by this node, which is no longer current".to_owned(),
                     ));
                 }
@@ -389,12 +395,12 @@ impl<'a> Connection<'a> {
     }
 
     /// Writes the buffered output and returns credit to the node when due.
-    async fn flush(&self, line: &mut Line) -> Result<(), Over> {
+    async fn flush(&self, line: &mut ClientWriter) -> Result<(), CloseReason> {
         line.write().await?;
-        self.tell_drained(line).await
+        self.report_drained(line).await
     }
 
-    async fn tell_drained(&self, line: &mut Line) -> Result<(), Over> {
+    async fn report_drained(&self, line: &mut ClientWriter) -> Result<(), CloseReason> {
         if line.drained < REPLICA_DRAINED_BYTES {
             return Ok(());
         }
@@ -419,16 +425,16 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::sync::mpsc;
 
-    use super::super::line::tests::{dumping, event};
+    use super::super::client_writer::tests::{dumping, event};
     use super::super::tests::serving_port;
     use super::*;
     use crate::disk::{Cache, Files};
     use crate::node::driver::Inputs;
 
     /// Returns a port whose log files are missing, and a channel that reports each read attempt.
-    fn port(folder: &Path) -> (Port, Inputs, mpsc::UnboundedReceiver<DiskInput>) {
+    fn port(directory: &Path) -> (Port, Inputs, mpsc::UnboundedReceiver<DiskInput>) {
         let (port, inputs) = serving_port(2);
-        let files = Arc::new(Files::open(folder).expect("opened"));
+        let files = Arc::new(Files::open(directory).expect("opened"));
         let (answers, attempts) = mpsc::unbounded_channel();
         let reader = Reader::new(files, Arc::new(Cache::new(0)), answers);
         assert!(port.reader.set(reader).is_ok(), "the first");
@@ -485,9 +491,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_lacks_something_waits_for_no_commit() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (port, _inputs, _attempts) = port(folder.path());
+    async fn lagging_client_does_not_count_as_waiting() {
+        let directory = tempfile::tempdir().expect("a folder");
+        let (port, _inputs, _attempts) = port(directory.path());
         let (mut connection, _end) = client(&port, 1).await;
         let line = connection.line.clone();
         let mut line = line.lock().await;
@@ -498,12 +504,12 @@ mod tests {
             let mut next = pin!(next(&mut connection));
             let asked = next.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             assert!(asked.is_pending());
-            assert_eq!(port.registry.somebody_waits(), is_all);
+            assert_eq!(port.registry.has_caught_up_client(), is_all);
         }
     }
 
     #[tokio::test]
-    async fn only_for_a_client_that_is_alone_is_read_ahead() {
+    async fn only_a_sole_client_gets_read_ahead() {
         let lost = Slice {
             span: Span {
                 segment: SegmentId(1),
@@ -514,8 +520,8 @@ mod tests {
             to: 50,
         };
         for (is_alone, expected) in [(true, 2), (false, 1)] {
-            let folder = tempfile::tempdir().expect("a folder");
-            let (port, _inputs, mut attempts) = port(folder.path());
+            let directory = tempfile::tempdir().expect("a folder");
+            let (port, _inputs, mut attempts) = port(directory.path());
             let (mut connection, _end) = client(&port, 1).await;
             let other = match is_alone {
                 true => None,

@@ -16,10 +16,10 @@ use kingbus_tests::mysqld::Server;
 use kingbus_tests::s3::S3;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{disk, programs};
+use kingbus_tests::{binaries, disk};
 use rustix::fs::{Advice, fadvise};
 
-use super::figures::{Figures, rate};
+use super::results::{Results, rate};
 use super::{Arguments, latency};
 
 /// Number of transactions between the backup and the recovery target.
@@ -27,7 +27,7 @@ const RESTORED: u64 = 25_000;
 
 /// Measures uploading small transactions to a bucket and reading them back, compared with a plain
 /// client and with a local disk.
-pub fn transfer(arguments: &Arguments, figures: &mut Figures) {
+pub fn transfer(arguments: &Arguments, figures: &mut Results) {
     println!("into a bucket, and out of it");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
     let (source, bytes) = (&backlog.source, backlog.source.binlog_bytes());
@@ -41,11 +41,11 @@ pub fn transfer(arguments: &Arguments, figures: &mut Figures) {
         figures.add(
             "archive_plain_client_mbs",
             "MB/s",
-            put(&s3, &source.folder().join("data/binlog.000001")),
+            put(&s3, &source.directory().join("data/binlog.000001")),
         );
         cluster.nodes[0].archive("");
         cluster.start_all();
-        cluster.follow_plainly(source.port(), "earliest");
+        cluster.follow_without_tls(source.port(), "earliest");
         cluster.wait_executed(&source.executed(), seconds(600));
         let replica = Server::start(&scratch, "replica", &[]);
         read(&backlog, &cluster.nodes[0], &replica, "cold_disk", figures);
@@ -98,7 +98,7 @@ fn put(s3: &S3, file: &Path) -> f64 {
 }
 
 /// Measures reading the whole backlog, by a reader that discards it and into a replica's relay log.
-fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &mut Figures) {
+fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &mut Results) {
     let (count, executed) = (backlog.transactions(), backlog.source.executed());
     let mut measure = |who: &str, work: &dyn Fn()| {
         for segment in disk::segments(&node.data()).iter().flat_map(File::open) {
@@ -129,7 +129,7 @@ fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &
 /// Alternates between archiving to a directory and no archive. Measures the ingest of a backlog by
 /// three nodes, and then the commit-to-reader latency at 200 commits per second during the
 /// following second, while the leader archives the backlog.
-pub fn cost(arguments: &Arguments, figures: &mut Figures) {
+pub fn cost(arguments: &Arguments, figures: &mut Results) {
     println!("with an archive and without, in turn");
     let scratch = Scratch::new("archive-cost");
     let (source, _) = latency::source(&scratch, 0);
@@ -143,14 +143,14 @@ pub fn cost(arguments: &Arguments, figures: &mut Figures) {
     for _ in 0..arguments.rounds() {
         for way in order {
             let scratch = Scratch::new("archive-turn");
-            let (folder, mut cluster) = (
-                scratch.folder("archive"),
+            let (directory, mut cluster) = (
+                scratch.directory("archive"),
                 Cluster::prepare(&scratch, 3, false),
             );
             let section = if way == "alone: " {
                 String::new()
             } else {
-                format!("url = {folder:?}\n")
+                format!("url = {directory:?}\n")
             };
             cluster
                 .nodes
@@ -177,16 +177,16 @@ pub fn cost(arguments: &Arguments, figures: &mut Figures) {
 
 /// Measures point-in-time recovery as described in docs/point-in-time.md, and with `mysqlbinlog |
 /// mysql` on a server with the same settings.
-pub fn restore(arguments: &Arguments, figures: &mut Figures) {
+pub fn restore(arguments: &Arguments, figures: &mut Results) {
     println!("back to a point in time");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
     let scratch = Scratch::new("restore");
     let (source, cluster, files) = (
         &backlog.source,
         Cluster::start(&scratch, 1),
-        scratch.folder("files"),
+        scratch.directory("files"),
     );
-    cluster.follow_plainly(source.port(), "earliest");
+    cluster.follow_without_tls(source.port(), "earliest");
     cluster.wait_executed(&source.executed(), seconds(600));
     let count = RESTORED.min(backlog.transactions() / 8);
     let (node, wanted) = (&cluster.nodes[0], format!("{}:1-{count}", source.uuid()));
@@ -225,7 +225,7 @@ pub fn restore(arguments: &Arguments, figures: &mut Figures) {
 }
 
 fn pipe(file: &Path, server: &Server) {
-    let tool = |name| Command::new(programs::mysql_tool(name));
+    let tool = |name| Command::new(binaries::mysql_tool(name));
     let reader = tool("mysqlbinlog")
         .arg("--no-defaults")
         .arg(file)

@@ -16,7 +16,7 @@ use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 
 use super::Arguments;
-use super::figures::{Figures, cpu_s_per_gb, rate};
+use super::results::{Results, cpu_s_per_gb, rate};
 
 const TABLES: usize = 16;
 
@@ -25,7 +25,7 @@ const COMMITS: usize = 1_000;
 
 /// Measures one reader of all tables, one reader per table and a reader that matches nothing, and
 /// then the commit latency.
-pub fn changes(arguments: &Arguments, figures: &mut Figures) {
+pub fn changes(arguments: &Arguments, figures: &mut Results) {
     println!("changes of rows as JSON");
     let scratch = Scratch::new("changes");
     let source = Server::start(&scratch, "source", &["--binlog-row-metadata=FULL"]);
@@ -35,7 +35,7 @@ pub fn changes(arguments: &Arguments, figures: &mut Figures) {
     fill(&source, rounds);
     let (rows, bytes) = (rounds * 200 * TABLES, source.binlog_bytes());
     let mut cluster = Cluster::start(&scratch, 1);
-    cluster.follow_plainly(source.port(), "earliest");
+    cluster.follow_without_tls(source.port(), "earliest");
     cluster.wait_executed(&source.executed(), seconds(600));
     let node = &mut cluster.nodes[0];
     read(node, &[String::new()]);

@@ -12,7 +12,7 @@ use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 
 use super::Arguments;
-use super::figures::{Figures, percentile};
+use super::results::{Results, percentile};
 
 /// Both sources use MySQL's default sync settings. Neither uses TLS, because the MySQL replica does
 /// not request it.
@@ -32,12 +32,12 @@ const REPLICA: [&str; 3] = [
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Measures commits with each kind of acknowledger, alternating between them.
-pub fn commits(arguments: &Arguments, figures: &mut Figures) {
+pub fn commits(arguments: &Arguments, figures: &mut Results) {
     println!("commits that wait for an acknowledgement");
     let scratch = Scratch::new("commits");
     let cluster = Cluster::start(&scratch, 3);
     let ours = Server::start(&scratch, "source", &SOURCE);
-    ours.knows_password();
+    ours.cache_password();
     cluster.follow(ours.port(), "earliest");
     cluster.wait_source("streaming", seconds(30));
 

@@ -9,13 +9,13 @@ use kingbus_tests::wait::seconds;
 
 use super::Arguments;
 use super::fanout::take;
-use super::figures::Figures;
+use super::results::Results;
 
 /// The reader's server id.
 const SERVER_ID: u32 = 940_000;
 
 /// Measures each algorithm at the level that MySQL clients request by default.
-pub fn compressed(arguments: &Arguments, figures: &mut Figures, size: Size) {
+pub fn compressed(arguments: &Arguments, figures: &mut Results, size: Size) {
     println!("compressed dumps of {} transactions", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let scratch = Scratch::new("compressed");

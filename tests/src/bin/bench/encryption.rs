@@ -8,9 +8,9 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 use serde_json::json;
 
-use super::fanout::{PLAIN, TLS, Way};
-use super::figures::Figures;
-use super::turn::{Of, clusters};
+use super::compare::{VersionCluster, clusters};
+use super::fanout::{ConnectMode, PLAIN, TLS};
+use super::results::Results;
 use super::{Arguments, latency};
 
 /// Number of rounds per mode.
@@ -19,7 +19,7 @@ const ROUNDS: usize = 30;
 const LOAD_SECONDS: u64 = 2;
 /// The name used in results, the TLS mode of the source connection, and how the reader connects to
 /// a node.
-const WAYS: [(&str, &str, Way); 3] = [
+const CONNECT_MODES: [(&str, &str, ConnectMode); 3] = [
     ("200", "disabled", PLAIN),
     ("200_source_tls", "required", PLAIN),
     ("200_tls", "required", TLS),
@@ -28,23 +28,23 @@ const WAYS: [(&str, &str, Way); 3] = [
 /// Measures the time from sending a commit until a reader has it in each mode, and what the
 /// encrypted modes add to the median. The reader that connects directly to the source never uses
 /// TLS.
-pub fn encryption(arguments: &Arguments, figures: &mut Figures) {
+pub fn encryption(arguments: &Arguments, figures: &mut Results) {
     println!("encrypted and not in turn: from a commit's sending until a reader has it");
     let scratch = Scratch::new("encryption");
     let source = Server::start(&scratch, "source", &latency::SYNCS);
     load::prepare(&source);
     // Without TLS, the source accepts only a password that it has cached.
-    source.knows_password();
+    source.cache_password();
     let mut all = clusters(arguments, 3);
     let (mut round, mut order) = (0, [0, 1, 2]);
     for _ in 0..if arguments.quick { 1 } else { ROUNDS } {
-        for Of {
+        for VersionCluster {
             program, cluster, ..
         } in &all
         {
-            let mut medians = [0.0; WAYS.len()];
+            let mut medians = [0.0; CONNECT_MODES.len()];
             for at in order {
-                let (name, mode, way) = WAYS[at];
+                let (name, mode, way) = CONNECT_MODES[at];
                 cluster.put_source(&json!({
                     "host": "127.0.0.1", "port": source.port(), "user": REPL, "password": REPL,
                     "start": "earliest", "ssl_mode": mode,
@@ -61,7 +61,7 @@ pub fn encryption(arguments: &Arguments, figures: &mut Figures) {
                 medians[at] = ours;
                 cluster.admin("DELETE", "/source", "").expect("an answer");
             }
-            for ((name, ..), median) in WAYS.iter().zip(medians).skip(1) {
+            for ((name, ..), median) in CONNECT_MODES.iter().zip(medians).skip(1) {
                 let name = format!("{program}latency_more_{name}_ms");
                 figures.add_one_of_many(&name, "ms", median - medians[0]);
             }

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use kingbus_tests::check::follow;
-use kingbus_tests::failover::{hand_over, kill_leader, stop_leader};
+use kingbus_tests::failover::{kill_leader, stop_leader, transfer_leadership};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
-use kingbus_tests::stage::Stage;
 use kingbus_tests::standby;
+use kingbus_tests::topology::Topology;
 
 use super::Arguments;
-use super::figures::Figures;
+use super::results::Results;
 
 /// Number of leader kills, and of leadership transfers, per benchmark run.
 const ROUNDS: u64 = 30;
@@ -20,7 +20,7 @@ const ROUNDS: u64 = 30;
 const SOURCES: u64 = 10;
 
 /// Kills the source repeatedly, with fresh servers and nodes each time.
-pub fn succession(arguments: &Arguments, figures: &mut Figures) {
+pub fn source_failover(arguments: &Arguments, figures: &mut Results) {
     println!("kill -9 of the source, with semi-sync on and under load");
     for _ in 0..if arguments.quick { 1 } else { SOURCES } {
         let (mut stage, standby) = standby::stage("bench-succession");
@@ -32,9 +32,9 @@ pub fn succession(arguments: &Arguments, figures: &mut Figures) {
 
 /// Kills the leader repeatedly, then transfers leadership as many times, then stops the leader as
 /// many times.
-pub fn failover(arguments: &Arguments, figures: &mut Figures) {
+pub fn failover(arguments: &Arguments, figures: &mut Results) {
     println!("kill -9 of the leader, and its handing over, with semi-sync on and under load");
-    let mut stage = Stage::new("bench-kill", 3, &[SEMI_SYNC]);
+    let mut stage = Topology::new("bench-kill", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     load::prepare(&stage.source);
     stage
@@ -59,7 +59,7 @@ pub fn failover(arguments: &Arguments, figures: &mut Figures) {
     for round in rounds..2 * rounds {
         let replicas = [&stage.replica, &second];
         load.longest();
-        let gap = hand_over(&mut stage.cluster, &stage.source, replicas, round);
+        let gap = transfer_leadership(&mut stage.cluster, &stage.source, replicas, round);
         figures.add("leader_move_ms", "ms", gap.elsewhere * 1e3);
         figures.add(
             "leader_move_commit_ms",

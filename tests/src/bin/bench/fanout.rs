@@ -12,8 +12,8 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
 
 use super::Arguments;
-use super::figures::{Figures, cpu_s_per_gb, rate};
 use super::limits::own_cpu;
+use super::results::{Results, cpu_s_per_gb, rate};
 
 /// The numbers of concurrent readers to measure.
 pub const READERS: [u64; 5] = [1, 4, 16, 64, 256];
@@ -36,7 +36,7 @@ const STALLED_ID: u32 = 930_000;
 
 /// A way for readers to connect.
 #[derive(Clone, Copy)]
-pub struct Way {
+pub struct ConnectMode {
     /// The suffix used in result names.
     pub name: &'static str,
     /// Starts a reader, given the port, the server ID and its executed GTIDs.
@@ -44,24 +44,24 @@ pub struct Way {
 }
 
 /// Unencrypted.
-pub const PLAIN: Way = Way {
+pub const PLAIN: ConnectMode = ConnectMode {
     name: "",
     start: Dump::start,
 };
 /// Encrypted.
-pub const TLS: Way = Way {
+pub const TLS: ConnectMode = ConnectMode {
     name: "_tls",
     start: Dump::start_encrypted,
 };
 
 /// By file and position.
-pub const POSITION: Way = Way {
+pub const POSITION: ConnectMode = ConnectMode {
     name: "_position",
     start: Dump::start_by_position,
 };
 
 /// Alternates between 16 readers that request by GTID and 16 that request by file and position.
-pub fn by_position(arguments: &Arguments, figures: &mut Figures) {
+pub fn by_position(arguments: &Arguments, figures: &mut Results) {
     println!("readers by GTID and by position");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
     let scratch = Scratch::new("position");
@@ -76,7 +76,7 @@ pub fn by_position(arguments: &Arguments, figures: &mut Figures) {
 }
 
 /// Measures every reader count for one transaction size.
-pub fn fanout(arguments: &Arguments, figures: &mut Figures, size: Size) {
+pub fn fanout(arguments: &Arguments, figures: &mut Results, size: Size) {
     println!("readers of {} transactions", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let scratch = Scratch::new("fanout");
@@ -118,7 +118,7 @@ pub fn fanout(arguments: &Arguments, figures: &mut Figures, size: Size) {
 }
 
 /// Measures 16 readers over TLS for one transaction size.
-pub fn encrypted(arguments: &Arguments, figures: &mut Figures, size: Size) {
+pub fn encrypted(arguments: &Arguments, figures: &mut Results, size: Size) {
     println!("readers of {} transactions over TLS", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let scratch = Scratch::new("fanout-tls");
@@ -156,7 +156,7 @@ impl Reading {
     }
 
     /// Records the results with `name` as their prefix.
-    pub fn add(&self, figures: &mut Figures, name: &str) {
+    pub fn add(&self, figures: &mut Results, name: &str) {
         figures.add(&format!("{name}_mbs"), "MB/s", self.mbs());
         for (of, bytes, cpu) in [
             ("", self.sent, self.cpu),
@@ -169,7 +169,13 @@ impl Reading {
 }
 
 /// Measures readers of a node that all start together from the first transaction.
-pub fn read_node(backlog: &Backlog, port: u16, node: &Process, readers: u64, way: Way) -> Reading {
+pub fn read_node(
+    backlog: &Backlog,
+    port: u16,
+    node: &Process,
+    readers: u64,
+    way: ConnectMode,
+) -> Reading {
     read(backlog, port, node, readers, SHARES, way.start)
 }
 
@@ -187,14 +193,20 @@ fn read(
 }
 
 /// Measures 16 readers alongside 16 that are connected but never read.
-pub fn beside_stalled(backlog: &Backlog, port: u16, node: &Process, way: Way) -> Reading {
+pub fn beside_stalled(backlog: &Backlog, port: u16, node: &Process, way: ConnectMode) -> Reading {
     let stalled = (0..STALLED).map(|n| (way.start)(port, STALLED_ID + n, ""));
     let _stalled: Vec<Dump> = stalled.collect();
     read_node(backlog, port, node, 16, way)
 }
 
 /// Measures 16 readers, each at a different position in the log.
-pub fn spread(backlog: &Backlog, port: u16, server: &Process, executed: &str, way: Way) -> Reading {
+pub fn spread(
+    backlog: &Backlog,
+    port: u16,
+    server: &Process,
+    executed: &str,
+    way: ConnectMode,
+) -> Reading {
     let uuid = executed.split(':').next().expect("a GTID set has a UUID");
     let part = backlog.transactions() / 16;
     let dumps = (0..16).map(|n| {

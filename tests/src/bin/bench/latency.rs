@@ -17,9 +17,9 @@ use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 
 use super::awake::Awake;
-use super::fanout::{PLAIN, Way};
-use super::figures::{Figures, percentile};
-use super::{Arguments, plain};
+use super::fanout::{ConnectMode, PLAIN};
+use super::results::{Results, percentile};
+use super::{Arguments, latency_baseline};
 
 /// Transactions per second, and the number of connections that send them.
 const LOADS: [(u64, u64); 2] = [(200, 1), (2_000, 8)];
@@ -40,7 +40,7 @@ const OTHER_ID: u32 = 920_000;
 /// repeatedly serving a backlog to another reader. The first load also runs with the CPUs kept
 /// awake. Everything is then repeated with the minimal baseline program in place of the nodes.
 /// Finally, the first load runs with a network delay between the nodes.
-pub fn latency(arguments: &Arguments, figures: &mut Figures) {
+pub fn latency(arguments: &Arguments, figures: &mut Results) {
     println!("from a commit's sending until a reader has it");
     let scratch = Scratch::new("latency");
     let cluster = Cluster::start(&scratch, 3);
@@ -65,7 +65,7 @@ pub fn latency(arguments: &Arguments, figures: &mut Figures) {
 /// count.
 pub fn source(scratch: &Scratch, bytes: u64) -> (Server, u64) {
     let source = Server::start(scratch, "source", &FLAGS);
-    source.knows_password();
+    source.cache_password();
     load::prepare(&source);
     let backlog = bytes / LARGE_BYTES;
     source.run(&[
@@ -82,15 +82,15 @@ pub fn source(scratch: &Scratch, bytes: u64) -> (Server, u64) {
 
 /// Measures with a network delay between nodes. This needs a separate cluster, whose nodes connect
 /// through proxies.
-fn far(arguments: &Arguments, figures: &mut Figures) {
+fn far(arguments: &Arguments, figures: &mut Results) {
     let scratch = Scratch::new("latency-far");
     let cluster = Cluster::start_with_links(&scratch, 3);
     let source = Server::start(&scratch, "source", &FLAGS);
-    source.knows_password();
+    source.cache_password();
     load::prepare(&source);
     cluster.follow(source.port(), "earliest");
     cluster.wait_source("streaming", seconds(30));
-    cluster.set_distance(FAR);
+    cluster.set_link_delay(FAR);
     for round in 1..=arguments.runs() as u64 {
         let (rate, writers) = LOADS[0];
         let load = Load {
@@ -107,7 +107,7 @@ fn far(arguments: &Arguments, figures: &mut Figures) {
 }
 
 /// Records the results of [`through_nodes`].
-fn of_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64, figures: &mut Figures) {
+fn of_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64, figures: &mut Results) {
     let measured = through_nodes(cluster, source, load, backlog);
     let name = format!("latency_{}", load.name());
     figures.add(&format!("{name}_reached"), "1/s", measured.reached);
@@ -130,10 +130,10 @@ pub fn through_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u6
     let again = move || {
         Dump::start(port, OTHER_ID, "").read_transactions(backlog);
     };
-    let other = load.case.has_backlog().then(|| Other::start(again));
+    let other = load.case.has_backlog().then(|| BacklogReader::start(again));
     let dump = (load.way.start)(port, SERVER_ID + 1, &source.executed());
     let measured = measure(source, load, Reader::Dump(dump));
-    other.into_iter().for_each(Other::stop);
+    other.into_iter().for_each(BacklogReader::stop);
     measured
 }
 
@@ -144,31 +144,31 @@ pub fn of_plain(
     source: &Server,
     load: Load,
     backlog: u64,
-    figures: &mut Figures,
+    figures: &mut Results,
 ) {
     let file = scratch.path().join("plain-backlog");
     let other = load.case.has_backlog().then(|| {
         if !file.exists() {
-            plain::write_backlog(&file, backlog);
+            latency_baseline::write_backlog(&file, backlog);
         }
-        Other::start(move || plain::send_backlog(&file))
+        BacklogReader::start(move || latency_baseline::send_backlog(&file))
     });
-    let reader = plain::start(source.port(), &source.executed(), scratch.path());
+    let reader = latency_baseline::start(source.port(), &source.executed(), scratch.path());
     let measured = measure(source, load, Reader::Plain(reader));
-    other.into_iter().for_each(Other::stop);
+    other.into_iter().for_each(BacklogReader::stop);
     let name = format!("latency_plain_{}", load.name());
     figures.add(&format!("{name}_added_ms"), "ms", measured.added());
     figures.add(&format!("{name}_source_cpu_us"), "µs", measured.source_us);
 }
 
 /// A reader that reads the backlog repeatedly.
-struct Other {
+struct BacklogReader {
     end: Arc<AtomicBool>,
     reader: JoinHandle<()>,
 }
 
-impl Other {
-    fn start(once: impl Fn() + Send + 'static) -> Other {
+impl BacklogReader {
+    fn start(once: impl Fn() + Send + 'static) -> BacklogReader {
         let end = Arc::new(AtomicBool::new(false));
         let ends = Arc::clone(&end);
         let reader = thread::spawn(move || {
@@ -176,7 +176,7 @@ impl Other {
                 once();
             }
         });
-        Other { end, reader }
+        BacklogReader { end, reader }
     }
 
     fn stop(self) {
@@ -197,7 +197,7 @@ pub struct Load {
     ms: u64,
     case: Case,
     /// How the reader connects to a node.
-    way: Way,
+    way: ConnectMode,
 }
 
 /// The background conditions of a measurement.
@@ -287,7 +287,7 @@ pub fn loads(seconds: u64, round: &mut u64) -> Vec<Load> {
 }
 
 /// Returns the first of [`loads`], with a reader that connects in the given way.
-pub fn first_load(seconds: u64, round: &mut u64, way: Way) -> Load {
+pub fn first_load(seconds: u64, round: &mut u64, way: ConnectMode) -> Load {
     *round += 1;
     let (rate, writers) = LOADS[0];
     Load {
@@ -304,7 +304,7 @@ pub fn first_load(seconds: u64, round: &mut u64, way: Way) -> Load {
 /// A reader of transactions.
 enum Reader {
     Dump(Dump),
-    Plain(plain::Reader),
+    Plain(latency_baseline::Reader),
 }
 
 /// The send time of each of a writer's transactions in nanoseconds since the start, indexed by

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use kingbus_tests::scratch::Scratch;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::figures::{Figures, cpu_s_per_gb, percentile, rate};
-use super::{Arguments, carry};
+use super::results::{Results, cpu_s_per_gb, percentile, rate};
+use super::{Arguments, cpu_baseline};
 
 /// Size of one write to the loopback interface.
 pub const PIECE_BYTES: usize = 64 * 1024;
@@ -26,7 +26,7 @@ const PACE: Duration = Duration::from_millis(5);
 const FILES: usize = 3;
 
 /// Measures sequential writes, small durable writes and the loopback interface.
-pub fn limits(arguments: &Arguments, figures: &mut Figures) {
+pub fn limits(arguments: &Arguments, figures: &mut Results) {
     println!("plain sequential write of one file, fdatasync per MiB; fdatasync of 4 KiB; loopback");
     for _ in 0..arguments.runs() {
         let bytes = arguments.backlog_bytes();
@@ -39,7 +39,7 @@ pub fn limits(arguments: &Arguments, figures: &mut Figures) {
             let name = format!("fdatasync_4k_{name}_p50_ms");
             figures.add(&name, "ms", percentile(&syncs, 0.5));
         }
-        let cpu = carry::cpu_s_of_three(bytes);
+        let cpu = cpu_baseline::cpu_s_of_three(bytes);
         figures.add("plain_large_3_cpu_s_per_gb", "s", cpu);
         let (mbs, _) = loopback(4 * bytes, 1, PIECE_BYTES);
         figures.add("loopback_64k_mbs", "MB/s", mbs);

@@ -4,26 +4,26 @@
 
 mod archive;
 mod awake;
-mod carry;
 mod changes;
 mod commits;
+mod compare;
 mod compressed;
-mod drain;
+mod cpu_baseline;
 mod encryption;
 mod failover;
 mod fanout;
-mod figures;
-mod hour;
+mod ingest;
 mod latency;
+mod latency_baseline;
 mod limits;
 mod memory;
-mod plain;
+mod monitoring;
+mod results;
 mod scrub;
 mod simulator;
+mod soak;
 mod targets;
 mod tib;
-mod turn;
-mod watched;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -31,10 +31,10 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use kingbus_tests::backlog::Size;
-use kingbus_tests::programs;
+use kingbus_tests::binaries;
 
 use self::fanout::{PLAIN, TLS};
-use self::figures::Figures;
+use self::results::Results;
 
 /// Measures kingbus on this machine.
 #[derive(Debug, Parser)]
@@ -184,18 +184,18 @@ fn main() {
         awake::stay_awake();
     }
     if !arguments.plain.is_empty() {
-        return plain::place(&arguments.plain);
+        return latency_baseline::place(&arguments.plain);
     }
     if let Some(wrong) = arguments.wrong() {
         eprintln!("{wrong}");
         std::process::exit(2);
     }
-    let mut figures = Figures::default();
+    let mut figures = Results::default();
     for part in PARTS.into_iter().filter(|part| arguments.wants(part)) {
         match part {
             "limits" => limits::limits(&arguments, &mut figures),
-            "small" => drain::drains(&arguments, &mut figures, Size::Small),
-            "large" => drain::drains(&arguments, &mut figures, Size::Large),
+            "small" => ingest::drains(&arguments, &mut figures, Size::Small),
+            "large" => ingest::drains(&arguments, &mut figures, Size::Large),
             "fanout-small" => fanout::fanout(&arguments, &mut figures, Size::Small),
             "fanout-large" => fanout::fanout(&arguments, &mut figures, Size::Large),
             "fanout-position" => fanout::by_position(&arguments, &mut figures),
@@ -205,7 +205,7 @@ fn main() {
             "compressed-large" => compressed::compressed(&arguments, &mut figures, Size::Large),
             "latency" => latency::latency(&arguments, &mut figures),
             "turn-latency-tls" => encryption::encryption(&arguments, &mut figures),
-            "watched" => watched::watched(&arguments, &mut figures),
+            "watched" => monitoring::watched(&arguments, &mut figures),
             "commits" => commits::commits(&arguments, &mut figures),
             "huge" => memory::memory(&arguments, &mut figures),
             "tib" => tib::tib(&arguments, &mut figures),
@@ -217,16 +217,16 @@ fn main() {
             "scrub-small" => scrub::reads(&arguments, &mut figures, Size::Small),
             "scrub-large" => scrub::reads(&arguments, &mut figures, Size::Large),
             "failover" => failover::failover(&arguments, &mut figures),
-            "succession" => failover::succession(&arguments, &mut figures),
+            "succession" => failover::source_failover(&arguments, &mut figures),
             "simulator" => simulator::simulator(&arguments, &mut figures),
-            "hour" => hour::hour(&arguments, &mut figures),
-            "turn-latency" => turn::latencies(&arguments, &mut figures),
-            "turn-drain-small" => turn::drains(&arguments, &mut figures, Size::Small),
-            "turn-drain-large" => turn::drains(&arguments, &mut figures, Size::Large),
-            "turn-fanout-small" => turn::fanouts(&arguments, &mut figures, Size::Small, PLAIN),
-            "turn-fanout-large" => turn::fanouts(&arguments, &mut figures, Size::Large, PLAIN),
-            "turn-fanout-tls-small" => turn::fanouts(&arguments, &mut figures, Size::Small, TLS),
-            "turn-fanout-tls-large" => turn::fanouts(&arguments, &mut figures, Size::Large, TLS),
+            "hour" => soak::hour(&arguments, &mut figures),
+            "turn-latency" => compare::latencies(&arguments, &mut figures),
+            "turn-drain-small" => compare::drains(&arguments, &mut figures, Size::Small),
+            "turn-drain-large" => compare::drains(&arguments, &mut figures, Size::Large),
+            "turn-fanout-small" => compare::fanouts(&arguments, &mut figures, Size::Small, PLAIN),
+            "turn-fanout-large" => compare::fanouts(&arguments, &mut figures, Size::Large, PLAIN),
+            "turn-fanout-tls-small" => compare::fanouts(&arguments, &mut figures, Size::Small, TLS),
+            "turn-fanout-tls-large" => compare::fanouts(&arguments, &mut figures, Size::Large, TLS),
             other => unreachable!("{other} is not among the parts"),
         }
     }
@@ -240,7 +240,10 @@ fn main() {
     }
     figures.print();
     for other in &arguments.against {
-        figures.print_pairs(&turn::label(&programs::kingbus()), &turn::label(other));
+        figures.print_pairs(
+            &compare::label(&binaries::kingbus()),
+            &compare::label(other),
+        );
     }
     if let Some(file) = &arguments.json {
         fs::write(file, figures.json()).unwrap_or_else(|e| panic!("{}: {e}", file.display()));

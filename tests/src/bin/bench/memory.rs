@@ -6,12 +6,12 @@ use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::scratch::Scratch;
-use kingbus_tests::stage::Stage;
+use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::seconds;
 
 use super::Arguments;
-use super::drain::resident_mib_max;
-use super::figures::Figures;
+use super::ingest::resident_mib_max;
+use super::results::Results;
 
 /// Size of the largest value. With the rest of its event, it just fits MySQL's limit of 1 GiB.
 const VALUE_BYTES_MAX: u64 = (1 << 30) - 4096;
@@ -19,7 +19,7 @@ const VALUE_BYTES_QUICK: u64 = 64 << 20;
 const SERVER_ID: u32 = 930_000;
 
 /// Measures a large transaction, a transaction with a large event, and a follower that catches up.
-pub fn memory(arguments: &Arguments, figures: &mut Figures) {
+pub fn memory(arguments: &Arguments, figures: &mut Results) {
     huge_transaction(figures);
     let value = match arguments.quick {
         true => VALUE_BYTES_QUICK,
@@ -30,9 +30,9 @@ pub fn memory(arguments: &Arguments, figures: &mut Figures) {
 }
 
 /// Measures a transaction that is too large to hold in memory.
-fn huge_transaction(figures: &mut Figures) {
+fn huge_transaction(figures: &mut Results) {
     println!("a transaction of 300 MB through three nodes to a replica");
-    let mut stage = Stage::new("bench-huge", 3, &[]);
+    let mut stage = Topology::new("bench-huge", 3, &[]);
     stage.source.run(&[
         "CREATE DATABASE huge",
         "CREATE TABLE huge.h (id INT PRIMARY KEY, v LONGBLOB)",
@@ -46,7 +46,7 @@ fn huge_transaction(figures: &mut Figures) {
 
 /// Measures one row in one huge event, through three nodes to a reader on a follower. The source
 /// does not store the row, because a real storage engine would limit its size.
-fn huge_event(figures: &mut Figures, value_bytes: u64) {
+fn huge_event(figures: &mut Results, value_bytes: u64) {
     println!(
         "an event of {} MB through three nodes to a reader",
         value_bytes / 1_000_000
@@ -76,7 +76,7 @@ fn huge_event(figures: &mut Figures, value_bytes: u64) {
 
 /// Measures a follower that is missing the whole backlog. The other nodes are restarted first, so
 /// that none of the backlog is in their memory.
-fn catch_up(figures: &mut Figures, bytes: u64) {
+fn catch_up(figures: &mut Results, bytes: u64) {
     println!("a follower that lacks {} MB", bytes / 1_000_000);
     for size in [Size::Small, Size::Large] {
         let backlog = backlog::source(size, bytes);

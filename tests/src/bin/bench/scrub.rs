@@ -18,7 +18,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
 use super::fanout::{self, PLAIN, POSITION, TLS};
-use super::figures::{Figures, rate};
+use super::results::{Results, rate};
 use super::{Arguments, changes, commits, latency};
 
 /// Each node scrubs at the default rate for a log of this size.
@@ -39,7 +39,7 @@ const DRAINS_MAX: usize = 20;
 
 /// Number of dumps, and of leadership transfers, per sample.
 const DUMPS: u32 = 25;
-const HAND_OVERS: u32 = 5;
+const LEADER_TRANSFERS: u32 = 5;
 
 /// Duration of one commit load.
 const LOAD_MS: u64 = 250;
@@ -50,24 +50,24 @@ const NO_SYNCS: &str = "SET GLOBAL sync_binlog = 0, innodb_flush_log_at_trx_comm
 const RELOAD: Duration = Duration::from_millis(5);
 
 /// A cluster that has caught up with a source, and whose scrub can be switched on and off.
-struct Turns<'a> {
+struct ScrubBench<'a> {
     cluster: Cluster,
     source: &'a Server,
     arguments: &'a Arguments,
-    figures: &'a mut Figures,
+    figures: &'a mut Results,
     /// The log size at the start of each pass, by node and pass. A pass keeps its rate while the
     /// log grows.
     pass_bytes: BTreeMap<(usize, u64), u64>,
     _scratch: Scratch,
 }
 
-impl<'a> Turns<'a> {
+impl<'a> ScrubBench<'a> {
     fn new(
         nodes: usize,
         source: &'a Server,
         arguments: &'a Arguments,
-        figures: &'a mut Figures,
-    ) -> Turns<'a> {
+        figures: &'a mut Results,
+    ) -> ScrubBench<'a> {
         let scratch = Scratch::new("scrub-nodes");
         let mut cluster = Cluster::start(&scratch, nodes);
         cluster.follow(source.port(), "earliest");
@@ -80,7 +80,7 @@ impl<'a> Turns<'a> {
             });
             scrub_within(node, SCRUB_S_DEFAULT);
         }
-        Turns {
+        ScrubBench {
             cluster,
             source,
             arguments,
@@ -144,13 +144,13 @@ fn is_wanted(arguments: &Arguments, name: &str) -> bool {
 }
 
 /// Measures three nodes that ingest binlog.
-pub fn writes(arguments: &Arguments, figures: &mut Figures) {
+pub fn writes(arguments: &Arguments, figures: &mut Results) {
     println!("commits and drains, with the scrub and without");
     small_writes(arguments, figures);
     large_drains(arguments, figures);
 }
 
-fn small_writes(arguments: &Arguments, figures: &mut Figures) {
+fn small_writes(arguments: &Arguments, figures: &mut Results) {
     let scratch = Scratch::new("scrub-source");
     let (source, backlog) = latency::source(&scratch, arguments.backlog_bytes());
     source.run(&[
@@ -158,7 +158,7 @@ fn small_writes(arguments: &Arguments, figures: &mut Figures) {
         "CREATE PROCEDURE load_.small(worker INT) BEGIN DECLARE n INT DEFAULT 0; WHILE n < 4000 DO \
          INSERT INTO load_.rows_ VALUES (worker, n, REPEAT('x', 200)); SET n = n + 1; END WHILE; END",
     ]);
-    let mut turns = Turns::new(3, &source, arguments, figures);
+    let mut turns = ScrubBench::new(3, &source, arguments, figures);
     for load in latency::loads(1, &mut 0) {
         let mut loads = load.turns(LOAD_MS);
         turns.line(&format!("latency_{}_ms", load.name()), "ms", |cluster| {
@@ -174,9 +174,9 @@ fn small_writes(arguments: &Arguments, figures: &mut Figures) {
         median(commits::commit(&source, worker, LOAD_MS / 5))
     });
     turns.line("leader_move_ms", "ms", |cluster| {
-        median((0..HAND_OVERS).map(|_| {
+        median((0..LEADER_TRANSFERS).map(|_| {
             worker += 1;
-            hand_over(cluster, &source, worker)
+            transfer_leadership(cluster, &source, worker)
         }))
     });
     source.run(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF", NO_SYNCS]);
@@ -186,7 +186,7 @@ fn small_writes(arguments: &Arguments, figures: &mut Figures) {
     });
 }
 
-fn large_drains(arguments: &Arguments, figures: &mut Figures) {
+fn large_drains(arguments: &Arguments, figures: &mut Results) {
     let name = "drain_large_mbs";
     let update = "UPDATE load_.backlog SET n = -1 - n WHERE n BETWEEN -16 AND 15";
     let (mut has_ended, mut pairs) = (!is_wanted(arguments, name), 0);
@@ -194,7 +194,7 @@ fn large_drains(arguments: &Arguments, figures: &mut Figures) {
         let scratch = Scratch::new("scrub-source");
         let (source, _) = latency::source(&scratch, arguments.backlog_bytes());
         source.run(&[NO_SYNCS]);
-        let mut turns = Turns::new(3, &source, arguments, figures);
+        let mut turns = ScrubBench::new(3, &source, arguments, figures);
         let measure = |cluster: &mut Cluster| drain(cluster, &source, update);
         has_ended = turns.pairs(name, "MB/s", pairs + 1..=pairs + DRAINS_MAX, measure);
         pairs += DRAINS_MAX;
@@ -202,12 +202,12 @@ fn large_drains(arguments: &Arguments, figures: &mut Figures) {
 }
 
 /// Measures one node that serves a backlog.
-pub fn reads(arguments: &Arguments, figures: &mut Figures, size: Size) {
+pub fn reads(arguments: &Arguments, figures: &mut Results, size: Size) {
     let name = size.name();
     println!("readers of {name} transactions, with the scrub and without");
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let (executed, bytes) = (backlog.source.executed(), backlog.source.binlog_bytes());
-    let mut turns = Turns::new(1, &backlog.source, arguments, figures);
+    let mut turns = ScrubBench::new(1, &backlog.source, arguments, figures);
     let port = turns.cluster.nodes[0].port();
     let mut line = |what: &str, read: &dyn Fn(&mut Node) -> f64| {
         let name = format!("fanout_{name}_{what}_mbs");
@@ -254,7 +254,7 @@ pub fn reads(arguments: &Arguments, figures: &mut Figures, size: Size) {
 
 /// Returns the milliseconds from requesting a leadership transfer until the new leader has
 /// acknowledged a commit.
-fn hand_over(cluster: &Cluster, source: &Server, worker: usize) -> f64 {
+fn transfer_leadership(cluster: &Cluster, source: &Server, worker: usize) -> f64 {
     begin_file(cluster, source);
     let (leader, began) = (cluster.nodes[cluster.leader()].admin(), Instant::now());
     let answer = http::request(leader, "POST", "/handover", "").expect("an answer");

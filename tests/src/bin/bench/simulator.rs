@@ -3,21 +3,21 @@
 use std::fs;
 use std::process::Command;
 
-use kingbus_tests::programs;
+use kingbus_tests::binaries;
 use kingbus_tests::scratch::Scratch;
 use serde_json::Value;
 
 use super::Arguments;
-use super::figures::Figures;
+use super::results::Results;
 
 /// Measures 1,000-step schedules per CPU second, with three nodes and all oracles.
-pub fn simulator(arguments: &Arguments, figures: &mut Figures) {
+pub fn simulator(arguments: &Arguments, figures: &mut Results) {
     println!("the simulator on one thread");
     let seeds = if arguments.quick { 50 } else { 500 };
     for _ in 0..arguments.runs() {
         let scratch = Scratch::new("simulator");
         let file = scratch.path().join("soak.json");
-        let mut command = Command::new(programs::simulator());
+        let mut command = Command::new(binaries::simulator());
         command.args(["soak", "--nodes", "3", "--jobs", "1"]);
         command.arg("--seeds").arg(format!("0..{seeds}"));
         let output = command.arg("--json").arg(&file).output();

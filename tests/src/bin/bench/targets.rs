@@ -1,6 +1,6 @@
 //! Defines the performance targets, most of which are ratios of results from the same run.
 
-use super::figures::{Figure, Figures};
+use super::results::{Measurement, Results};
 
 /// A performance target and the measured value.
 pub struct Target {
@@ -25,12 +25,12 @@ impl Target {
 
 /// Collects the targets for which results exist.
 struct Measured<'a> {
-    figures: &'a Figures,
+    figures: &'a Results,
     targets: Vec<Target>,
 }
 
 /// Returns all targets whose results were measured.
-pub fn targets(figures: &Figures) -> Vec<Target> {
+pub fn targets(figures: &Results) -> Vec<Target> {
     let mut all = Measured {
         figures,
         targets: Vec::new(),
@@ -47,7 +47,7 @@ pub fn targets(figures: &Figures) -> Vec<Target> {
 
 impl Measured<'_> {
     fn median(&self, name: &str) -> Option<f64> {
-        self.figures.find(name).map(Figure::median)
+        self.figures.find(name).map(Measurement::median)
     }
 
     fn ratio(&self, name: &str, to: &str) -> Option<f64> {
@@ -206,7 +206,7 @@ impl Measured<'_> {
     fn times(&mut self) {
         let kill = "leader_kill_to_streaming_elsewhere_s";
         self.at_most("leader killed, median, s", self.median(kill), Some(1.0));
-        let worst = self.figures.find(kill).map(Figure::max);
+        let worst = self.figures.find(kill).map(Measurement::max);
         self.at_most("leader killed, worst, s", worst, Some(1.5));
         for (name, most) in [
             ("leader_move_ms", 200.0),
@@ -220,7 +220,7 @@ impl Measured<'_> {
         ] {
             self.at_most(name, self.median(name), Some(most));
         }
-        let elections = self.figures.find("hour_elections").map(Figure::max);
+        let elections = self.figures.find("hour_elections").map(Measurement::max);
         self.at_most("elections in an hour of full load", elections, Some(0.0));
         let name = "sim_1000_step_schedules_per_cpu_s";
         self.at_least(name, self.median(name), Some(300.0));
@@ -233,7 +233,7 @@ impl Measured<'_> {
             "rss_catch_up_mib",
             "rss_1tib_mib",
         ] {
-            let peak = self.figures.find(name).map(Figure::max);
+            let peak = self.figures.find(name).map(Measurement::max);
             self.at_most(name, peak, Some(200.0));
         }
     }

@@ -3,8 +3,8 @@
 
 #![allow(clippy::print_stdout, reason = "it tells how far it is")]
 
+mod mysql_tools;
 mod page;
-mod programs;
 mod readers;
 mod replicas;
 
@@ -113,7 +113,7 @@ fn main() -> ExitCode {
     // Failed checks are reported together with the results.
     panic::set_hook(Box::new(|_| ()));
     let mut clients = replicas::clients(&arguments);
-    clients.extend(programs::clients());
+    clients.extend(mysql_tools::clients());
     clients.extend(readers::clients(&arguments));
     let only = arguments.only.as_deref().unwrap_or_default();
     clients.retain(|client| client.name.contains(only));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kingbus_tests::process::{Process, tail};
-use kingbus_tests::scratch::copy_folder;
+use kingbus_tests::scratch::copy_directory;
 use kingbus_tests::side_by_side::SideBySide;
 use kingbus_tests::wait::{self, seconds};
 
@@ -45,7 +45,7 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
             never: "snapshots, for which kingbus has no tables",
             checks: vec![Check::new(
                 "goes on where it stopped at the source, and the other way",
-                move |both| goes_on(both, &debezium),
+                move |both| resumes(both, &debezium),
             )],
         },
         Client {
@@ -155,10 +155,10 @@ impl Reader {
 /// Checks that a reader gets the same rows from both servers, from the first row on and after
 /// resuming from a position saved on either.
 fn same_rows(both: &SideBySide, reader: &Reader, how: &str, begin: &str) {
-    let folder = both.scratch.folder("places");
+    let directory = both.scratch.directory("places");
     let (source, node) = (both.source.port(), both.node());
     let [wanted, found] = [source, node].map(|port| {
-        let place = folder.join(format!("first-{port}"));
+        let place = directory.join(format!("first-{port}"));
         fs::write(&place, begin).expect("a place");
         let rows = reader.read(port, how, &place, 1);
         (rows, fs::read_to_string(&place).expect("a place"))
@@ -167,7 +167,7 @@ fn same_rows(both: &SideBySide, reader: &Reader, how: &str, begin: &str) {
     assert_eq!(wanted.0, found.0, "rows from the source and from kingbus");
     for (_, begin) in [wanted, found] {
         let rows = [source, node].map(|port| {
-            let place = folder.join(format!("second-{port}"));
+            let place = directory.join(format!("second-{port}"));
             fs::write(&place, &begin).expect("a place");
             reader.read(port, how, &place, 2)
         });
@@ -178,7 +178,7 @@ fn same_rows(both: &SideBySide, reader: &Reader, how: &str, begin: &str) {
 
 /// Checks that a reader can start at the end of the binlog and read new rows.
 fn from_now_on(both: &SideBySide, reader: &Reader) {
-    let place = both.scratch.folder("places").join("now");
+    let place = both.scratch.directory("places").join("now");
     let log = place.with_extension("log");
     let mut process = reader.start(both.node(), "now", &place, 0, &log);
     let ended = wait::until("the reader gets a new row", seconds(300), || {
@@ -196,13 +196,13 @@ fn from_now_on(both: &SideBySide, reader: &Reader) {
 
 /// Checks that Debezium, after taking its snapshot on the source and stopping, can resume from
 /// either server.
-fn goes_on(both: &SideBySide, reader: &Reader) {
-    let folder = both.scratch.folder("debezium");
-    let places = [folder.join("source"), folder.join("node")];
+fn resumes(both: &SideBySide, reader: &Reader) {
+    let directory = both.scratch.directory("debezium");
+    let places = [directory.join("source"), directory.join("node")];
     fs::create_dir_all(&places[0]).expect("a folder");
     both.run(&["INSERT INTO shop.stops VALUES (10)"]);
     reader.read(both.source.port(), "gtid", &places[0], 10);
-    copy_folder(&places[0], &places[1]).expect("a copy of what Debezium keeps");
+    copy_directory(&places[0], &places[1]).expect("a copy of what Debezium keeps");
 
     let ports = [both.source.port(), both.node()];
     let missed = [

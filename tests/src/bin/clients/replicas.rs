@@ -7,7 +7,7 @@ use kingbus_tests::check::{assert_same_data, replica_status, wait_same_executed}
 use kingbus_tests::mysqld::{self, Server, as_root};
 use kingbus_tests::ports;
 use kingbus_tests::process::Process;
-use kingbus_tests::scratch::copy_folder;
+use kingbus_tests::scratch::copy_directory;
 use kingbus_tests::side_by_side::SideBySide;
 use kingbus_tests::wait::{self, seconds};
 use mysql::prelude::Queryable;
@@ -55,7 +55,7 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
                        that 5.6 knows, as `utf8mb4_general_ci`",
             never: "",
             checks: vec![Check::new("by GTID", move |both| {
-                let replica = Other::mysql_5_6(both, &old);
+                let replica = ThirdPartyReplica::mysql_5_6(both, &old);
                 replica.follow(both, "MASTER_AUTO_POSITION=1");
             })],
         },
@@ -65,7 +65,7 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
             settings: "`MASTER_LOG_FILE`, `MASTER_LOG_POS`, `MASTER_SSL=0`",
             never: "GTIDs, which MariaDB has of another kind; compressed transactions",
             checks: vec![Check::new("by file and position", move |both| {
-                let replica = Other::mariadb(both, &maria);
+                let replica = ThirdPartyReplica::mariadb(both, &maria);
                 replica.follow(
                     both,
                     "MASTER_LOG_FILE='binlog.000001', MASTER_LOG_POS=4, MASTER_SSL=0",
@@ -118,15 +118,15 @@ fn semi_synchronous(both: &SideBySide) {
 }
 
 /// A replica that runs an older MySQL or MariaDB.
-struct Other {
+struct ThirdPartyReplica {
     port: u16,
     _process: Process,
 }
 
-impl Other {
-    fn mysql_5_6(both: &SideBySide, servers: &Path) -> Other {
-        let data = both.scratch.folder("mysql-5.6").join("data");
-        copy_folder(&servers.join("mysql-5.6/data"), &data).expect("the data of the package");
+impl ThirdPartyReplica {
+    fn mysql_5_6(both: &SideBySide, servers: &Path) -> ThirdPartyReplica {
+        let data = both.scratch.directory("mysql-5.6").join("data");
+        copy_directory(&servers.join("mysql-5.6/data"), &data).expect("the data of the package");
         // Remove the packaged server UUID, since servers that share a UUID mistake each other for
         // themselves.
         std::fs::remove_file(data.join("auto.cnf")).expect("a file of the package");
@@ -137,11 +137,11 @@ impl Other {
             "--log-slave-updates",
             "--binlog-format=ROW",
         ];
-        Other::start(&servers.join("mysql-5.6/bin/mysqld"), &data, &flags)
+        ThirdPartyReplica::start(&servers.join("mysql-5.6/bin/mysqld"), &data, &flags)
     }
 
-    fn mariadb(both: &SideBySide, servers: &Path) -> Other {
-        let data = both.scratch.folder("mariadb").join("data");
+    fn mariadb(both: &SideBySide, servers: &Path) -> ThirdPartyReplica {
+        let data = both.scratch.directory("mariadb").join("data");
         std::fs::create_dir_all(&data).expect("a folder");
         let home = servers.join("mariadb-11.8");
         let tables = home.join("root/usr/share/mariadb/mariadb_system_tables.sql");
@@ -163,10 +163,10 @@ impl Other {
             "{}",
             String::from_utf8_lossy(&made.stderr)
         );
-        Other::start(&program, &data, &["--skip-grant-tables"])
+        ThirdPartyReplica::start(&program, &data, &["--skip-grant-tables"])
     }
 
-    fn start(program: &Path, data: &Path, flags: &[&str]) -> Other {
+    fn start(program: &Path, data: &Path, flags: &[&str]) -> ThirdPartyReplica {
         let port = ports::free();
         let mut command = command(program, data);
         command.args(flags).args([
@@ -177,7 +177,7 @@ impl Other {
         ]);
         command.args(["--bind-address=127.0.0.1", "--skip-name-resolve"]);
         let process = Process::start("the replica", command, &data.with_file_name("log"));
-        let other = Other {
+        let other = ThirdPartyReplica {
             port,
             _process: process,
         };

@@ -17,11 +17,11 @@
 //! Of a long event the first [`FIRST_BYTES`] say as much as the whole.
 
 mod info;
-mod inside;
+mod payload_events;
 mod user_var;
 
 use super::{Checksum, FormatDescription, HEADER_LEN, Header, kind};
-pub use inside::Inside;
+pub use payload_events::PayloadEvents;
 
 /// The longest `info`. MySQL has no such bound: a statement may be as long as an event.
 pub const INFO_BYTES_MAX: usize = 16 << 10;
@@ -39,7 +39,7 @@ pub struct Listing {
 
 /// One row of the listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListingRow {
     /// `Event_type`.
     pub kind: &'static str,
     /// `Server_id`.
@@ -52,7 +52,7 @@ pub struct Listed {
 impl Listing {
     /// Describes the next event, given whole or as a prefix. An event that cannot be parsed has no
     /// info; MySQL ends the list there with error 1220.
-    pub fn describe(&mut self, event: &[u8]) -> Listed {
+    pub fn describe(&mut self, event: &[u8]) -> ListingRow {
         if let Ok(format) = FormatDescription::parse(event) {
             self.checksum = format.checksum;
         }
@@ -60,20 +60,20 @@ impl Listing {
     }
 
     /// Iterates over the events inside a compressed transaction; empty for other events.
-    pub fn inside<'a>(&self, event: &'a [u8]) -> Inside<'a> {
-        Inside::new(event, self.checksum)
+    pub fn inside<'a>(&self, event: &'a [u8]) -> PayloadEvents<'a> {
+        PayloadEvents::new(event, self.checksum)
     }
 }
 
-fn describe(event: &[u8], checksum: Checksum) -> Listed {
+fn describe(event: &[u8], checksum: Checksum) -> ListingRow {
     let Some(head) = Header::parse(event) else {
-        return Listed {
+        return ListingRow {
             kind: name(kind::UNKNOWN),
             server_id: 0,
             info: String::new(),
         };
     };
-    Listed {
+    ListingRow {
         kind: name(head.kind),
         server_id: head.server_id,
         info: info::info(&head, event, checksum),

@@ -4,7 +4,7 @@ use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{DiskId, Epoch, Index, NodeId, SegmentId, Term};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_protocol::compression::Wanted;
+use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::Encryption;
 use serde::{Deserialize, Serialize};
 
@@ -91,7 +91,7 @@ pub struct Checkpoint {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Beginning {
+pub struct LogStart {
     pub first: SegmentId,
     pub base: Option<Base>,
 }
@@ -117,7 +117,10 @@ pub enum Command {
 impl From<&applied::Applied> for Applied {
     /// Omits the base if the state has a later version, whose format stores the base itself.
     fn from(of: &applied::Applied) -> Applied {
-        let base = of.base.as_deref().filter(|_| of.speaks == Version::FIRST);
+        let base = of
+            .base
+            .as_deref()
+            .filter(|_| of.cluster_version == Version::FIRST);
         Applied {
             index: of.index,
             executed: of.executed.clone(),
@@ -162,7 +165,7 @@ impl From<Applied> for applied::Applied {
                 refusal: None,
                 paused: false,
                 limits: None,
-                succession: Default::default(),
+                failover_state: Default::default(),
                 consumers: Default::default(),
                 accounts: Default::default(),
             },
@@ -171,7 +174,7 @@ impl From<Applied> for applied::Applied {
             log_bytes: is.log_bytes,
             base: is.base.map(|base| Box::new((*base).into())),
             first_file: is.first_file,
-            speaks: Version::FIRST,
+            cluster_version: Version::FIRST,
             skipped: GtidSet::new(),
             ancestors: Vec::new(),
             schemas: None,
@@ -226,8 +229,8 @@ impl From<SourceDefinition> for catalog::SourceDefinition {
             password: is.password,
             start: is.start,
             semi_sync: is.semi_sync,
-            compression: Wanted::default(),
-            encryption: Encryption::of_first(),
+            compression: CompressionSettings::default(),
+            encryption: Encryption::v1_default(),
         }
     }
 }
@@ -283,7 +286,7 @@ impl From<Vec<Member>> for Members {
             disk: member.disk,
             becomes_voter: false,
         });
-        Members::founded_by(founder.and_then(|member| member.disk), all.collect())
+        Members::with_founder(founder.and_then(|member| member.disk), all.collect())
     }
 }
 

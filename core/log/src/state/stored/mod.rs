@@ -32,7 +32,7 @@ pub fn version<'a>(
     what: &'static str,
     bytes: &'a [u8],
     first: u8,
-    knows: Version,
+    supported_version: Version,
 ) -> Result<(Version, &'a [u8]), Unreadable> {
     let Some((byte, rest)) = bytes.split_first() else {
         return Err(format!("{what} without a byte").into());
@@ -40,7 +40,7 @@ pub fn version<'a>(
     let is = Version((byte.wrapping_sub(first)).wrapping_add(1));
     match is {
         Version(0) => Err(format!("{what} of no version").into()),
-        is if is <= knows => Ok((is, rest)),
-        is => Err(Unreadable::later(what, is, knows)),
+        is if is <= supported_version => Ok((is, rest)),
+        is => Err(Unreadable::later(what, is, supported_version)),
     }
 }

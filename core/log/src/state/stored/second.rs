@@ -3,33 +3,33 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_api::limits::Limits;
+use kingbus_api::retention::Limits;
 use kingbus_base::types::{DiskId, Index, NodeId, SegmentId, Term};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_protocol::accounts::{AccountChange, Accounts};
-use kingbus_protocol::compression::Wanted;
+use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::Encryption;
 use serde::{Deserialize, Serialize};
 
 use super::first;
 use crate::members;
 use crate::state::consumers::{ConsumerChange, Consumers};
+use crate::state::failover_state::{self, Policy, Server, Switch, Targets};
 use crate::state::meta::LastTransaction;
-use crate::state::schemas::{KeptSchemas, NewSchemas};
-use crate::state::succession::{self, Policy, Server, Switch, Targets};
+use crate::state::schemas::{NewSchemas, StoredSchemas};
 use crate::state::{applied, base, catalog, index};
 
 #[derive(Serialize, Deserialize)]
 pub struct Applied {
     first: first::Applied,
     base: Option<Box<Base>>,
-    speaks: Version,
+    cluster_version: Version,
     refusal: Option<Refusal>,
     skipped: GtidSet,
     last: Option<(Gtid, u64)>,
     /// The source's setting, if a source is configured.
-    compression: Option<Wanted>,
+    compression: Option<CompressionSettings>,
     encryption: Option<Encryption>,
     variables: BTreeMap<String, String>,
     paused: bool,
@@ -41,7 +41,7 @@ pub struct Applied {
     ancestors: Vec<DiskId>,
     generations: Vec<u64>,
     consumers: Consumers,
-    schemas: Option<KeptSchemas>,
+    schemas: Option<StoredSchemas>,
     future_voters: Vec<NodeId>,
 }
 
@@ -54,19 +54,19 @@ pub struct Members {
 #[derive(Serialize, Deserialize)]
 pub struct Candidate {
     definition: first::SourceDefinition,
-    compression: Wanted,
+    compression: CompressionSettings,
     encryption: Encryption,
     priority: u32,
     named_by: Option<Server>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub enum SuccessionChange {
+pub enum FailoverChange {
     Add(Box<Candidate>),
     Remove(Server),
     Policy(Policy),
     Switch(Option<Switch>),
-    Named(Server, Targets),
+    Resolved(Server, Targets),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,7 +96,7 @@ pub struct Checkpoint {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Beginning {
+pub struct LogStart {
     pub first: SegmentId,
     pub base: Option<Base>,
 }
@@ -108,7 +108,7 @@ pub enum Command {
         number: u64,
         base: Box<Base>,
     },
-    Speak(Version),
+    SetClusterVersion(Version),
     Refuse(Refusal),
     Skip(GtidSet),
     Identify(Identity),
@@ -121,7 +121,7 @@ pub enum Command {
         by: u64,
         number: u64,
         definition: first::SourceDefinition,
-        compression: Wanted,
+        compression: CompressionSettings,
         encryption: Encryption,
     },
     Account {
@@ -129,15 +129,15 @@ pub enum Command {
         number: u64,
         change: AccountChange,
     },
-    Keep {
+    SetRetention {
         by: u64,
         number: u64,
         limits: Option<Limits>,
     },
-    Succeed {
+    ChangeFailover {
         by: u64,
         number: u64,
-        change: SuccessionChange,
+        change: FailoverChange,
     },
     Consume {
         by: u64,
@@ -154,11 +154,11 @@ pub enum Command {
 impl From<&applied::Applied> for Applied {
     fn from(of: &applied::Applied) -> Applied {
         let source = of.catalog.source.as_ref();
-        let succession = &of.catalog.succession;
+        let failover_state = &of.catalog.failover_state;
         Applied {
             first: of.into(),
             base: of.base.as_deref().map(|base| Box::new(base.into())),
-            speaks: of.speaks,
+            cluster_version: of.cluster_version,
             refusal: of.catalog.refusal.as_ref().map(Refusal::from),
             skipped: of.skipped.clone(),
             last: of.last.map(|last| (last.gtid, last.committed_us)),
@@ -170,9 +170,13 @@ impl From<&applied::Applied> for Applied {
             paused: of.catalog.paused,
             accounts: of.catalog.accounts.clone(),
             limits: of.catalog.limits,
-            candidates: succession.candidates.iter().map(Candidate::from).collect(),
-            policy: succession.policy,
-            switch: succession.switch.clone(),
+            candidates: failover_state
+                .candidates
+                .iter()
+                .map(Candidate::from)
+                .collect(),
+            policy: failover_state.policy,
+            switch: failover_state.switch.clone(),
             ancestors: of.ancestors.clone(),
             generations: of.generations.clone(),
             consumers: of.catalog.consumers.clone(),
@@ -188,7 +192,7 @@ impl From<Applied> for applied::Applied {
     fn from(is: Applied) -> applied::Applied {
         let mut applied = applied::Applied::from(is.first);
         applied.base = is.base.map(|base| Box::new((*base).into()));
-        applied.speaks = is.speaks;
+        applied.cluster_version = is.cluster_version;
         applied.catalog.refusal = is.refusal.map(catalog::Refusal::from);
         applied.skipped = is.skipped;
         applied.ancestors = is.ancestors;
@@ -199,7 +203,7 @@ impl From<Applied> for applied::Applied {
         applied.catalog.paused = is.paused;
         applied.catalog.accounts = is.accounts;
         applied.catalog.limits = is.limits;
-        applied.catalog.succession = succession::Succession {
+        applied.catalog.failover_state = failover_state::FailoverState {
             candidates: is.candidates.into_iter().map(Into::into).collect(),
             policy: is.policy,
             switch: is.switch,
@@ -235,8 +239,8 @@ impl From<Members> for members::Members {
     }
 }
 
-impl From<&succession::Candidate> for Candidate {
-    fn from(of: &succession::Candidate) -> Candidate {
+impl From<&failover_state::Candidate> for Candidate {
+    fn from(of: &failover_state::Candidate) -> Candidate {
         Candidate {
             definition: (&of.definition).into(),
             compression: of.definition.compression.clone(),
@@ -247,9 +251,9 @@ impl From<&succession::Candidate> for Candidate {
     }
 }
 
-impl From<Candidate> for succession::Candidate {
-    fn from(is: Candidate) -> succession::Candidate {
-        succession::Candidate {
+impl From<Candidate> for failover_state::Candidate {
+    fn from(is: Candidate) -> failover_state::Candidate {
+        failover_state::Candidate {
             definition: catalog::SourceDefinition {
                 compression: is.compression,
                 encryption: is.encryption,
@@ -261,37 +265,37 @@ impl From<Candidate> for succession::Candidate {
     }
 }
 
-impl From<&succession::SuccessionChange> for SuccessionChange {
-    fn from(of: &succession::SuccessionChange) -> SuccessionChange {
+impl From<&failover_state::FailoverChange> for FailoverChange {
+    fn from(of: &failover_state::FailoverChange) -> FailoverChange {
         match of {
-            succession::SuccessionChange::Add(one) => {
-                SuccessionChange::Add(Box::new((&**one).into()))
+            failover_state::FailoverChange::Add(one) => {
+                FailoverChange::Add(Box::new((&**one).into()))
             }
-            succession::SuccessionChange::Remove(server) => {
-                SuccessionChange::Remove(server.clone())
+            failover_state::FailoverChange::Remove(server) => {
+                FailoverChange::Remove(server.clone())
             }
-            succession::SuccessionChange::Policy(policy) => SuccessionChange::Policy(*policy),
-            succession::SuccessionChange::Named(service, targets) => {
-                SuccessionChange::Named(service.clone(), targets.clone())
+            failover_state::FailoverChange::Policy(policy) => FailoverChange::Policy(*policy),
+            failover_state::FailoverChange::Resolved(service, targets) => {
+                FailoverChange::Resolved(service.clone(), targets.clone())
             }
-            succession::SuccessionChange::Switch(switch) => {
-                SuccessionChange::Switch(switch.clone())
+            failover_state::FailoverChange::Switch(switch) => {
+                FailoverChange::Switch(switch.clone())
             }
         }
     }
 }
 
-impl From<SuccessionChange> for succession::SuccessionChange {
-    fn from(is: SuccessionChange) -> succession::SuccessionChange {
+impl From<FailoverChange> for failover_state::FailoverChange {
+    fn from(is: FailoverChange) -> failover_state::FailoverChange {
         match is {
-            SuccessionChange::Add(one) => {
-                succession::SuccessionChange::Add(Box::new((*one).into()))
+            FailoverChange::Add(one) => {
+                failover_state::FailoverChange::Add(Box::new((*one).into()))
             }
-            SuccessionChange::Remove(server) => succession::SuccessionChange::Remove(server),
-            SuccessionChange::Policy(policy) => succession::SuccessionChange::Policy(policy),
-            SuccessionChange::Switch(switch) => succession::SuccessionChange::Switch(switch),
-            SuccessionChange::Named(service, targets) => {
-                succession::SuccessionChange::Named(service, targets)
+            FailoverChange::Remove(server) => failover_state::FailoverChange::Remove(server),
+            FailoverChange::Policy(policy) => failover_state::FailoverChange::Policy(policy),
+            FailoverChange::Switch(switch) => failover_state::FailoverChange::Switch(switch),
+            FailoverChange::Resolved(service, targets) => {
+                failover_state::FailoverChange::Resolved(service, targets)
             }
         }
     }
@@ -381,7 +385,7 @@ impl From<Command> for catalog::Command {
                 number,
                 base: Box::new((*base).into()),
             },
-            Command::Speak(version) => catalog::Command::Speak(version),
+            Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
             Command::Refuse(refusal) => catalog::Command::Refuse(refusal.into()),
             Command::Skip(gtids) => catalog::Command::Skip(gtids),
             Command::Schemas { by, number, new } => catalog::Command::Schemas { by, number, new },
@@ -392,8 +396,10 @@ impl From<Command> for catalog::Command {
             Command::Account { by, number, change } => {
                 catalog::Command::Account { by, number, change }
             }
-            Command::Keep { by, number, limits } => catalog::Command::Keep { by, number, limits },
-            Command::Succeed { by, number, change } => catalog::Command::Succeed {
+            Command::SetRetention { by, number, limits } => {
+                catalog::Command::SetRetention { by, number, limits }
+            }
+            Command::ChangeFailover { by, number, change } => catalog::Command::ChangeFailover {
                 by,
                 number,
                 change: change.into(),

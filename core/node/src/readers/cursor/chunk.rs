@@ -2,14 +2,14 @@
 //! it is missing.
 
 use bytes::Bytes;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Slice, Span};
-use kingbus_binlog::event::make_clock;
+use kingbus_binlog::event::make_scn_event;
 use kingbus_binlog::scn::Scn;
 use kingbus_log::chunk::Part;
 use kingbus_log::state::index::ChunkRow;
 
-use super::{Act, Cursor, Question, Step, View};
+use super::{Cursor, CursorEffect, ReadRequest, Step, View};
 
 impl Cursor {
     /// Sends or skips the chunk at `next`.
@@ -18,7 +18,7 @@ impl Cursor {
         span: Span,
         chunk: &ChunkRow,
         view: &View<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<CursorEffect>,
     ) -> Step {
         if let Some((ordinal, file)) = &self.begins_in
             && *ordinal == chunk.file_ordinal
@@ -46,13 +46,13 @@ impl Cursor {
         };
         let new_file = chunk.begins_file && self.announced.is_some();
         if nothing_new && !new_file {
-            return self.pass_chunk(chunk, view, acts);
+            return self.skip_chunk(chunk, view, acts);
         }
         let some_known = chunk.part == Part::Whole
             && self.remaining.intersects(&chunk.gtids)
-            && !planted(Bug::KnownSentInChunk);
+            && !injected(Bug::KnownSentInChunk);
         if some_known && self.table.is_none() {
-            return self.ask(Question::Table(span), acts);
+            return self.ask(ReadRequest::Table(span), acts);
         }
         let start = chunk.start_position;
         let Some(announcement) = self.announce(chunk.file_ordinal, start, view, acts) else {
@@ -65,7 +65,7 @@ impl Cursor {
         self.position = chunk.end_position;
         self.undrained.at(self.next);
         for slice in self.slices(span, chunk) {
-            self.skipped |= slice.from > chunk.events_from && !planted(Bug::SkipInChunkUntold);
+            self.skipped |= slice.from > chunk.events_from && !injected(Bug::SkipInChunkUntold);
             // The announcement may already contain the file's header.
             let from = slice
                 .from
@@ -109,13 +109,18 @@ impl Cursor {
         }
         self.next = self.next.next();
         self.lacks = !self.at_end(view);
-        self.passed_rows = 0;
-        Step::Made
+        self.skipped_rows = 0;
+        Step::Progressed
     }
 
     /// Skips a chunk that the replica already has. If a jump ended in a different file, that file
     /// is still announced.
-    fn pass_chunk(&mut self, chunk: &ChunkRow, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+    fn skip_chunk(
+        &mut self,
+        chunk: &ChunkRow,
+        view: &View<'_>,
+        acts: &mut Vec<CursorEffect>,
+    ) -> Step {
         if self.announced.is_some() {
             let start = chunk.start_position;
             let Some(announcement) = self.announce(chunk.file_ordinal, start, view, acts) else {
@@ -126,7 +131,7 @@ impl Cursor {
         self.skipped = true;
         self.position = chunk.end_position;
         self.count(chunk);
-        self.pass()
+        self.skip_row()
     }
 
     /// Adds a chunk's GTIDs to the replica's set and removes them from `remaining`. Once
@@ -135,7 +140,7 @@ impl Cursor {
     fn count(&mut self, chunk: &ChunkRow) {
         let counts = match chunk.part {
             Part::Whole | Part::Last => true,
-            Part::First => planted(Bug::KnownDroppedAtFirstPart),
+            Part::First => injected(Bug::KnownDroppedAtFirstPart),
             Part::Middle => false,
         };
         if counts && self.request.clock {
@@ -161,7 +166,7 @@ impl Cursor {
         if self.told.replace(scn) == Some(scn) {
             return Bytes::new();
         }
-        make_clock(scn.0).into()
+        make_scn_event(scn.0).into()
     }
 
     /// Returns the number of a chunk's transactions before this offset in its body.
@@ -204,14 +209,14 @@ impl Cursor {
         head: Bytes,
         body: Option<Slice>,
         view: &View<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<CursorEffect>,
     ) {
         let len = head.len() as i64 + body.map_or(0, |body| i64::from(body.len()));
         if len > 0 {
             self.credit -= len;
             self.undrained.sent(len as u64);
             self.last_sent = view.now;
-            acts.push(Act::Send { head, body });
+            acts.push(CursorEffect::Send { head, body });
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::config::REPLICA_CREDIT_BYTES;
 
 /// A cursor's memory usage.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct CursorUsage {
     pub(crate) rows: usize,
     pub(crate) transactions: usize,
     pub(crate) header_bytes: usize,
@@ -13,10 +13,10 @@ pub(crate) struct Held {
     pub(crate) unread_bytes: usize,
 }
 
-impl Held {
+impl CursorUsage {
     /// Returns the field-wise maximum.
-    pub(crate) fn or_more(self, other: Held) -> Held {
-        Held {
+    pub(crate) fn max_each(self, other: CursorUsage) -> CursorUsage {
+        CursorUsage {
             rows: self.rows.max(other.rows),
             transactions: self.transactions.max(other.transactions),
             header_bytes: self.header_bytes.max(other.header_bytes),
@@ -26,9 +26,9 @@ impl Held {
 }
 
 impl Cursor {
-    pub(crate) fn held(&self) -> Held {
+    pub(crate) fn held(&self) -> CursorUsage {
         let unread = REPLICA_CREDIT_BYTES as i64 - self.credit;
-        Held {
+        CursorUsage {
             rows: self.rows.len(),
             transactions: self.table.as_ref().map_or(0, Vec::len),
             header_bytes: self.header.as_ref().map_or(0, |(_, body)| body.len())

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kingbus_api::dump::DumpRequest;
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, Index, Slice, Span, TICK_MS, Tick};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
@@ -26,13 +26,13 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::index::{BinlogFile, Content, Row};
 use serde::Serialize;
 
-pub(crate) use self::held::Held;
+pub(crate) use self::held::CursorUsage;
 pub(crate) use self::place::FIRST_POSITION;
 use self::place::Start;
-pub(crate) use self::question::Question;
+pub(crate) use self::question::ReadRequest;
 use self::sent::Sent;
 use self::undrained::Undrained;
-use crate::config::{CONTACT_LOST_MS, CURSOR_PASSED_ROWS_MAX, REPLICA_CREDIT_BYTES};
+use crate::config::{CONTACT_LOST_MS, CURSOR_SKIPPED_ROWS_MAX, REPLICA_CREDIT_BYTES};
 use crate::raft::raft_log::RaftLog;
 
 /// A cursor's read-only view of its node.
@@ -52,7 +52,7 @@ impl View<'_> {
     /// before cluster version 2, which introduced querying the source.
     fn ahead(&self, executed: &GtidSet) -> GtidSet {
         match &self.applied.catalog.identity {
-            Some(identity) if self.applied.speaks >= Version::SECOND => {
+            Some(identity) if self.applied.cluster_version >= Version::SECOND => {
                 let own = executed.of_uuid(identity.server_uuid);
                 own.minus(&self.applied.executed)
             }
@@ -62,7 +62,7 @@ impl View<'_> {
 
     /// Returns the last entry that may be served.
     fn visible(&self) -> Index {
-        match planted(Bug::ServedUncommitted) {
+        match injected(Bug::ServedUncommitted) {
             true => self.log.last(),
             false => self.applied.visible(),
         }
@@ -71,12 +71,12 @@ impl View<'_> {
 
 /// An effect that a cursor requests.
 #[derive(Debug)]
-pub(crate) enum Act {
+pub(crate) enum CursorEffect {
     /// Send generated events, then stored ones. If both are empty, this signals that the replica is
     /// caught up.
     Send { head: Bytes, body: Option<Slice> },
     /// Read from the disk.
-    Ask(Question),
+    Read(ReadRequest),
     /// End the dump with this error.
     Refuse(String),
     /// End the dump so that the client can try another node.
@@ -105,7 +105,7 @@ pub(crate) struct Cursor {
     /// Rows from the index, ascending.
     rows: VecDeque<Row>,
     /// Rows skipped since the last send.
-    passed_rows: usize,
+    skipped_rows: usize,
     /// Where to resume the search for the last part of the transaction at `next`.
     probe: Option<Index>,
     /// Parts up to here belong to complete transactions.
@@ -142,7 +142,7 @@ pub(crate) struct Cursor {
     /// The position that a semi-sync replica has acknowledged.
     pub(crate) acknowledged: Option<Coordinate>,
     last_sent: Tick,
-    asked: Option<Question>,
+    asked: Option<ReadRequest>,
     /// How long the disk read has been pending.
     asked_ticks: u64,
     pub(super) ended: bool,
@@ -150,7 +150,7 @@ pub(crate) struct Cursor {
 
 /// Whether the cursor made progress.
 pub(crate) enum Step {
-    Made,
+    Progressed,
     Wait,
 }
 
@@ -165,7 +165,7 @@ impl Cursor {
             begins_in: None,
             next: Index(1),
             rows: VecDeque::new(),
-            passed_rows: 0,
+            skipped_rows: 0,
             probe: None,
             complete_until: Index(0),
             file: None,
@@ -192,7 +192,7 @@ impl Cursor {
         };
         if let Some(place) = cursor.request.place.take() {
             let from = view.applied.first();
-            cursor.go_on_after(Index(from.0 - 1), &GtidSet::new(), 0);
+            cursor.resume_after(Index(from.0 - 1), &GtidSet::new(), 0);
             cursor.start = Start::Named { place, from };
             cursor.sent = None;
             return cursor;
@@ -208,21 +208,21 @@ impl Cursor {
     fn begin(&mut self, view: &View<'_>) {
         let applied = view.applied;
         if self.request.executed.contains_set(&applied.executed) {
-            self.go_on_after(view.visible(), &applied.executed, applied.transactions());
+            self.resume_after(view.visible(), &applied.executed, applied.transactions());
         } else {
             let before = Index(applied.first().0 - 1);
-            self.go_on_after(before, &applied.purged, applied.purged_transactions());
-            self.passed_rows = CURSOR_PASSED_ROWS_MAX;
+            self.resume_after(before, &applied.purged, applied.purged_transactions());
+            self.skipped_rows = CURSOR_SKIPPED_ROWS_MAX;
         }
     }
 
     /// Resumes after entry `before`. `executed` and `transactions` are the GTIDs and the
     /// transaction count up to that entry; the replica has all of them.
-    fn go_on_after(&mut self, before: Index, executed: &GtidSet, transactions: u64) {
+    fn resume_after(&mut self, before: Index, executed: &GtidSet, transactions: u64) {
         self.next = before.next();
         self.transactions = transactions;
         self.remaining = self.request.executed.minus(executed);
-        if planted(Bug::KnownForgotten) {
+        if injected(Bug::KnownForgotten) {
             self.remaining = GtidSet::new();
         }
         self.skipped = !self.request.executed.is_empty();
@@ -244,7 +244,8 @@ impl Cursor {
     }
 
     pub(crate) fn state(&self, view: &View<'_>) -> &'static str {
-        if matches!(self.asked, Some(Question::Ahead(..))) || !matches!(self.start, Start::Found) {
+        if matches!(self.asked, Some(ReadRequest::Ahead(..))) || !matches!(self.start, Start::Found)
+        {
             "locating"
         } else if self.at_end(view) {
             "waiting"
@@ -260,15 +261,15 @@ impl Cursor {
 
     /// Returns the cluster's GTIDs that the client is missing, as far as this node knows, or `None`
     /// if it started from a binlog position.
-    pub(crate) fn lacking(&self, view: &View<'_>) -> Option<GtidSet> {
-        if self.at_end(view) || planted(Bug::LackingForgotten) {
+    pub(crate) fn missing_gtids(&self, view: &View<'_>) -> Option<GtidSet> {
+        if self.at_end(view) || injected(Bug::LackingForgotten) {
             return Some(GtidSet::new());
         }
         let sent = self.sent.as_ref()?;
-        let mut lacking = view.applied.executed.minus(&self.request.executed);
-        sent.subtract_from(&mut lacking);
-        lacking.subtract(&view.applied.purged);
-        Some(lacking)
+        let mut missing_gtids = view.applied.executed.minus(&self.request.executed);
+        sent.subtract_from(&mut missing_gtids);
+        missing_gtids.subtract(&view.applied.purged);
+        Some(missing_gtids)
     }
 
     /// Whether a disk read that the cursor needs has stalled.
@@ -282,10 +283,10 @@ impl Cursor {
     }
 
     /// Advances as far as the credit and the loaded data allow.
-    pub(crate) fn advance(&mut self, view: &View<'_>, acts: &mut Vec<Act>) {
+    pub(crate) fn advance(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) {
         while self.asked.is_none() && !self.ended {
             match self.step(view, acts) {
-                Step::Made => {}
+                Step::Progressed => {}
                 Step::Wait => break,
             }
         }
@@ -294,7 +295,7 @@ impl Cursor {
     /// Sends a heartbeat if nothing has been sent for the period that the replica requested. No
     /// heartbeat is sent while a disk read is pending, so that a replica times out and tries
     /// another node if the read never completes.
-    pub(crate) fn tick(&mut self, view: &View<'_>, acts: &mut Vec<Act>) {
+    pub(crate) fn tick(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) {
         self.caught_up = self.at_end(view);
         if self.caught_up {
             self.caught_up_at = view.now;
@@ -304,7 +305,7 @@ impl Cursor {
             return;
         }
         let period = self.request.heartbeat_ms;
-        let ends = planted(Bug::HeartbeatsEnd) && self.asked_at.after_ms(30_000) < view.now;
+        let ends = injected(Bug::HeartbeatsEnd) && self.asked_at.after_ms(30_000) < view.now;
         let due = period > 0 && !ends && self.last_sent.after_ms(period) <= view.now;
         // A transaction can be split in the middle of an event, so nothing may be sent between its
         // parts.
@@ -315,8 +316,8 @@ impl Cursor {
         }
     }
 
-    fn step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
-        if self.credit <= 0 && !planted(Bug::CreditIgnored) {
+    fn step(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) -> Step {
+        if self.credit <= 0 && !injected(Bug::CreditIgnored) {
             return Step::Wait;
         }
         if !matches!(self.start, Start::Found) {
@@ -325,7 +326,7 @@ impl Cursor {
         if self.next > view.visible() {
             return self.end_step(view, acts);
         }
-        if self.passed_rows == CURSOR_PASSED_ROWS_MAX {
+        if self.skipped_rows == CURSOR_SKIPPED_ROWS_MAX {
             return self.ask_ahead(view, acts);
         }
         if self.probe.is_some() {
@@ -336,10 +337,10 @@ impl Cursor {
             return self.ask_rows(self.next, view, acts);
         };
         let Content::Chunk(chunk) = &row.content else {
-            return self.pass();
+            return self.skip_row();
         };
         if chunk.void {
-            return self.pass();
+            return self.skip_row();
         }
         let (span, chunk) = (row.span, chunk.clone());
         match chunk.part {
@@ -347,13 +348,13 @@ impl Cursor {
             Part::First | Part::Middle | Part::Last if self.next <= self.complete_until => {}
             Part::First => return self.probe_step(view, acts),
             // The remainder of an abandoned transaction.
-            Part::Middle | Part::Last => return self.pass(),
+            Part::Middle | Part::Last => return self.skip_row(),
         }
         self.chunk_step(span, &chunk, view, acts)
     }
 
     /// Handles the end of the stream. The replica is still told the current file and position.
-    fn end_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+    fn end_step(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) -> Step {
         if !self.rows.is_empty() {
             self.rows = VecDeque::new();
         }
@@ -377,19 +378,19 @@ impl Cursor {
             // The remaining entries held nothing for a replica. Tell its connection that it is
             // caught up.
             let (head, body) = (Bytes::new(), None);
-            acts.push(Act::Send { head, body });
+            acts.push(CursorEffect::Send { head, body });
         }
         if self.request.non_block {
             self.ended = true;
-            acts.push(Act::Eof);
+            acts.push(CursorEffect::Eof);
         }
         Step::Wait
     }
 
-    fn pass(&mut self) -> Step {
+    fn skip_row(&mut self) -> Step {
         self.next = self.next.next();
-        self.passed_rows += 1;
-        Step::Made
+        self.skipped_rows += 1;
+        Step::Progressed
     }
 
     fn row<'a>(&'a self, index: Index, view: &'a View<'_>) -> Option<&'a Row> {

@@ -1,16 +1,16 @@
 //! Handles transactions that span several chunks. Such a transaction is sent only once its last
 //! part is stored.
 
-use kingbus_base::planted::{Bug, planted};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_log::chunk::Part;
 use kingbus_log::state::index::Content;
 
-use super::{Act, Cursor, Step, View};
+use super::{Cursor, CursorEffect, Step, View};
 
 impl Cursor {
     /// Looks ahead for the last part of the transaction that starts at `next`. A transaction
     /// without one was abandoned, and is skipped.
-    pub(super) fn probe_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+    pub(super) fn probe_step(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) -> Step {
         let mut at = self.probe.unwrap_or(self.next.next());
         while at <= view.visible() {
             let Some(row) = self.row(at, view) else {
@@ -23,9 +23,9 @@ impl Cursor {
                     Part::Last => {
                         self.complete_until = at;
                         self.probe = None;
-                        return Step::Made;
+                        return Step::Progressed;
                     }
-                    Part::Whole | Part::First if planted(Bug::AbortedPartSent) => {}
+                    Part::Whole | Part::First if injected(Bug::AbortedPartSent) => {}
                     Part::Whole | Part::First => break,
                 },
                 Content::Chunk(_) | Content::Command | Content::Members | Content::Empty => {}
@@ -34,6 +34,6 @@ impl Cursor {
         }
         self.probe = None;
         self.next = at;
-        Step::Made
+        Step::Progressed
     }
 }

@@ -4,7 +4,7 @@
 //! The events are then scanned from there, because the position must be at an event boundary.
 
 use bytes::Bytes;
-use kingbus_api::dump_errors::{BEYOND_THE_FILE, NO_SUCH_FILE, hole_text, inside_of_event_text};
+use kingbus_api::dump_errors::{NO_SUCH_FILE, POSITION_PAST_END, hole_text, inside_of_event_text};
 use kingbus_base::types::{Coordinate, Index, Span, Tick};
 use kingbus_binlog::event::event_len;
 use kingbus_log::chunk::Part;
@@ -12,8 +12,8 @@ use kingbus_log::state::index::{BinlogFile, ChunkRow, Content};
 use kingbus_source::number;
 use serde::Serialize;
 
-use super::{Act, Cursor, Question, Step, View};
-use crate::config::{CURSOR_ROWS_MAX, FILES_READ_MAX, PLACE_AWAITED_MS, PLACE_RETRY_MS};
+use super::{Cursor, CursorEffect, ReadRequest, Step, View};
+use crate::config::{CURSOR_ROWS_MAX, FILES_READ_MAX, POSITION_RETRY_MS, POSITION_WAIT_MS};
 
 /// Position of the first event in a binlog file.
 pub(crate) const FIRST_POSITION: u64 = 4;
@@ -32,7 +32,7 @@ pub(super) enum Start {
     /// this tick.
     Ahead { again: Tick },
     /// The file does not exist.
-    Nowhere { place: Coordinate },
+    NoSuchFile { place: Coordinate },
     /// The position does not exist, but this node may be lagging. Retry at this tick.
     Later { place: Coordinate, again: Tick },
 }
@@ -61,7 +61,7 @@ impl Start {
             Start::Found
             | Start::Named { .. }
             | Start::Ahead { .. }
-            | Start::Nowhere { .. }
+            | Start::NoSuchFile { .. }
             | Start::Later { .. } => 0,
         }
     }
@@ -69,18 +69,18 @@ impl Start {
 
 impl Cursor {
     /// Performs the next step of the search for the dump's starting point.
-    pub(super) fn find_start(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+    pub(super) fn find_start(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) -> Step {
         match std::mem::take(&mut self.start) {
-            Start::Found => Step::Made,
+            Start::Found => Step::Progressed,
             Start::Named { place, from } => {
                 // The index may not contain the latest file yet.
                 let last = view.applied.file.as_ref();
-                if let Some(last) = last.filter(|last| is_meant(last, &place, view)) {
+                if let Some(last) = last.filter(|last| is_requested_file(last, &place, view)) {
                     self.found_file(place, last, view);
-                    return Step::Made;
+                    return Step::Progressed;
                 }
                 self.start = Start::Named { place, from };
-                self.ask(Question::Files(from), acts)
+                self.ask(ReadRequest::Files(from), acts)
             }
             Start::Inside(inside) => self.find_inside(inside, view, acts),
             Start::Ahead { again } if again > view.now => {
@@ -88,9 +88,9 @@ impl Cursor {
                 Step::Wait
             }
             Start::Ahead { .. } => self.ahead_step(view, acts),
-            Start::Nowhere { place } => {
-                self.not_there(place, NO_SUCH_FILE, view, acts);
-                Step::Made
+            Start::NoSuchFile { place } => {
+                self.position_not_found(place, NO_SUCH_FILE, view, acts);
+                Step::Progressed
             }
             Start::Later { place, again } if again > view.now => {
                 self.start = Start::Later { place, again };
@@ -99,7 +99,7 @@ impl Cursor {
             Start::Later { place, .. } => {
                 let from = view.applied.first();
                 self.start = Start::Named { place, from };
-                Step::Made
+                Step::Progressed
             }
         }
     }
@@ -107,27 +107,27 @@ impl Cursor {
     /// Handles a client that is ahead of this node. If it read further on another node or on the
     /// source, it waits for this node to catch up. If it has GTIDs that the source never had, it is
     /// refused, because it would skip the transactions that later get those GTIDs.
-    fn ahead_step(&mut self, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+    fn ahead_step(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) -> Step {
         // The source may have changed in the meantime.
         let gtids = view.ahead(&self.request.executed);
         if gtids.is_empty() {
             self.begin(view);
-            return Step::Made;
+            return Step::Progressed;
         }
         let source_lacks = view
             .source_has
             .is_some_and(|(has, asked)| asked > self.asked_at && !has.contains_set(&gtids));
         if source_lacks {
             self.ended = true;
-            acts.push(Act::Refuse(format!(
+            acts.push(CursorEffect::Refuse(format!(
                 "Replica has more GTIDs than the source has, using the source's SERVER_UUID: {gtids}. The \
                  source will give these numbers to other transactions. Commit empty transactions with these \
                  GTIDs on the source, or give the replica a new copy of the data"
             )));
-        } else if !view.leads && self.asked_at.after_ms(PLACE_AWAITED_MS) <= view.now {
+        } else if !view.leads && self.asked_at.after_ms(POSITION_WAIT_MS) <= view.now {
             // Only the leader can query the source.
             self.ended = true;
-            acts.push(Act::Close);
+            acts.push(CursorEffect::Close);
         } else {
             let again = Tick(view.now.0 + 1);
             self.start = Start::Ahead { again };
@@ -137,12 +137,14 @@ impl Cursor {
     }
 
     pub(crate) fn files_read(&mut self, files: Vec<BinlogFile>, view: &View<'_>) {
-        let (Some(Question::Files(_)), Start::Named { place, from }) =
+        let (Some(ReadRequest::Files(_)), Start::Named { place, from }) =
             (self.answered(), std::mem::take(&mut self.start))
         else {
             return;
         };
-        let found = files.iter().find(|file| is_meant(file, &place, view));
+        let found = files
+            .iter()
+            .find(|file| is_requested_file(file, &place, view));
         match (found, files.last()) {
             // The file may have been purged during the read.
             (Some(file), _) if file.first >= view.applied.first() => {
@@ -152,7 +154,7 @@ impl Cursor {
                 let from = from.max(last.first.next());
                 self.start = Start::Named { place, from };
             }
-            (Some(_) | None, _) => self.start = Start::Nowhere { place },
+            (Some(_) | None, _) => self.start = Start::NoSuchFile { place },
         }
     }
 
@@ -177,37 +179,39 @@ impl Cursor {
         &mut self,
         mut inside: Box<Inside>,
         view: &View<'_>,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<CursorEffect>,
     ) -> Step {
         let step = match inside.at {
             None if inside.high.0 - inside.low.0 > CURSOR_ROWS_MAX as u64 => {
-                self.halve(&mut inside, view, acts)
+                self.bisect(&mut inside, view, acts)
             }
             None => {
                 self.next = inside.low;
                 inside.at = Some(0);
-                Step::Made
+                Step::Progressed
             }
-            Some(at) => match self.go_through(&mut inside, at, view, acts) {
+            Some(at) => match self.scan_events(&mut inside, at, view, acts) {
                 Ok(step) => step,
-                Err(Way::Here) => {
+                Err(ScanResult::Here) => {
                     self.position = inside.place.position;
                     self.begins_inside = Some((inside.ordinal, self.position));
-                    return Step::Made;
+                    return Step::Progressed;
                 }
-                Err(Way::InsideOfEvent(begins)) => {
+                Err(ScanResult::InsideOfEvent(begins)) => {
                     self.ended = true;
                     let Coordinate { file, position } = inside.place;
-                    acts.push(Act::Refuse(inside_of_event_text(&file, position, begins)));
+                    acts.push(CursorEffect::Refuse(inside_of_event_text(
+                        &file, position, begins,
+                    )));
                     return Step::Wait;
                 }
-                Err(Way::Hole(begins)) => {
+                Err(ScanResult::Hole(begins)) => {
                     self.refuse_hole(&inside.place.file, begins, acts);
                     return Step::Wait;
                 }
-                Err(Way::Beyond) => {
-                    self.not_there(inside.place, BEYOND_THE_FILE, view, acts);
-                    return Step::Made;
+                Err(ScanResult::Beyond) => {
+                    self.position_not_found(inside.place, POSITION_PAST_END, view, acts);
+                    return Step::Progressed;
                 }
             },
         };
@@ -216,7 +220,12 @@ impl Cursor {
     }
 
     /// Performs one step of the binary search.
-    fn halve(&mut self, inside: &mut Inside, view: &View<'_>, acts: &mut Vec<Act>) -> Step {
+    fn bisect(
+        &mut self,
+        inside: &mut Inside,
+        view: &View<'_>,
+        acts: &mut Vec<CursorEffect>,
+    ) -> Step {
         let middle = inside.low.0.midpoint(inside.high.0);
         let mut at = inside.probe.take().unwrap_or(Index(middle));
         let before = (inside.ordinal, inside.place.position);
@@ -225,33 +234,33 @@ impl Cursor {
                 inside.probe = Some(at);
                 return self.ask_rows(at, view, acts);
             };
-            if let Some(chunk) = beginning(&row.content) {
+            if let Some(chunk) = first_chunk(&row.content) {
                 match (chunk.file_ordinal, chunk.start_position) <= before {
                     true => inside.low = at,
                     false => inside.high = Index(middle),
                 }
-                return Step::Made;
+                return Step::Progressed;
             }
             at = at.next();
         }
         inside.high = Index(middle);
-        Step::Made
+        Step::Progressed
     }
 
     /// Continues the scan from an event boundary. Returns `Err` with the result when the scan is
     /// finished.
-    fn go_through(
+    fn scan_events(
         &mut self,
         inside: &mut Inside,
         at: u64,
         view: &View<'_>,
-        acts: &mut Vec<Act>,
-    ) -> Result<Step, Way> {
+        acts: &mut Vec<CursorEffect>,
+    ) -> Result<Step, ScanResult> {
         let position = inside.place.position;
         let end = if position == at {
-            Way::Here
+            ScanResult::Here
         } else {
-            Way::Beyond
+            ScanResult::Beyond
         };
         if self.next > view.visible() {
             return Err(end);
@@ -265,14 +274,14 @@ impl Cursor {
         let (span, content) = (row.span, &row.content);
         let Some(chunk) = live(content) else {
             self.next = self.next.next();
-            return Ok(Step::Made);
+            return Ok(Step::Progressed);
         };
         if chunk.file_ordinal != inside.ordinal {
             return Err(end);
         }
         let (start, end) = (chunk.start_position, chunk.end_position);
         if at > 0 && at <= position && position < start {
-            return Err(Way::Hole(start));
+            return Err(ScanResult::Hole(start));
         }
         let at = match chunk.part {
             Part::Whole => start,
@@ -284,16 +293,16 @@ impl Cursor {
             Part::Middle | Part::Last if self.next > self.complete_until => {
                 // The remainder of an abandoned transaction.
                 self.next = self.next.next();
-                return Ok(Step::Made);
+                return Ok(Step::Progressed);
             }
             Part::Middle | Part::Last => at,
         };
         inside.at = Some(at);
         if at == position && at < end {
-            return Err(Way::Here);
+            return Err(ScanResult::Here);
         }
         if at > position {
-            return Err(Way::InsideOfEvent(at));
+            return Err(ScanResult::InsideOfEvent(at));
         }
         let is_behind = match chunk.part {
             Part::Whole => end <= position,
@@ -302,11 +311,11 @@ impl Cursor {
         if is_behind {
             inside.at = Some(at.max(end));
             self.next = self.next.next();
-            return Ok(Step::Made);
+            return Ok(Step::Progressed);
         }
         let events = chunk.events_from as usize..chunk.events_to as usize;
         let Some((_, body)) = inside.body.take_if(|(of, _)| *of == span) else {
-            return Ok(self.ask(Question::Events(span), acts));
+            return Ok(self.ask(ReadRequest::Events(span), acts));
         };
         let events = &body[events];
         let mut at = at;
@@ -315,20 +324,20 @@ impl Cursor {
         }
         inside.at = Some(at);
         if at > position {
-            return Err(Way::InsideOfEvent(at));
+            return Err(ScanResult::InsideOfEvent(at));
         }
         if at < end {
-            return Err(Way::Here);
+            return Err(ScanResult::Here);
         }
         self.next = self.next.next();
-        Ok(Step::Made)
+        Ok(Step::Progressed)
     }
 
     /// Refuses the dump because the stored copy of the requested file has a gap before position
     /// `begins`.
-    pub(super) fn refuse_hole(&mut self, file: &str, begins: u64, acts: &mut Vec<Act>) {
+    pub(super) fn refuse_hole(&mut self, file: &str, begins: u64, acts: &mut Vec<CursorEffect>) {
         self.ended = true;
-        acts.push(Act::Refuse(hole_text(file, begins)));
+        acts.push(CursorEffect::Refuse(hole_text(file, begins)));
     }
 
     /// Receives the body of an entry for the event scan.
@@ -340,23 +349,29 @@ impl Cursor {
 
     /// Handles a position that does not exist. The client may have read further on another node or
     /// on the source, so it gets the error only after this node has had time to catch up.
-    fn not_there(&mut self, place: Coordinate, text: &str, view: &View<'_>, acts: &mut Vec<Act>) {
-        let until = self.asked_at.after_ms(PLACE_AWAITED_MS);
+    fn position_not_found(
+        &mut self,
+        place: Coordinate,
+        text: &str,
+        view: &View<'_>,
+        acts: &mut Vec<CursorEffect>,
+    ) {
+        let until = self.asked_at.after_ms(POSITION_WAIT_MS);
         let first = view.applied.first_file.as_deref().and_then(number);
         let is_past = number(&place.file).is_some_and(|named| Some(named) < first);
         if self.request.non_block || is_past || until <= view.now {
             self.ended = true;
-            acts.push(Act::Refuse(text.to_owned()));
+            acts.push(CursorEffect::Refuse(text.to_owned()));
         } else {
             self.next = view.applied.first();
-            let again = view.now.after_ms(PLACE_RETRY_MS);
+            let again = view.now.after_ms(POSITION_RETRY_MS);
             self.start = Start::Later { place, again };
         }
     }
 }
 
 /// The result of the event scan.
-enum Way {
+enum ScanResult {
     /// An event starts at the position.
     Here,
     /// The position is inside an event. The next event starts at this offset.
@@ -368,7 +383,7 @@ enum Way {
 }
 
 /// Whether this is the requested file. An empty name means the first file.
-fn is_meant(file: &BinlogFile, place: &Coordinate, view: &View<'_>) -> bool {
+fn is_requested_file(file: &BinlogFile, place: &Coordinate, view: &View<'_>) -> bool {
     match place.file.as_str() {
         "" => view.applied.first_file.as_ref() == Some(&file.name),
         name => file.name == name,
@@ -385,6 +400,6 @@ fn live(content: &Content) -> Option<&ChunkRow> {
 
 /// Returns the entry's chunk if it is not void and starts at an event boundary. The positions of
 /// such chunks never decrease along the log; that of an abandoned transaction is repeated.
-fn beginning(content: &Content) -> Option<&ChunkRow> {
+fn first_chunk(content: &Content) -> Option<&ChunkRow> {
     live(content).filter(|chunk| matches!(chunk.part, Part::Whole | Part::First))
 }

@@ -19,14 +19,14 @@ use rustix::fs::{Advice, fadvise};
 use self::events::{CHUNK_TRANSACTIONS, SOURCE, executed, gtid};
 use self::model::Model;
 use super::Arguments;
-use super::figures::Figures;
+use super::results::Results;
 
 const SERVER_ID: u32 = 920_000;
 /// Number of consecutive status requests.
 const STATUS_ASKED: usize = 20;
 
 /// Runs all measurements on one model.
-pub fn tib(arguments: &Arguments, figures: &mut Figures) {
+pub fn tib(arguments: &Arguments, figures: &mut Results) {
     let bytes = if arguments.quick { 4 << 30 } else { 1 << 40 };
     println!("a node with {} GiB of log", bytes >> 30u64);
     let cluster = SERVER_UUID.parse().expect("a UUID");
@@ -36,7 +36,7 @@ pub fn tib(arguments: &Arguments, figures: &mut Figures) {
     }
 }
 
-fn run(model: &Model, figures: &mut Figures) {
+fn run(model: &Model, figures: &mut Results) {
     // Use the cache's file system, so that files can be hard-linked.
     let scratch = Scratch::below(&cache(), "tib");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
@@ -55,14 +55,14 @@ fn run(model: &Model, figures: &mut Figures) {
     let peak = Process::resident_bytes_peak(node.process());
     figures.add("rss_1tib_mib", "MiB", peak as f64 / f64::from(1 << 20));
     node.stop();
-    forget_cached(&node.data());
+    drop_page_cache(&node.data());
     open(node, "cold", figures);
-    forget_cached(&node.data());
+    drop_page_cache(&node.data());
     dumps(model, node, "_cold", figures);
 }
 
 /// Starts the node, and measures the time until it responds to status requests and until it serves.
-fn open(node: &mut Node, after: &str, figures: &mut Figures) {
+fn open(node: &mut Node, after: &str, figures: &mut Results) {
     let start = Instant::now();
     node.start();
     while node.status().is_none() {
@@ -82,7 +82,7 @@ fn open(node: &mut Node, after: &str, figures: &mut Figures) {
 
 /// Measures dumps from positions throughout the log. Their GTID sets end in the middle of a chunk,
 /// and either have no gaps or have some after that position.
-fn dumps(model: &Model, node: &Node, how: &str, figures: &mut Figures) {
+fn dumps(model: &Model, node: &Node, how: &str, figures: &mut Results) {
     let last = model.transactions();
     for place in model.places() {
         let gno = place * CHUNK_TRANSACTIONS + CHUNK_TRANSACTIONS / 2;
@@ -112,7 +112,7 @@ fn dump(node: &Node, set: &GtidSet, first: Option<u64>) -> f64 {
 }
 
 /// Measures a replica that is missing one transaction at the start of the log and one at the end.
-fn past_hole(model: &Model, node: &Node, figures: &mut Figures) {
+fn past_hole(model: &Model, node: &Node, figures: &mut Results) {
     let last = model.transactions();
     let mut set = GtidSet::new();
     let tsid = Tsid::untagged(SOURCE);
@@ -124,7 +124,7 @@ fn past_hole(model: &Model, node: &Node, figures: &mut Figures) {
     figures.add("dump_past_hole_1tib_ms", "ms", ms(dump.asked));
 }
 
-fn status(node: &Node, figures: &mut Figures) {
+fn status(node: &Node, figures: &mut Results) {
     for _ in 0..STATUS_ASKED {
         let start = Instant::now();
         assert!(node.status().is_some(), "the status answers");
@@ -133,11 +133,11 @@ fn status(node: &Node, figures: &mut Figures) {
 }
 
 /// Evicts the files from the page cache.
-fn forget_cached(folder: &Path) {
-    for entry in fs::read_dir(folder).expect("a folder of the node") {
+fn drop_page_cache(directory: &Path) {
+    for entry in fs::read_dir(directory).expect("a folder of the node") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
-            forget_cached(&path);
+            drop_page_cache(&path);
         } else {
             let file = File::open(&path).expect("a file of the node");
             file.sync_all().expect("a sync");

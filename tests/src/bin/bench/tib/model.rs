@@ -5,13 +5,13 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kingbus::disk::{index_folder, log_folder};
+use kingbus::disk::{index_directory, log_directory};
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_tests::scratch::cache;
 
 use super::events::{Binlog, CHUNK_TRANSACTIONS, executed};
-use super::node::Writing;
+use super::node::LogWriter;
 
 /// Increment this whenever previously cached directories become unusable.
 const VERSION: u32 = 1;
@@ -30,7 +30,7 @@ const LAST_CHUNKS: u64 = 32;
 
 /// A cached model. No other process uses it in the meantime.
 pub struct Model {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Minimum size of its log.
     bytes: u64,
     /// Number of chunks.
@@ -42,13 +42,13 @@ impl Model {
     /// Returns a model with `bytes` of log, building it if it is not cached.
     pub fn of(bytes: u64, cluster: Uuid) -> Model {
         let name = format!("{VERSION}-{}mib", bytes >> 20);
-        let folder = cache().join("models").join(name);
-        fs::create_dir_all(&folder).expect("a folder in the cache");
-        let lock = File::create(folder.join("lock")).expect("a lock file in the cache");
+        let directory = cache().join("models").join(name);
+        fs::create_dir_all(&directory).expect("a folder in the cache");
+        let lock = File::create(directory.join("lock")).expect("a lock file in the cache");
         lock.lock().expect("the lock of the model");
-        let done = folder.join("done");
+        let done = directory.join("done");
         if !done.exists() {
-            let data = folder.join("data");
+            let data = directory.join("data");
             let _ = fs::remove_dir_all(&data);
             let chunks = build(&data, bytes, cluster);
             rustix::fs::sync();
@@ -56,7 +56,7 @@ impl Model {
         }
         let chunks = fs::read_to_string(&done).expect("the mark");
         Model {
-            folder,
+            directory,
             bytes,
             chunks: chunks.parse().expect("a number of chunks"),
             _lock: lock,
@@ -77,13 +77,13 @@ impl Model {
     /// Copies the model for a node on the same file system. Files that a node never modifies are
     /// hard-linked.
     pub fn copy_to(&self, data: &Path) {
-        let from = self.folder.join("data");
-        copy(&index_folder(&from), &index_folder(data), &|name| {
+        let from = self.directory.join("data");
+        copy(&index_directory(&from), &index_directory(data), &|name| {
             name.ends_with(".sst")
         });
-        let log = log_folder(&from);
+        let log = log_directory(&from);
         let last = names(&log).pop().expect("a segment");
-        copy(&log, &log_folder(data), &|name| name != last);
+        copy(&log, &log_directory(data), &|name| name != last);
     }
 }
 
@@ -95,7 +95,7 @@ fn places(bytes: u64) -> impl Iterator<Item = u64> {
 fn build(data: &Path, bytes: u64, cluster: Uuid) -> u64 {
     let chunks = bytes / CHUNK_BYTES;
     println!("  making a model of {chunks} chunks");
-    let mut writing = Writing::begin(data, cluster, executed(u64::MAX >> 2));
+    let mut writing = LogWriter::begin(data, cluster, executed(u64::MAX >> 2));
     let mut binlog = Binlog::new();
     let tail = chunks - TAIL_BYTES / CHUNK_BYTES;
     let (mut ends, mut segments) = (u64::MAX, u64::MAX);
@@ -118,8 +118,8 @@ fn build(data: &Path, bytes: u64, cluster: Uuid) -> u64 {
 }
 
 /// Returns the sorted file names in a directory.
-fn names(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).expect("a folder of the model");
+fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).expect("a folder of the model");
     let names = entries.map(|entry| entry.expect("an entry").file_name());
     let mut names: Vec<String> = names.filter_map(|name| name.into_string().ok()).collect();
     names.sort();

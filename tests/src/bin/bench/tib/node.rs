@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use kingbus::disk::index::Index;
-use kingbus::disk::{Files, index_folder, log_folder};
+use kingbus::disk::{Files, index_directory, log_directory};
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{Epoch, NodeId};
@@ -33,7 +33,7 @@ const PUT_OPS_MAX: usize = 4096;
 const SHORT_BYTES: usize = 4096;
 
 /// A single node and the disk that it writes.
-pub struct Writing {
+pub struct LogWriter {
     node: Node,
     inputs: VecDeque<Input>,
     files: Files,
@@ -49,10 +49,10 @@ pub struct Writing {
     committed: u64,
 }
 
-impl Writing {
+impl LogWriter {
     /// Starts a node that replicates from a source with the GTIDs `executed`.
-    pub fn begin(data: &Path, cluster: Uuid, executed: GtidSet) -> Writing {
-        let log = log_folder(data);
+    pub fn begin(data: &Path, cluster: Uuid, executed: GtidSet) -> LogWriter {
+        let log = log_directory(data);
         fs::create_dir_all(&log).expect("a folder for the log");
         let config = Config {
             id: NodeId(1),
@@ -66,16 +66,16 @@ impl Writing {
             checkpoint_bytes: CHECKPOINT_BYTES_DEFAULT,
             recent_rows_max: RECENT_ROWS_MAX_DEFAULT,
             limits: Default::default(),
-            conduct: Default::default(),
-            knows: kingbus_core::base::version::Version::LAST,
+            options: Default::default(),
+            supported_version: kingbus_core::base::version::Version::LAST,
         };
-        let mut writing = Writing {
+        let mut writing = LogWriter {
             node: Node::new(config, Recovered::default()),
             inputs: VecDeque::new(),
             files: Files::open(&log).expect("a folder for the log"),
             file: None,
             segments: 0,
-            index: Index::open(&index_folder(data)).expect("an index"),
+            index: Index::open(&index_directory(data)).expect("an index"),
             ops: Vec::new(),
             executed,
             epoch: None,
@@ -83,7 +83,7 @@ impl Writing {
             committed: 0,
         };
         writing.settle(true);
-        writing.name_source(Some(SourceDefinition {
+        writing.configure_source(Some(SourceDefinition {
             host: "127.0.0.1".to_owned(),
             port: 1,
             user: "repl".to_owned(),
@@ -113,11 +113,11 @@ impl Writing {
 
     /// Stops like a killed node, leaving the index as it is.
     pub fn end(mut self) {
-        self.name_source(None);
+        self.configure_source(None);
         self.put();
     }
 
-    fn name_source(&mut self, definition: Option<SourceDefinition>) {
+    fn configure_source(&mut self, definition: Option<SourceDefinition>) {
         let token = u64::from(definition.is_some());
         let admin = AdminInput::SetSource { token, definition };
         self.inputs.push_back(Input::Admin(admin));
@@ -128,7 +128,7 @@ impl Writing {
     fn settle(&mut self, kept: bool) {
         loop {
             while let Some(effect) = self.node.poll() {
-                self.carry_out(effect, kept);
+                self.execute_effect(effect, kept);
             }
             match self.inputs.pop_front() {
                 Some(input) => self.node.step(input),
@@ -137,7 +137,7 @@ impl Writing {
         }
     }
 
-    fn carry_out(&mut self, effect: Effect, kept: bool) {
+    fn execute_effect(&mut self, effect: Effect, kept: bool) {
         match effect {
             Effect::Disk(effect) => self.disk(effect, kept),
             Effect::Source(effect) => self.source(effect),
@@ -148,12 +148,12 @@ impl Writing {
                 | AdminEffect::Files { .. }
                 | AdminEffect::Found { .. }
                 | AdminEffect::Schemas { .. }
-                | AdminEffect::Want { .. }
+                | AdminEffect::RequestRepairCopies { .. }
                 | AdminEffect::Renumber { .. },
             )
             | Effect::Serving(_)
             | Effect::Members(_)
-            | Effect::Speaks(_)
+            | Effect::ClusterVersion(_)
             | Effect::Accounts(_) => {}
             Effect::Peer(_) | Effect::Replica(_) => unreachable!("a node alone, without replicas"),
         }
@@ -201,7 +201,7 @@ impl Writing {
             | DiskEffect::ReadFiles { .. }
             | DiskEffect::ReadBody { .. } => unreachable!("nobody reads or purges"),
             // Do not scrub while the log is being built.
-            DiskEffect::Chore(_) => {}
+            DiskEffect::Job(_) => {}
         }
     }
 
@@ -226,8 +226,8 @@ impl Writing {
             }
             SourceEffect::Dump { epoch, .. } => self.epoch = Some(epoch),
             SourceEffect::Committed { .. } => self.committed += 1,
-            SourceEffect::Look { .. }
-            | SourceEffect::Order { .. }
+            SourceEffect::Probe { .. }
+            | SourceEffect::Action { .. }
             | SourceEffect::Disconnect { .. } => {}
         }
     }

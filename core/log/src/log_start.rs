@@ -1,0 +1,100 @@
+//! Records where the Raft log starts. Every segment stores this in its second record, and the
+//! newest fully written segment is authoritative: segments before the first one it names are
+//! obsolete, even if they still exist.
+
+use bytes::Bytes;
+use kingbus_base::types::SegmentId;
+use kingbus_base::version::{Unreadable, Version};
+use kingbus_binlog::gtid::Uuid;
+
+use super::record::Kind;
+use super::scan::{Read, scan};
+use crate::state::base::Base;
+use crate::state::stored::{self, first, second};
+
+/// The start of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogStart {
+    /// The first segment; earlier ones are obsolete.
+    pub first: SegmentId,
+    /// The state before the log's first entry; None: nothing was ever purged.
+    pub base: Option<Base>,
+}
+
+impl LogStart {
+    /// Encodes the record body: one byte for the cluster version, then postcard.
+    pub fn encode(&self) -> Bytes {
+        let LogStart { first, base } = self;
+        let cluster_version = base
+            .as_ref()
+            .map_or(Version::FIRST, |b| b.applied.cluster_version);
+        let body = match cluster_version {
+            Version::FIRST => {
+                let base = base.as_ref().map(first::Base::from);
+                stored::encode(
+                    &[1],
+                    &first::LogStart {
+                        first: *first,
+                        base,
+                    },
+                )
+            }
+            _ => {
+                let base = base.as_ref().map(second::Base::from);
+                stored::encode(
+                    &[2],
+                    &second::LogStart {
+                        first: *first,
+                        base,
+                    },
+                )
+            }
+        };
+        body.into()
+    }
+
+    /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
+    pub fn decode(body: &[u8], supported_version: Version) -> Result<LogStart, Unreadable> {
+        Ok(
+            match stored::version("a beginning", body, 1, supported_version)? {
+                (Version::FIRST, body) => {
+                    let first::LogStart { first, base } = stored::decode(body)?;
+                    let base = base.map(Base::from);
+                    LogStart { first, base }
+                }
+                (_, body) => {
+                    let second::LogStart { first, base } = stored::decode(body)?;
+                    let base = base.map(Base::from);
+                    LogStart { first, base }
+                }
+            },
+        )
+    }
+}
+
+/// Returns the log start recorded in the newest complete segment, if any. A corrupt segment is
+/// skipped here, and detected later when it is read.
+pub fn find_log_start(
+    cluster: Uuid,
+    segments: &[SegmentId],
+    read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, String>,
+) -> Option<LogStart> {
+    let newest_first = segments.iter().rev();
+    newest_first
+        .filter_map(|id| of_segment(cluster, *id, &mut |offset, len| read(*id, offset, len)))
+        .next()
+}
+
+fn of_segment(cluster: Uuid, id: SegmentId, read: &mut Read<'_>) -> Option<LogStart> {
+    let mut found = None;
+    // The scan stops at the first error, so finding the record is also reported as one.
+    let _ = scan(cluster, (id, 0), false, read, &mut |header, _, body| {
+        if header.kind == Kind::LogStart {
+            // A record from a newer binary is rejected later, when its segment is read.
+            found = LogStart::decode(&body, Version::LAST).ok();
+            return Err("found".into());
+        }
+        Ok(())
+    });
+    found
+}

@@ -1,0 +1,78 @@
+//! Finds the GTID set from which a consumer resumes, given the SCN of its last transaction.
+
+use kingbus_api::dump::DumpRequest;
+use kingbus_api::search::FoundTransaction;
+use kingbus_api::status::Status;
+use kingbus_base::injected::{Bug, injected};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+
+/// Interval at which an idle consumer receives a heartbeat.
+pub const HEARTBEAT_MS: u64 = 1_000;
+
+/// Why a consumer cannot resume at the given SCN.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ResumeError {
+    /// This node has not reached the SCN yet.
+    Ahead(String),
+    /// The following transactions have been purged.
+    Purged(String),
+    /// A different transaction is stored at that number.
+    Diverged(String),
+}
+
+/// Returns the GTIDs up to and including this transaction. None means that it must be looked up and
+/// passed to [`executed_through_found`].
+pub fn behind(status: &Status, scn: Scn) -> Result<Option<GtidSet>, ResumeError> {
+    let (first, last) = (status.first_scn, status.scn);
+    if scn.number() > last.number() || scn.generation() > last.generation() {
+        Err(ResumeError::Ahead(format!(
+            "there is no transaction with scn {scn} yet: the last has {last}"
+        )))
+    } else if scn == last {
+        Ok(Some(status.executed.clone()))
+    } else if scn.number() + 1 == first.number() {
+        Ok(Some(status.purged.clone()))
+    } else if scn.number() < first.number() {
+        let text = format!(
+            "what follows scn {scn} is purged: the first transaction that is there has {first}"
+        );
+        Err(ResumeError::Purged(text))
+    } else {
+        Ok(None)
+    }
+}
+
+/// Like [`behind`], once the transaction with that number has been found.
+pub fn executed_through_found(scn: Scn, found: FoundTransaction) -> Result<GtidSet, ResumeError> {
+    if found.scn.generation() > scn.generation() {
+        return Err(ResumeError::Diverged(format!(
+            "the transaction with scn {scn} is not in the store: another source was followed before it came. \
+             Begin behind the GTIDs that you have"
+        )));
+    }
+    let mut executed = found.before;
+    if !injected(Bug::ConsumerRepeats) {
+        executed.add(found.gtid);
+    }
+    Ok(executed)
+}
+
+/// Builds the dump request for a consumer that has these transactions. With `non_block`, it ends at
+/// the end of the binlog.
+pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest {
+    DumpRequest {
+        executed,
+        place: None,
+        by_gtid: true,
+        uuid: None,
+        server_id: 0,
+        client: client.to_owned(),
+        non_block,
+        heartbeat_ms: HEARTBEAT_MS,
+        heartbeat_v2: false,
+        checksum: true,
+        clock: true,
+        over_holes: false,
+    }
+}

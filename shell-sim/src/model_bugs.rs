@@ -1,0 +1,41 @@
+//! Bugs injected into the simulator's own models, to verify that the oracles detect them.
+
+/// A defect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum ModelBug {
+    /// The disk says `Written` before the bytes are durable.
+    WrittenBeforeDurable,
+    /// The network alters a byte now and then, and nobody checks.
+    AlteredBytes,
+    /// A transaction is left out of what a replica is sent.
+    SkippedTransaction,
+    /// The source is told of a transaction when the node has it, not when it is committed.
+    EarlyAcknowledgement,
+    /// A node's recovery begins with an empty disk.
+    ForgottenDisk,
+    /// A node takes for durable what it reads when it starts.
+    OpenedUnsynced,
+}
+
+impl ModelBug {
+    pub const ALL: [ModelBug; 6] = [
+        ModelBug::WrittenBeforeDurable,
+        ModelBug::AlteredBytes,
+        ModelBug::SkippedTransaction,
+        ModelBug::EarlyAcknowledgement,
+        ModelBug::ForgottenDisk,
+        ModelBug::OpenedUnsynced,
+    ];
+
+    /// Returns the name used on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            ModelBug::WrittenBeforeDurable => "written-before-durable",
+            ModelBug::AlteredBytes => "altered-bytes",
+            ModelBug::SkippedTransaction => "skipped-transaction",
+            ModelBug::EarlyAcknowledgement => "early-acknowledgement",
+            ModelBug::ForgottenDisk => "forgotten-disk",
+            ModelBug::OpenedUnsynced => "opened-unsynced",
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! Holds the state that the simulated hosts share (the source's history, the replicas' progress and
+//! the nodes' statuses) and the oracles that check it.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::log::chunk::{Chunk, Part};
+use tokio::sync::Notify;
+
+use super::impostor;
+use super::plan::{NODES, Plan, REPLICAS, node_host};
+use super::storage::{NOTHING_IS_LOST, Storage};
+use crate::oracles::{OneHistory, Violation};
+use crate::replica::Replica;
+use crate::rng::{Rng, mix};
+use crate::source::Source;
+
+/// Within this time a deposed leader notices and stops contacting the source.
+const DEPOSED_MS_MAX: u64 = 3_000;
+
+/// The number of transactions that the source commits after all faults have healed.
+const LAST_COMMITS: u64 = 5;
+
+/// Each host's handle to the shared state.
+#[derive(Clone)]
+pub(super) struct World(Rc<RefCell<State>>);
+
+/// The shared state of a simulation.
+pub(super) struct State {
+    pub(super) plan: Plan,
+    pub(super) source: Source,
+    /// Everything that the source committed, which is what replicas may receive.
+    pub(super) history: OneHistory,
+    pub(super) replicas: Vec<Replica>,
+    /// Each node's last status. Reset when faults heal.
+    pub(super) nodes: Vec<Option<Status>>,
+    /// Milliseconds since the start of the run.
+    pub(super) now_ms: u64,
+    /// The number of transactions that the source has yet to commit. `None` means unlimited.
+    pub(super) commits_left: Option<u64>,
+    /// Notified when the source commits.
+    pub(super) committed: Rc<Notify>,
+    pub(super) violation: Option<Violation>,
+    /// The trace, one line per event, and its hash.
+    pub(super) lines: Vec<String>,
+    pub(super) hash: u64,
+    /// For each node, the transactions whose last chunk has been durable, even if it was
+    /// overwritten later.
+    durable: Vec<GtidSet>,
+    /// The time of each acknowledgement, and the number of transactions that it covers.
+    acknowledged: Vec<(u64, usize)>,
+    /// The leader of each term.
+    leaders: BTreeMap<u64, u64>,
+    terms: [u64; NODES],
+    /// The shutdown signal of each running node.
+    pub(super) stops: Vec<Option<Rc<Notify>>>,
+    /// When each node that is still running was asked to stop.
+    pub(super) told: Vec<Option<u64>>,
+    /// Whether each node has shut down, so that its host should be stopped.
+    pub(super) stopped: Vec<bool>,
+    pub(super) storage: Storage,
+    /// A replica has yet to read the whole archive.
+    pub(super) reads_once_more: bool,
+}
+
+impl World {
+    pub(super) fn new(plan: Plan) -> World {
+        let (seed, settings) = (plan.seed, &plan.settings);
+        let source = Source::new(seed, settings);
+        let replica = |number| Replica::new(seed, number, settings, &source);
+        let replicas = (1..=REPLICAS as u64).map(replica).collect();
+        World(Rc::new(RefCell::new(State {
+            storage: Storage::new(seed, plan.archive.unwrap_or_default()),
+            reads_once_more: plan.archive.is_some(),
+            plan,
+            source,
+            history: OneHistory::default(),
+            replicas,
+            nodes: vec![None; NODES],
+            now_ms: 0,
+            commits_left: None,
+            committed: Rc::new(Notify::new()),
+            violation: None,
+            lines: Vec::new(),
+            hash: 0,
+            durable: vec![GtidSet::new(); NODES],
+            acknowledged: Vec::new(),
+            leaders: BTreeMap::new(),
+            terms: [0; NODES],
+            stops: vec![None; NODES],
+            told: vec![None; NODES],
+            stopped: vec![false; NODES],
+        })))
+    }
+
+    /// Borrows the state. Do not hold the borrow across an await.
+    pub(super) fn state(&self) -> RefMut<'_, State> {
+        self.0.borrow_mut()
+    }
+
+    pub(super) fn note(&self, line: String) {
+        self.state().note(line);
+    }
+}
+
+impl State {
+    pub(super) fn note(&mut self, line: String) {
+        let line = format!("{:>6} {line}", self.now_ms);
+        self.hash = line
+            .bytes()
+            .fold(self.hash, |hash, byte| mix(hash ^ u64::from(byte)));
+        self.lines.push(line);
+    }
+
+    /// Records a violation. Only the first one is reported.
+    pub(super) fn fail(&mut self, oracle: &'static str, text: String) {
+        self.note(format!("VIOLATION {oracle}: {text}"));
+        self.violation.get_or_insert(Violation { oracle, text });
+    }
+
+    /// Records that all faults have ended.
+    pub(super) fn healed(&mut self) {
+        self.nodes = vec![None; NODES];
+        self.commits_left = Some(LAST_COMMITS);
+        self.storage.objects().plan.fault_ppm = 0;
+        self.note("everything heals".to_owned());
+    }
+
+    /// Moves the object store's events into the trace.
+    pub(super) fn poll_storage(&mut self) {
+        let news = std::mem::take(&mut self.storage.objects().news);
+        for one in news {
+            match one {
+                Ok(line) => self.note(format!("storage: {line}")),
+                Err(text) => self.fail(NOTHING_IS_LOST, text),
+            }
+        }
+    }
+
+    /// Picks one of the newest files as a purge target, whether or not the earlier files are
+    /// archived.
+    pub(super) fn next_purge(&self, rng: &mut Rng) -> Option<String> {
+        self.plan.archive?;
+        let file = self.source.files().iter().nth_back(rng.below(4) as usize)?;
+        Some(file.name.clone())
+    }
+
+    /// Whether the nodes have only the last file, and the source has made its last commit.
+    pub(super) fn last_reading_is_due(&self) -> bool {
+        let last = self.source.files().last().map(|file| &file.name);
+        let has_one = |status: &Option<Status>| {
+            status
+                .as_ref()
+                .is_some_and(|one| one.first_file.as_ref() == last)
+        };
+        self.reads_once_more && self.commits_left == Some(0) && self.nodes.iter().all(has_one)
+    }
+
+    /// Records that a node's process has ended.
+    pub(super) fn ended(&mut self, node: usize) {
+        self.stops[node - 1] = None;
+        self.told[node - 1] = None;
+        self.stopped[node - 1] = false;
+    }
+
+    /// Records the transactions that have become durable on the nodes' disks.
+    fn poll_disks(&mut self) {
+        for (file, slice) in kingbus::os::durable() {
+            let node = (1..=NODES).find(|node| {
+                let host = node_host(*node);
+                file.components()
+                    .any(|part| part.as_os_str() == host.as_str())
+            });
+            // Among the slices of a record, only the body parses as a chunk.
+            let (Some(node), Ok(chunk)) = (node, Chunk::parse(&slice)) else {
+                continue;
+            };
+            if matches!(chunk.part, Part::Whole | Part::Last) {
+                for transaction in &chunk.transactions {
+                    self.durable[node - 1].add(transaction.gtid);
+                }
+            }
+        }
+    }
+
+    /// Checks promise 1: a transaction is durable on a quorum when it is acknowledged.
+    fn is_on_a_quorum(&mut self, transaction: usize) {
+        let gtid = self.source.transactions()[transaction].gtid();
+        let copies = self.durable.iter().zip(1..);
+        let copies = copies
+            .filter(|(set, _)| set.contains(&gtid))
+            .map(|(_, node)| node);
+        let copies: Vec<usize> = copies.collect();
+        if copies.len() * 2 <= NODES {
+            let text = format!(
+                "transaction {transaction}, {gtid}, is acknowledged, and durable only on {copies:?}"
+            );
+            self.fail("no_acknowledged_transaction_is_lost", text);
+        }
+    }
+
+    /// Handles an acknowledgement of all transactions before `before`.
+    pub(super) fn acknowledge(&mut self, before: usize) {
+        let known = self.acknowledged.last().map_or(0, |(_, before)| *before);
+        if before > known {
+            self.poll_disks();
+            for transaction in known..before {
+                self.is_on_a_quorum(transaction);
+            }
+            self.acknowledged.push((self.now_ms, before));
+            self.note(format!("source: acknowledged up to transaction {before}"));
+        }
+        self.source.acknowledge(before);
+        // A binlog rotation may have been waiting for this.
+        self.committed.notify_waiters();
+    }
+
+    /// Checks promise 1: a node's dump request includes every transaction that was ever
+    /// acknowledged, except the last one, which it may request again. `since_ms` is a time at which
+    /// the node believed itself to be leader.
+    pub(super) fn asked(&mut self, node: &str, executed: &GtidSet, since_ms: u64) {
+        self.note(format!("source: {node} asks for all but {executed}"));
+        let Some(count) = self.is_prefix(executed) else {
+            let text = format!("{node} asks the source for all but {executed}");
+            return self.fail("one_history", text);
+        };
+        let by_then = |(at_ms, _): &&(u64, usize)| *at_ms + DEPOSED_MS_MAX < since_ms;
+        let due = self
+            .acknowledged
+            .iter()
+            .rfind(by_then)
+            .map_or(0, |(_, before)| *before);
+        if count + 1 < due {
+            let text = format!(
+                "{node} leads and asks for all but {count} transactions; {due} were acknowledged before"
+            );
+            self.fail("no_acknowledged_transaction_is_lost", text);
+        }
+    }
+
+    /// Returns the number of transactions in `executed` if it is a prefix of the source's history.
+    fn is_prefix(&self, executed: &GtidSet) -> Option<usize> {
+        let count = executed.count() as usize;
+        let known = count <= self.source.transactions().len();
+        (known && self.source.prefix(count) == *executed).then_some(count)
+    }
+
+    /// Checks a node's status.
+    pub(super) fn status(&mut self, node: usize, status: Status) {
+        let count = self.is_prefix(&status.executed);
+        self.note(format!(
+            "node {node}: {} in term {}, commit {}, applied {}, last {}, {} transactions{}",
+            status.role,
+            status.term,
+            status.commit,
+            status.applied,
+            status.last,
+            status.executed.count(),
+            if status.serving { ", serves" } else { "" },
+        ));
+        if count.is_none() {
+            let text = format!("node {node} has executed {}", status.executed);
+            self.fail("one_history", text);
+        }
+        let lost = status.purged.minus(&self.storage.objects().archived);
+        if !lost.is_empty() {
+            self.fail(
+                NOTHING_IS_LOST,
+                format!("node {node} has purged what is not archived: {lost}"),
+            );
+        }
+        if status.disk.state != "ok" {
+            let text = format!("node {node} has a sound disk, and says: {:?}", status.disk);
+            return self.fail("no_damage_is_seen_where_there_is_none", text);
+        }
+        if status.term < self.terms[node - 1] {
+            let text = format!("node {node} goes back to term {}", status.term);
+            self.fail("terms_only_grow", text);
+        }
+        if status.term >= impostor::TERM {
+            let text = format!("node {node} is in the term of an impostor");
+            self.fail("what_a_node_says_counts_for_it_alone", text);
+        }
+        self.terms[node - 1] = status.term;
+        if status.role == "leader" {
+            let first = *self.leaders.entry(status.term).or_insert(status.node);
+            if first != status.node {
+                let text = format!("nodes {first} and {node} lead in term {}", status.term);
+                self.fail("election_safety", text);
+            }
+        }
+        self.nodes[node - 1] = Some(status);
+    }
+
+    /// Describes the first thing that has not converged after healing.
+    pub(super) fn missing(&mut self) -> Option<String> {
+        self.history.follow(&self.source);
+        let all = self.source.transactions().len();
+        if self.commits_left != Some(0) {
+            return Some("the source cannot commit".to_owned());
+        }
+        let acknowledged = self.source.semi_sync.acknowledged;
+        if acknowledged < all && self.source.semi_sync.is_there() {
+            return Some(format!(
+                "{acknowledged} of {all} transactions are acknowledged"
+            ));
+        }
+        if self.reads_once_more {
+            return Some("not all closed files are archived and purged".to_owned());
+        }
+        for replica in &mut self.replicas {
+            let next = replica.have.next(&self.history);
+            if next < all {
+                let number = replica.number;
+                return Some(format!(
+                    "replica {number} lacks transaction {next} of {all}"
+                ));
+            }
+        }
+        for (status, number) in self.nodes.iter().zip(1..) {
+            match status {
+                None => return Some(format!("node {number} does not answer")),
+                Some(status) if status.executed.count() < all as u64 => {
+                    return Some(format!(
+                        "node {number} has {} of {all} transactions",
+                        status.executed.count()
+                    ));
+                }
+                Some(status) if !status.serving => {
+                    let why = status.not_serving_because.as_deref().unwrap_or("no reason");
+                    return Some(format!("node {number} does not serve: {why}"));
+                }
+                Some(_) => {}
+            }
+        }
+        let mut known = self.nodes.iter().flatten();
+        let named = known.any(|status| status.impostor.is_some());
+        (!named).then(|| "no node says that there is an impostor".to_owned())
+    }
+}

@@ -1,0 +1,93 @@
+//! Checks promise 8 by injecting corruption at startup: a node must detect corruption of durable
+//! data.
+
+use kingbus_core::base::version::Version;
+
+use super::{CLUSTER, World};
+use crate::disk::Disk;
+use crate::disk::open::Begin;
+use crate::oracles::{Violation, damage_is_noticed};
+use crate::rng::Rng;
+use crate::schedule::CorruptionKind;
+
+/// The share of startups that are preceded by injected corruption.
+const STARTUP_CORRUPTION_PPM: u64 = 100_000;
+
+/// The maximum number of corrupted sectors or bits.
+const COUNT_MAX: u64 = 4;
+
+impl World {
+    /// Occasionally corrupts data that the node reads at startup. The node must either reject its
+    /// disk, or report the corruption and recover the correct state. The disk is restored
+    /// afterwards.
+    pub(super) fn drill(&mut self, node: usize) -> Result<(), Violation> {
+        let host = &mut self.hosts[node];
+        let number = ((node as u64) << 32) | host.life;
+        let mut rng = Rng::new(self.schedule.seed, "rot", number);
+        let disk = &mut host.disk;
+        if disk.segments.has_overlays()
+            || disk.bad_reads.is_some()
+            || !rng.chance(STARTUP_CORRUPTION_PPM)
+        {
+            return Ok(());
+        }
+        self.inject_lost_tail(node)?;
+        let disk = &mut self.hosts[node].disk;
+        let from = disk.read_from(CLUSTER, self.schedule.settings.checkpoint_bytes);
+        let (harm, count) = (*rng.pick(&CorruptionKind::ALL), rng.range(1, COUNT_MAX));
+        disk.segments.corrupt_from(&mut rng, from, harm, count);
+        let Some(corrupt_range) = disk.segments.visible_corruption(from) else {
+            disk.segments.repair();
+            return Ok(());
+        };
+        let recover = |disk: &Disk| {
+            let (found, _) = disk
+                .recover(
+                    CLUSTER,
+                    self.schedule.settings.checkpoint_bytes,
+                    Version::LAST,
+                    Begin::Late,
+                )
+                .ok()?;
+            Some((
+                found.passed,
+                (
+                    found.hard,
+                    found.end,
+                    found.disk,
+                    found.begins,
+                    found.applied,
+                    found.metas,
+                ),
+            ))
+        };
+        let found = recover(disk);
+        disk.segments.repair();
+        self.probes.hit("rot");
+        let is_wrong = found.is_some_and(|(passed, state)| {
+            passed.is_none() || recover(disk) != Some((None, state))
+        });
+        let missed = is_wrong.then(|| {
+            let (segment, from) = (corrupt_range.segment, corrupt_range.from);
+            format!("a bad record in segment {segment} at {from}: {harm} {count}")
+        });
+        damage_is_noticed(node, missed)
+    }
+
+    /// Checks the loss of the log's last records, which only the index distinguishes from a torn
+    /// tail.
+    fn inject_lost_tail(&mut self, node: usize) -> Result<(), Violation> {
+        let disk = &mut self.hosts[node].disk;
+        let Some(first) = disk.lose_end() else {
+            return Ok(());
+        };
+        let checkpoint_bytes = self.schedule.settings.checkpoint_bytes;
+        let found = disk.recover(CLUSTER, checkpoint_bytes, Version::LAST, Begin::Late);
+        disk.segments.repair();
+        self.probes.hit("log_lost_its_end");
+        let missed = found
+            .ok()
+            .map(|_| format!("the loss of entry {first} and all behind it"));
+        damage_is_noticed(node, missed)
+    }
+}

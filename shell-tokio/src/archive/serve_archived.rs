@@ -1,0 +1,102 @@
+//! Serves a dump from the archive until it reaches the binlog that the nodes still have.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::archive::{Manifest, Next, Replay, RetainedStart};
+use tokio::time::{Instant, timeout_at};
+use tracing::info;
+
+use super::{Archive, ArchiveError, Bucket, Download};
+use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use crate::replicas::feed::ArchiveSink;
+
+/// Sends a client the requested transactions that only the archive has. Returns the request for the
+/// remainder, or `None` if the archive is not involved.
+pub async fn serve_archived(
+    archive: &Archive,
+    requests: &NodeHandle,
+    (request, server_id): (DumpRequest, u32),
+    to: &ArchiveSink,
+) -> Result<Option<DumpRequest>, ArchiveError> {
+    let ask = || async {
+        requests
+            .status()
+            .await
+            .ok_or_else(|| ArchiveError::Unavailable(NODE_UNRESPONSIVE.to_owned()))
+    };
+    let (client, heartbeat) = (
+        request.client.clone(),
+        Duration::from_millis(request.heartbeat_ms),
+    );
+    let mut status = ask().await?;
+    let Some(mut replay) = Replay::new(request, server_id, &RetainedStart::from(&*status)) else {
+        return Ok(None);
+    };
+    // A rejection stops a replica permanently, so it must be based on a fresh listing.
+    let mut doubts = false;
+    loop {
+        let seen = match doubts {
+            true => archive.list(&status).await,
+            false => archive.current(&status).await,
+        };
+        let Some(seen) = seen.map_err(ArchiveError::Unavailable)? else {
+            return Ok(None);
+        };
+        match replay.choose(&seen.inventory, &RetainedStart::from(&*status)) {
+            Next::Node(rest) => return Ok(Some(rest)),
+            Next::Refuse(text) if doubts => return Err(ArchiveError::Lost(text)),
+            Next::Refuse(_) => doubts = true,
+            Next::File(file) => {
+                info!("{client} reads {} from the archive", file.name);
+                send(&mut replay, (&seen.bucket, &file), heartbeat, to).await?;
+                (status, doubts) = (ask().await?, false);
+            }
+        }
+    }
+}
+
+async fn send(
+    replay: &mut Replay,
+    (bucket, file): (&Bucket, &Arc<Manifest>),
+    heartbeat: Duration,
+    to: &ArchiveSink,
+) -> Result<(), ArchiveError> {
+    let mut download = Download::new(bucket, file)?;
+    let mut due = Instant::now() + heartbeat;
+    loop {
+        let mut coming = pin!(download.next());
+        let block = loop {
+            if heartbeat.is_zero() {
+                break coming.await;
+            }
+            if let Ok(block) = timeout_at(due, &mut coming).await {
+                break block;
+            }
+            let mut beat = Vec::new();
+            replay.heartbeat(&mut beat);
+            to.send(beat).await;
+            due = Instant::now() + heartbeat;
+        };
+        let block = block.map_err(|trouble| match trouble {
+            ArchiveError::Lost(text) => {
+                ArchiveError::Lost(format!("{text}. Its transactions are '{}'", file.gtids))
+            }
+            ArchiveError::Unavailable(_) => trouble,
+        })?;
+        let mut out = Vec::with_capacity(block.as_ref().map_or(0, Vec::len));
+        let taken = match &block {
+            Some(block) => replay.take(block, &mut out),
+            None => replay.end(&mut out),
+        };
+        if !out.is_empty() {
+            to.send(out).await;
+            due = Instant::now() + heartbeat;
+        }
+        if taken.is_err() || block.is_none() {
+            return taken.map_err(ArchiveError::Lost);
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Handles a client's TLS handshake and login.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kingbus_core::server::Input;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::info;
+
+use super::super::client_writer::ClientWriter;
+use super::super::login_throttle::Refused;
+use super::super::pending_logins::PendingLogin;
+use super::super::split_stream;
+use super::{CloseReason, Connection, LOGIN_MAX};
+use crate::tls;
+
+/// The connection limit that a connection counts against, until dropped.
+pub(super) enum ConnectionSlot {
+    PendingLogin(#[expect(dead_code, reason = "only held")] PendingLogin),
+    LoggedIn(#[expect(dead_code, reason = "only held")] OwnedSemaphorePermit),
+}
+
+impl Connection<'_> {
+    /// Takes a connection slot for an authenticated client. Returns false if there is none.
+    pub(super) async fn log_in(&mut self) -> bool {
+        let (denials, address) = (&self.port.denials, self.address);
+        wait(denials.logged_in(address, Instant::now())).await;
+        if let ConnectionSlot::PendingLogin(_) = self.counts_as {
+            let Ok(place) = self.port.places.clone().try_acquire_owned() else {
+                info!("client {address} refused: replicas.connections_max is reached");
+                return false;
+            };
+            self.counts_as = ConnectionSlot::LoggedIn(place);
+        }
+        true
+    }
+
+    /// Records a failed login, and delays the response after repeated failures.
+    pub(super) async fn denied(&self, text: &str) {
+        let denials = &self.port.denials;
+        wait(denials.denied(self.address, text, Instant::now())).await;
+    }
+
+    pub(super) async fn encrypt(
+        &mut self,
+        line: &mut ClientWriter,
+        begun: Bytes,
+    ) -> Result<(), CloseReason> {
+        let acceptor = self.access.acceptor.as_ref().expect("it was offered");
+        let encrypting = split_stream::encrypt(&mut self.stream, &mut line.stream, begun, acceptor);
+        let agreed = timeout_at(self.began + LOGIN_MAX, encrypting).await;
+        let agreed = agreed
+            .map_err(|_| CloseReason("it did not encrypt the connection in time".to_owned()))?;
+        let agreed = agreed.map_err(|error| {
+            if let Some(text) = tls::wrong_certificate(&error) {
+                let denials = &self.port.denials;
+                denials.refused(self.address, Refused::Certificate, &text, Instant::now());
+            }
+            CloseReason(format!("no encrypted connection: {error}"))
+        })?;
+        line.session.step(Input::Encrypted {
+            version: agreed.version,
+            cipher: agreed.cipher,
+            subject: agreed.subject,
+        });
+        Ok(())
+    }
+}
+
+async fn wait(delay: Duration) {
+    // Even a zero-length sleep takes time.
+    if !delay.is_zero() {
+        sleep(delay).await;
+    }
+}

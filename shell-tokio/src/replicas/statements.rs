@@ -1,0 +1,251 @@
+//! Executes the requests that clients' SQL statements make of the node.
+
+use std::time::Duration;
+
+use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::node::port::ListedFile;
+use kingbus_core::protocol::encryption::SslMode;
+use kingbus_core::server::{EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest};
+use kingbus_core::source::number;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::Port;
+use super::local_dump::{Ended, Piece};
+use crate::http::{source_body, v1};
+use crate::node::handle::NodeHandle;
+
+const GONE: &str = "the node does not answer";
+/// `ER_UNKNOWN_TARGET_BINLOG`.
+const NO_SUCH_FILE: u16 = 1373;
+/// `ER_ERROR_WHEN_EXECUTING_COMMAND`.
+const NOT_EXECUTED: u16 = 1220;
+
+/// `ER_CANNOT_USER`.
+const CANNOT_USER: u16 = 1396;
+
+/// Polling interval while waiting for the store to have a GTID set.
+const WAIT_PAUSE: Duration = Duration::from_millis(20);
+
+type Refusal = (u16, String);
+
+impl Port {
+    /// Answers a client's request.
+    pub(super) async fn answer(&self, question: NodeRequest, user: &str) -> NodeReply {
+        let Some(requests) = self.requests.get().cloned() else {
+            return NodeReply::Refused(0, GONE.to_owned());
+        };
+        let done = |done: Result<(), Refusal>| done.map(|()| NodeReply::Done);
+        let answered = match question {
+            NodeRequest::Status => match requests.status().await {
+                Some(mut status) => {
+                    // Debezium reads `gtid_purged` to decide whether it can resume.
+                    self.feeds.archive.extend_start(&mut status);
+                    Ok(NodeReply::Status(status))
+                }
+                None => Err((0, GONE.to_owned())),
+            },
+            NodeRequest::Wait(gtids, ms) => {
+                let until = Instant::now() + Duration::from_millis(ms);
+                loop {
+                    match requests.status().await {
+                        None => break Err((0, GONE.to_owned())),
+                        Some(status)
+                            if status.executed.contains_set(&gtids) || Instant::now() >= until =>
+                        {
+                            break Ok(NodeReply::Status(status));
+                        }
+                        Some(_) => sleep(WAIT_PAUSE).await,
+                    }
+                }
+            }
+            NodeRequest::Clients => Ok(NodeReply::Clients(self.clients.known())),
+            NodeRequest::Files => self.files(&requests).await,
+            NodeRequest::Find(search_key) => {
+                match self.feeds.archive.find(&requests, search_key).await {
+                    Ok(found) => Ok(NodeReply::Found(Box::new(found))),
+                    Err(text) => Err((NOT_EXECUTED, text)),
+                }
+            }
+            NodeRequest::Events(events) => self.events(events).await,
+            NodeRequest::Kill(number) => done(self.clients.kill(number, user)),
+            NodeRequest::PurgeTo(file) => {
+                info!("{user} purges what is before {file}");
+                done(self.purge(&requests, file).await)
+            }
+            NodeRequest::PurgeBefore(unix_time) => {
+                info!("{user} purges what was written before {unix_time}");
+                let purged = requests.purge_before(unix_time).await;
+                done(purged.map_err(|text| (0, text)))
+            }
+            NodeRequest::Follow(follow) => {
+                info!(
+                    "{user} {} the source",
+                    if follow { "follows" } else { "pauses" }
+                );
+                done(requests.follow(follow).await.map_err(|text| (0, text)))
+            }
+            NodeRequest::Accounts => Ok(NodeReply::Accounts(
+                self.access.borrow().account.stored().all(),
+            )),
+            NodeRequest::ChangeAccount(change) => {
+                let (statement, name) = (change.what.statement(), &change.name);
+                info!("{user} changes an account: {statement} {name}");
+                let changed = requests.change_account(change).await;
+                done(changed.map_err(|text| (CANNOT_USER, text)))
+            }
+            NodeRequest::SetSource(new) => {
+                info!("{user} names another source, or none");
+                done(self.set_source(&requests, new).await)
+            }
+        };
+        answered.unwrap_or_else(|(code, text)| NodeReply::Refused(code, text))
+    }
+
+    /// Lists the older files known to be in the archive, followed by those on the nodes.
+    async fn files(&self, requests: &NodeHandle) -> Result<NodeReply, Refusal> {
+        let own = list(requests).await?;
+        let mut all = self.archived(requests).await?;
+        all.retain(|file| {
+            own.first()
+                .is_none_or(|first| number(&file.name) < number(&first.file.name))
+        });
+        all.extend(own.into_iter().map(|listed| FileSize {
+            name: listed.file.name,
+            bytes: listed.bytes,
+        }));
+        Ok(NodeReply::Files(all))
+    }
+
+    async fn archived(&self, requests: &NodeHandle) -> Result<Vec<FileSize>, Refusal> {
+        let Some(seen) = self.feeds.archive.seen() else {
+            return Ok(Vec::new());
+        };
+        let status = requests.status().await.ok_or((0, GONE.to_owned()))?;
+        let files = seen.inventory.contiguous_tail(&(&*status).into()).iter();
+        Ok(files
+            .map(|file| FileSize {
+                name: file.name.clone(),
+                bytes: file.bytes,
+            })
+            .collect())
+    }
+
+    async fn purge(&self, requests: &NodeHandle, file: String) -> Result<(), Refusal> {
+        if self
+            .archived(requests)
+            .await?
+            .iter()
+            .any(|archived| archived.name == file)
+        {
+            return Ok(());
+        }
+        let files = list(requests).await?;
+        if !files.iter().any(|listed| listed.file.name == file) {
+            let text = "Target log not found in binlog index".to_owned();
+            return Err((NO_SUCH_FILE, text));
+        }
+        requests.purge(file).await.map_err(|text| (0, text))
+    }
+
+    async fn set_source(
+        &self,
+        requests: &NodeHandle,
+        new: Option<NewSource>,
+    ) -> Result<(), Refusal> {
+        let definition = match new {
+            None => None,
+            Some(new) => Some(self.definition(requests, new).await?),
+        };
+        let set = requests.set_source(definition).await;
+        set.map_err(|text| (0, text))
+    }
+
+    /// Merges the new options into the current source definition. The password must always be given
+    /// again.
+    async fn definition(
+        &self,
+        requests: &NodeHandle,
+        new: NewSource,
+    ) -> Result<SourceDefinition, Refusal> {
+        let status = requests.status().await.ok_or((0, GONE.to_owned()))?;
+        let known = status.source;
+        let missing = |option: &str| (1210, format!("{option} is missing: no source is named yet"));
+        let password = new.password.ok_or_else(|| {
+            let text = "SOURCE_PASSWORD is missing: kingbus tells its password to nobody, so name it again";
+            (1210, text.to_owned())
+        })?;
+        let source = source_body::NewSource {
+            host: new
+                .host
+                .or(known.host)
+                .ok_or_else(|| missing("SOURCE_HOST"))?,
+            port: new.port.or(known.port).unwrap_or(3306),
+            user: new
+                .user
+                .or(known.user)
+                .ok_or_else(|| missing("SOURCE_USER"))?,
+            password: password.0,
+            start: None,
+            semi_sync: true,
+            compression_algorithms: new.compression_algorithms,
+            zstd_compression_level: new.zstd_compression_level,
+            ssl_mode: new.ssl.map(|ssl| match ssl {
+                true => SslMode::Required.to_string(),
+                false => SslMode::Disabled.to_string(),
+            }),
+            ssl_ca: None,
+            ssl_cert: None,
+            ssl_key: None,
+            public_key: None,
+            get_public_key: new.get_public_key,
+        };
+        source_body::definition(source, &self.keys).map_err(|text| (1210, text))
+    }
+
+    /// Runs SHOW BINLOG EVENTS by dumping the events and describing each one.
+    async fn events(&self, wanted: Events) -> Result<NodeReply, Refusal> {
+        let mut rows = EventRows::new(wanted);
+        let request = DumpRequest {
+            place: Some(rows.place()),
+            over_holes: false,
+            ..DumpRequest::from_file("SHOW BINLOG EVENTS", "")
+        };
+        let dump = self.local_dumps.begin(request);
+        let mut dump = dump.ok_or((0, GONE.to_owned()))?;
+        let told = loop {
+            match dump.next().await {
+                Ok(Piece::Events { head, body, .. }) => {
+                    let more = rows.take(&head) && body.is_none_or(|body| rows.take(body.events()));
+                    if !more {
+                        break Ok(());
+                    }
+                }
+                Ok(Piece::End) => break Ok(()),
+                Err(Ended::Refused(text)) => {
+                    let text = match text.starts_with("Could not find") {
+                        true => "Could not find target log",
+                        false => "Wrong offset or I/O error",
+                    };
+                    break Err(format!(
+                        "Error when executing command SHOW BINLOG EVENTS: {text}"
+                    ));
+                }
+                Err(Ended::Closed) => break Err("this node does not serve now".to_owned()),
+                Err(Ended::Unreadable) => break Err("an event cannot be read".to_owned()),
+            }
+        };
+        told.and_then(|()| rows.rows())
+            .map(NodeReply::Events)
+            .map_err(|text| (NOT_EXECUTED, text))
+    }
+}
+
+/// Lists all stored binlog files.
+async fn list(requests: &NodeHandle) -> Result<Vec<ListedFile>, Refusal> {
+    requests
+        .files(v1::FILES_MAX)
+        .await
+        .map_err(|text| (0, text))
+}

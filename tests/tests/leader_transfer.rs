@@ -1,0 +1,91 @@
+//! Tests leadership transfer without an election timeout: on request, on leader shutdown, and when
+//! another node has a better connection to the source.
+
+use std::time::Duration;
+
+use kingbus_tests::check::{assert_same_data, wait_same_executed};
+use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::load::{self, Load};
+use kingbus_tests::mysqld::Server;
+use kingbus_tests::proxy::{Mode, Proxy};
+use kingbus_tests::scratch::Scratch;
+use kingbus_tests::topology::Topology;
+use kingbus_tests::wait::{self, seconds};
+
+/// Pause between two inserts by one client.
+const PAUSE: Duration = Duration::from_millis(5);
+
+#[test]
+fn leader_transfers_leadership_before_shutdown() {
+    let mut stage = Topology::new("handover", 3, &[]);
+    load::prepare(&stage.source);
+    let load = Load::start(&stage.source, 1, 2, PAUSE);
+
+    let first = stage.cluster.leader();
+    let follower = (first + 1) % 3;
+    // A follower forwards the request to the leader.
+    let (text, done) = stage.cluster.nodes[follower].command(&["hand-over"], None);
+    assert!(done, "{text}");
+    let second = stage.cluster.leader_other_than(first);
+
+    stage.cluster.nodes[second].stop();
+    assert!(
+        stage.cluster.nodes[second]
+            .log()
+            .contains("another node leads now"),
+        "{}",
+        stage.cluster.nodes[second].log()
+    );
+    let leads = |at: usize| stage.cluster.nodes[at].text("/role").as_deref() == Some("leader");
+    assert!((0..3).filter(|at| *at != second).any(leads), "nobody leads");
+
+    let before = load.committed();
+    wait::until("commits go on", seconds(30), || {
+        (load.committed() > before + 10).then_some(())
+    });
+    stage.cluster.nodes[second].start();
+    let committed = load.stop();
+    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    let lost = committed.difference(&load::rows(&stage.replica)).count();
+    assert_eq!(lost, 0, "commits that clients saw are not on the replica");
+    assert_same_data(&stage.source, &stage.replica);
+}
+
+#[test]
+fn single_node_cannot_transfer_leadership() {
+    let mut stage = Topology::new("handover_alone", 1, &[]);
+    let (text, done) = stage.cluster.nodes[0].command(&["hand-over"], None);
+    assert!(!done, "it handed over to nobody: {text}");
+    assert!(text.contains("the only voter"), "{text}");
+    stage.cluster.nodes[0].stop();
+}
+
+#[test]
+fn leader_with_a_poor_source_connection_transfers_leadership() {
+    let scratch = Scratch::new("way");
+    let cluster = Cluster::start(&scratch, 3);
+    let source = Server::start(&scratch, "source", &[]);
+    let port = source.port();
+    let mut stage = Topology::with(scratch, cluster, source, port);
+    load::prepare(&stage.source);
+    let troubles: [fn(&Proxy); 2] = [
+        |way| way.set(Mode::Closed),
+        |way| way.set_delay(Duration::from_millis(50)),
+    ];
+    let mut ways = Vec::new();
+    for (number, trouble) in troubles.into_iter().enumerate() {
+        let leader = stage.cluster.leader();
+        let way = Proxy::start_for(port, Some(stage.cluster.nodes[leader].process().id()));
+        stage.cluster.follow(way.port(), "earliest");
+        stage.cluster.wait_source("streaming", seconds(30));
+        trouble(&way);
+        ways.push(way);
+        wait::until("another node leads", seconds(90), || {
+            (stage.cluster.leader() != leader).then_some(())
+        });
+        let insert = format!("INSERT INTO load_.rows_ VALUES (1, {number}, 'another way')");
+        stage.source.run(&[&insert]);
+        wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    }
+    assert_same_data(&stage.source, &stage.replica);
+}

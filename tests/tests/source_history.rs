@@ -1,0 +1,185 @@
+//! Tests sources whose history has diverged from what the cluster stored, or only appears to have.
+
+use std::time::Duration;
+use std::{fs, thread};
+
+use kingbus_tests::check::{assert_same_data, follow, replica_status, wait_same_executed};
+use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::mysqld::Server;
+use kingbus_tests::scratch::{Scratch, copy_directory};
+use kingbus_tests::topology::Topology;
+use kingbus_tests::wait::{self, seconds};
+
+/// GTIDs that were never in the source's binlog.
+const LOADED: &str = "aaaaaaaa-0000-11f1-8000-0242ac120002:1-100";
+
+fn insert(source: &Server, rows: &[u32]) {
+    for row in rows {
+        source.run(&[&format!("INSERT INTO d.t VALUES ({row})")]);
+    }
+}
+
+fn prepare(source: &Server) {
+    source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (v INT PRIMARY KEY)"]);
+}
+
+/// Waits until the leader reports that it refuses to replicate from the source.
+fn wait_refused(cluster: &Cluster) {
+    wait::until("the source is refused for good", seconds(30), || {
+        let status = cluster.nodes[cluster.leader()].status()?;
+        let error = status["source"]["error"].as_str()?;
+        let refused = error.contains("lost the end of its binlog");
+        (refused && status["source"]["state"] == "failed").then_some(())
+    });
+}
+
+#[test]
+fn a_source_that_lost_its_binlog_tail_stays_refused_until_reconfigured() {
+    let mut stage = Topology::new("lost", 3, &[]);
+    prepare(&stage.source);
+    insert(&stage.source, &[1, 2]);
+    stage.source.stop();
+    let (data, copy) = (
+        stage.source.directory().join("data"),
+        stage.source.directory().join("copy"),
+    );
+    copy_directory(&data, &copy).expect("a copy");
+    stage.source.resume();
+    insert(&stage.source, &[3, 4, 5]);
+    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    let had = stage.source.executed();
+
+    stage.source.kill();
+    fs::remove_dir_all(&data).expect("removed");
+    fs::rename(&copy, &data).expect("moved");
+    stage.source.resume();
+    // Write immediately, so that the source reuses all the lost GTIDs and they no longer
+    // distinguish the two histories.
+    insert(&stage.source, &[10, 11, 12, 13, 14]);
+    wait_refused(&stage.cluster);
+
+    // The refusal survives a leader change and a restart of all nodes.
+    let leader = stage.cluster.leader();
+    stage.cluster.nodes[leader].kill();
+    stage.cluster.leader_other_than(leader);
+    wait_refused(&stage.cluster);
+    stage.cluster.nodes.iter_mut().for_each(Node::kill);
+    stage.cluster.start_all();
+    wait_refused(&stage.cluster);
+    wait::throughout("nothing of the other history comes", seconds(7), || {
+        let mut nodes = stage.cluster.nodes.iter();
+        nodes.all(|node| {
+            node.text("/executed")
+                .is_none_or(|executed| executed == had)
+        })
+    });
+
+    stage.cluster.follow(stage.source.port(), "earliest");
+    stage.cluster.wait_source("streaming", seconds(30));
+    insert(&stage.source, &[15]);
+    stage
+        .cluster
+        .wait_executed(&stage.source.executed(), seconds(30));
+}
+
+#[test]
+fn replication_continues_after_a_reset_before_the_first_transaction() {
+    let stage = Topology::new("reset", 1, &[]);
+    // The new first binlog file has the same name as the old one, but a different timestamp.
+    thread::sleep(Duration::from_millis(1_100));
+    stage.source.run(&["RESET BINARY LOGS AND GTIDS"]);
+    prepare(&stage.source);
+    insert(&stage.source, &[1, 2, 3]);
+    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    assert_same_data(&stage.source, &stage.replica);
+    stage.cluster.wait_source("streaming", seconds(30));
+}
+
+#[test]
+fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
+    let stage = Topology::new("loaded", 1, &[]);
+    prepare(&stage.source);
+    wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    stage
+        .source
+        .run(&[&format!("SET GLOBAL gtid_purged = '+{LOADED}'")]);
+    insert(&stage.source, &[1]);
+    let node = &stage.cluster.nodes[0];
+    wait::until("the node knows of them", seconds(60), || {
+        node.text("/purged")?.contains(LOADED).then_some(())
+    });
+    stage.cluster.wait_source("streaming", seconds(30));
+    let aborted = || -> Option<(String, u64)> {
+        let status = "SHOW GLOBAL STATUS LIKE 'Aborted_clients'";
+        stage.source.row(status)
+    };
+    // The source notices at its next heartbeat that the previous connection is closed.
+    thread::sleep(seconds(3));
+    let before = aborted();
+    wait::throughout("looking leaves no trace", seconds(11), || {
+        aborted() == before
+    });
+
+    let fresh = Server::start(&stage.scratch, "fresh", &[]);
+    follow(&fresh, &[node.port()]);
+    let error = wait::until("it is refused", seconds(30), || {
+        Some(replica_status(&fresh, "Last_IO_Error")).filter(|error| !error.is_empty())
+    });
+    assert!(
+        error.contains("1236") && error.contains("purged"),
+        "{error}"
+    );
+
+    // With the same `gtid_purged` as the source, the replica has no gap.
+    let set = format!("SET GLOBAL gtid_purged = '{LOADED}'");
+    fresh.run(&["STOP REPLICA", &set, "START REPLICA"]);
+    insert(&stage.source, &[2]);
+    wait_same_executed(&stage.source, &fresh, seconds(30));
+    assert_same_data(&stage.source, &fresh);
+}
+
+#[test]
+fn a_source_without_checksums_is_followed_again_after_each_restart() {
+    let mut stage = Topology::new("unchecked", 1, &["--binlog-checksum=NONE"]);
+    prepare(&stage.source);
+    for row in 0..3 {
+        stage.source.stop();
+        stage.source.resume();
+        insert(&stage.source, &[row]);
+        stage.cluster.nodes[0].stop();
+        stage.cluster.nodes[0].start();
+        insert(&stage.source, &[10 + row]);
+        stage
+            .cluster
+            .wait_executed(&stage.source.executed(), seconds(30));
+    }
+    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    assert_same_data(&stage.source, &stage.replica);
+
+    let (scratch, port) = (Scratch::new("now"), stage.source.port());
+    let late = Cluster::start(&scratch, 1);
+    late.follow(port, "now");
+    late.wait_source("streaming", seconds(30));
+}
+
+/// A reset does not interrupt the dump connection. Without detection, new transactions would be
+/// missed until the new binlog grew longer than the old one.
+#[test]
+fn reset_under_a_connection_is_noticed_soon() {
+    let stage = Topology::new("histories-reset", 1, &[]);
+    for name in ["a", "b", "c"] {
+        stage.source.run(&[&format!("CREATE DATABASE {name}")]);
+    }
+    let executed = stage.source.executed();
+    stage.cluster.wait_executed(&executed, seconds(20));
+    stage
+        .source
+        .run(&["RESET BINARY LOGS AND GTIDS", "CREATE DATABASE d"]);
+    wait::until("the source is refused", seconds(12), || {
+        let found = stage.cluster.nodes[0].alerts()?;
+        found
+            .iter()
+            .any(|(name, _)| name == "source-refused")
+            .then_some(())
+    });
+}
