@@ -1,7 +1,5 @@
 //! Tests that a node's memory stays bounded while its disk is stalled.
 
-mod member;
-
 use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, NodeId, SegmentId, Term};
@@ -13,6 +11,8 @@ use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
 use raft::eraftpb::{Message, MessageType};
+
+use crate::support::member;
 
 /// Node 2 of three, with an empty disk.
 fn node() -> Node {

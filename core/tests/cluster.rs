@@ -1,16 +1,12 @@
 //! Tests the control messages that nodes exchange besides Raft, on a lossless network.
 
-#[allow(dead_code)]
-mod member;
-#[allow(dead_code)]
-mod nodes;
-
 use kingbus_core::base::types::{NodeId, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members};
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
 use kingbus_core::node::words;
 
-use crate::nodes::Cluster;
+use crate::support::member;
+use crate::support::nodes::Cluster;
 
 const FOUNDERS: &str = "1 voter n1, 2 voter n2, 3 voter n3";
 

@@ -1,7 +1,5 @@
 //! Tests the parsers against real binlog files and the output of the servers' own readers (see
 //! `corpus/README.md`).
-// Tests read files; the state machines under test do not.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

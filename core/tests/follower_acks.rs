@@ -2,14 +2,14 @@
 //! that only advances the commit index is not acknowledged again. An entry on both the leader's
 //! disk and the follower's is committed, even before the leader says so.
 
-mod member;
-
 use kingbus_core::base::types::{DiskId, Index, NodeId};
 use kingbus_core::log::members::{MemberChange, Reconfiguration};
 use kingbus_core::node::Node;
 use kingbus_core::node::peer::{ENVELOPE_ONLY, Envelope};
 use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input, PeerInput};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+
+use crate::support::member;
 
 /// No entry is acknowledged.
 const NONE: [u64; 0] = [];

@@ -1,11 +1,11 @@
 //! Tests the health alerts that a node reports.
 
-mod member;
-
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::Node;
 use kingbus_core::node::port::{AdminEffect, AdminInput, Effect, Input};
+
+use crate::support::member;
 
 fn pass(node: &mut Node, ms: u64) {
     for _ in 0..ms / TICK_MS {

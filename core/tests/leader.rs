@@ -1,9 +1,5 @@
 //! Tests the order and timing of a leader's messages: followers with waiting replicas come first.
 
-mod member;
-#[allow(dead_code)]
-mod upstream;
-
 use kingbus_core::api::report::Report;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{DiskId, Index, NodeId, TICK_MS};
@@ -18,6 +14,8 @@ use kingbus_core::node::port::{
 };
 use kingbus_core::protocol::compression::CompressionSettings;
 use raft::eraftpb::{Message, MessageType};
+
+use crate::support::{member, upstream};
 
 /// The node is elected within this many ticks.
 const ELECTION_TICKS_MAX: u64 = 200;

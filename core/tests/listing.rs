@@ -1,7 +1,5 @@
 //! Tests SHOW BINLOG EVENTS against a real server's output for the same files (see
 //! `corpus/README.md`).
-// Tests read files; the state machines under test do not.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::path::Path;
 

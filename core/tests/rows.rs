@@ -1,6 +1,4 @@
 //! Tests decoding row changes from real binlog files.
-// Tests read files; the state machines under test do not.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,14 +1,5 @@
 //! Tests what a leader acknowledges to the source while its own disk is stalled.
 
-#[path = "source/binlog.rs"]
-#[allow(dead_code)]
-mod binlog;
-#[allow(dead_code)]
-mod member;
-#[allow(dead_code)]
-mod nodes;
-mod upstream;
-
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
@@ -22,8 +13,9 @@ use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskInput, Input, Outcome, SourceEffect, SourceInput,
 };
 
-use crate::binlog::{Binlog, UUID};
-use crate::nodes::{Cluster, Machine};
+use crate::support::binlog::{Binlog, UUID};
+use crate::support::nodes::{Cluster, Machine};
+use crate::support::upstream;
 
 const EPOCH: Epoch = Epoch(1);
 

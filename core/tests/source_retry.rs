@@ -1,10 +1,5 @@
 //! Tests how a leader retries a repeatedly failing source, and what it keeps out of the Raft log.
 
-#[path = "source/binlog.rs"]
-#[allow(dead_code)]
-mod binlog;
-mod upstream;
-
 use bytes::Bytes;
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::buffers::Buffer;
@@ -27,8 +22,9 @@ use kingbus_core::node::port::{
 use kingbus_core::node::{Config, Node};
 use kingbus_core::source::{Failure, HistoryMismatch, Retry};
 
-use crate::binlog::{Binlog, UUID};
-use crate::upstream::definition;
+use crate::support::binlog::{Binlog, UUID};
+use crate::support::upstream;
+use crate::support::upstream::definition;
 
 /// Leadership is confirmed in one tick, and the node connects in the next.
 const LEAD_CONFIRMED_MS: u64 = 2 * TICK_MS;

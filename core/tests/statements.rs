@@ -1,17 +1,13 @@
 //! Tests how statements appear in the change stream, how they update the schema history, and how
 //! they are searched.
 
-#[path = "source/binlog.rs"]
-#[allow(dead_code)]
-mod binlog;
-
 use kingbus_core::archive::TextSearch;
 use kingbus_core::binlog::event::{MAGIC, kind};
 use kingbus_core::rows::schema::History;
 use kingbus_core::rows::{Changes, StreamOptions};
 use serde_json::Value;
 
-use crate::binlog::Binlog;
+use crate::support::binlog::Binlog;
 
 /// Builds one transaction per list of statements, without adding BEGIN or COMMIT.
 fn events(transactions: &[&[&str]]) -> Vec<u8> {

@@ -2,8 +2,6 @@
 //! at bootstrap, by requiring all votes. Also tests a node that bootstrapped its own cluster
 //! instead of joining.
 
-mod member;
-
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{DiskId, Index, NodeId};
 use kingbus_core::log::members::{Member, MemberChange, Members};
@@ -13,6 +11,8 @@ use kingbus_core::node::port::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
 use raft::eraftpb::{Entry, Message, MessageType};
+
+use crate::support::member;
 
 /// Maximum election timeout, in ticks.
 const ELECTION_TICKS_MAX: u64 = 200;

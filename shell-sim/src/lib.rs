@@ -10,7 +10,7 @@ pub mod connection;
 pub mod convergence;
 pub mod disk;
 pub mod frames;
-#[cfg(feature = "planted")]
+#[cfg(feature = "injected-bugs")]
 pub mod injected;
 pub mod model_bugs;
 pub mod mysql;
@@ -25,7 +25,7 @@ pub mod replica;
 pub mod rng;
 pub mod run;
 pub mod schedule;
-#[cfg(feature = "ring2")]
+#[cfg(feature = "shell")]
 pub mod shell;
 pub mod shrink;
 pub mod soak;

@@ -29,8 +29,8 @@ const EXIT_USAGE: u8 = 2;
 struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// A defect planted into the core, by its name in `ci/planted`.
-    #[cfg(feature = "planted")]
+    /// A defect planted into the core, by its name in `ci/injected-bugs`.
+    #[cfg(feature = "injected-bugs")]
     #[arg(long, global = true, value_parser = kingbus_sim::injected::bug)]
     bug: Option<kingbus_core::base::injected::Bug>,
 }
@@ -149,7 +149,7 @@ fn repro_command_for_seed(seed: u64, nodes: Option<u64>, plant: Option<ModelBug>
 
 fn command(which: &str, plant: Option<ModelBug>) -> String {
     let plant = plant.map_or_else(String::new, |plant| format!(" --plant {}", plant.name()));
-    #[cfg(feature = "planted")]
+    #[cfg(feature = "injected-bugs")]
     let plant = match kingbus_sim::injected::injected_globally() {
         Some(bug) => format!("{plant} --bug {}", bug.name()),
         None => plant,
@@ -175,7 +175,7 @@ fn read(file: &Path) -> Result<Schedule, String> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    #[cfg(feature = "planted")]
+    #[cfg(feature = "injected-bugs")]
     kingbus_sim::injected::inject_globally(arguments.bug);
     let done = match arguments.command {
         Command::Run { which, quiet } => play(

@@ -104,7 +104,7 @@ thread_local! {
 /// Runs `act` and catches any panic. Returns the panic message as the error.
 pub(crate) fn guarded<T>(act: impl FnOnce() -> T) -> Result<T, String> {
     keep_panics();
-    #[cfg(feature = "planted")]
+    #[cfg(feature = "injected-bugs")]
     crate::injected::inject_on_this_thread();
     RUNNING.with(|running| *running.borrow_mut() = true);
     let done = catch_unwind(AssertUnwindSafe(act));

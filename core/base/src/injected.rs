@@ -1,5 +1,5 @@
 //! Defines injected bugs, which show that the simulator would find real ones. Each is an `if` in
-//! the affected code, and is a constant `false` unless the feature `planted` is enabled.
+//! the affected code, and is a constant `false` unless the feature `injected-bugs` is enabled.
 
 macro_rules! bugs {
     ($($bug:ident = $name:literal: $doc:literal,)*) => {
@@ -278,24 +278,24 @@ bugs! {
 }
 
 /// Whether this bug is injected on this thread.
-#[cfg(feature = "planted")]
+#[cfg(feature = "injected-bugs")]
 pub(crate) fn injected(bug: Bug) -> bool {
     INJECTED.get() == Some(bug)
 }
 
 /// Always false without the feature.
-#[cfg(not(feature = "planted"))]
+#[cfg(not(feature = "injected-bugs"))]
 pub const fn injected(_: Bug) -> bool {
     false
 }
 
 /// Injects a bug on this thread, replacing the previous one.
-#[cfg(feature = "planted")]
+#[cfg(feature = "injected-bugs")]
 pub fn plant(bug: Option<Bug>) {
     INJECTED.set(bug);
 }
 
-#[cfg(feature = "planted")]
+#[cfg(feature = "injected-bugs")]
 thread_local! {
     static INJECTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }

@@ -9,7 +9,7 @@
 
 mod allocations;
 mod baseline;
-#[path = "../../tests/source/binlog.rs"]
+#[path = "../../tests/support/binlog.rs"]
 #[allow(dead_code)]
 mod binlog;
 #[path = "../../tests/replica/client.rs"]

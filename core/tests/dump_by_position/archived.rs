@@ -16,8 +16,8 @@ use kingbus_core::log::chunk::Chunk;
 use proptest::prelude::*;
 use proptest::sample::Index as Pick;
 
-use crate::store::{Asked, Dump, Store};
-use crate::{Files, Shape, at, binlog, shape, stored};
+use super::store::{Asked, Dump, Store};
+use super::{Files, Shape, at, binlog, shape, stored};
 
 /// A store, and an archive of all its files but the last.
 pub(crate) struct Both {

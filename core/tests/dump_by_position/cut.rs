@@ -5,9 +5,9 @@ use kingbus_core::base::types::Coordinate;
 use proptest::prelude::*;
 use proptest::sample::Index as Pick;
 
-use crate::archived::{Both, block, gtids};
-use crate::found::{COMMITTED_US, transactions};
-use crate::{Shape, shape};
+use super::archived::{Both, block, gtids};
+use super::found::{COMMITTED_US, transactions};
+use super::{Shape, shape};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]

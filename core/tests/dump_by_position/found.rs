@@ -6,8 +6,8 @@ use kingbus_core::binlog::gtid::{Gtid, Tsid};
 use kingbus_core::binlog::scn::Scn;
 use proptest::prelude::*;
 
-use crate::store::Store;
-use crate::{Files, Shape, binlog, shape, stored};
+use super::store::Store;
+use super::{Files, Shape, binlog, shape, stored};
 
 /// The commit time that transaction 0 would have.
 pub(crate) const COMMITTED_US: u64 = 1_795_200_000_000_000;

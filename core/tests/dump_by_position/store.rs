@@ -26,7 +26,7 @@ use kingbus_core::node::{Config, Node};
 use kingbus_core::source::{Assembler, History};
 use raft::eraftpb::Entry;
 
-use crate::binlog::{self, Binlog};
+use crate::support::binlog::{self, Binlog};
 
 const REPLICA: ReplicaId = ReplicaId(1);
 /// Offset of the epoch in a chunk's body.

@@ -7,7 +7,7 @@ use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::node::Node;
 use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
 
-use crate::log::Log;
+use super::log::Log;
 
 const REPLICA: ReplicaId = ReplicaId(1);
 

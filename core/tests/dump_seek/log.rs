@@ -17,7 +17,7 @@ use kingbus_core::log::{End, HardState, Recovered};
 use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
 
-use crate::binlog;
+use crate::support::binlog;
 
 const BODY_BYTES: u32 = 400;
 

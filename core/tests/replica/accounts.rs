@@ -5,8 +5,8 @@ use std::sync::Arc;
 use kingbus_core::protocol::auth::{Password, Plugin, encrypt_password, scramble};
 use kingbus_core::server::{Greeting, Input, StoredAccounts, Tls};
 
-use crate::client::{Client, PYMYSQL, SCRAMBLE, greeting, packet, response, server_key};
-use crate::logins::said;
+use super::client::{Client, PYMYSQL, SCRAMBLE, greeting, packet, response, server_key};
+use super::logins::said;
 
 const SSL: u32 = 1 << 11;
 const FULL: &str = "AuthMoreData full authentication needed";

@@ -5,8 +5,8 @@ use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::protocol::auth::{Password, Plugin, scramble};
 use proptest::prelude::*;
 
-use crate::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, packet, response};
-use crate::dumps::dump_command;
+use super::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, packet, response};
+use super::dumps::dump_command;
 
 /// Feeds a client's whole byte stream, split at `cuts`, and returns the result.
 fn converse(stream: &[u8], cuts: &[usize]) -> (Vec<u8>, Option<DumpRequest>, Option<String>) {

@@ -14,7 +14,7 @@ use kingbus_core::server::{
 };
 use rsa::RsaPrivateKey;
 
-use crate::node;
+use super::node;
 
 pub(crate) const SCRAMBLE: [u8; 20] = *b"NR3HP:qIYa_9=db?Sd{`";
 pub(crate) const UUID: &str = "8bc176b8-e510-11f1-b9c4-02fc00000001";

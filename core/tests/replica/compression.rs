@@ -7,9 +7,9 @@ use kingbus_core::protocol::compression::{Method, pack, unpack};
 use kingbus_core::server::{Greeting, Input};
 use proptest::prelude::*;
 
-use crate::client::{Client, REPLICA_9_7, SCRAMBLE, greeting, packet, response};
-use crate::dumps::dump_command;
-use crate::logins::said;
+use super::client::{Client, REPLICA_9_7, SCRAMBLE, greeting, packet, response};
+use super::dumps::dump_command;
+use super::logins::said;
 
 const COMPRESS: u32 = 1 << 5;
 const ZSTD: u32 = 1 << 26;
@@ -137,7 +137,7 @@ fn converse(method: Option<Method>, cut: usize) -> Vec<u8> {
     assert!(client.dump.is_some());
     for len in [40, 300] {
         let mut room = vec![0; 1000];
-        let events = [crate::framing::event(len), crate::framing::event(20)].concat();
+        let events = [super::framing::event(len), super::framing::event(20)].concat();
         let framed = client.session.frame(&events, &mut room);
         match method {
             Some(_) => client
@@ -195,7 +195,7 @@ fn long_event_goes_in_few_compressed_packets() {
         ] {
             client.bytes(&compressed(method, &packet(0, command)));
         }
-        let (event, mut room, mut sent) = (crate::framing::event(20 << 20), [0; 1000], Vec::new());
+        let (event, mut room, mut sent) = (super::framing::event(20 << 20), [0; 1000], Vec::new());
         for mut rest in event.chunks(1 << 20) {
             while !rest.is_empty() {
                 let framed = client.session.frame(rest, &mut room);

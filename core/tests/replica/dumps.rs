@@ -5,8 +5,8 @@ use kingbus_core::base::types::Coordinate;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::server::Input;
 
-use crate::client::{Client, PYMYSQL, REPLICA_9_7, greeting};
-use crate::describe::answers;
+use super::client::{Client, PYMYSQL, REPLICA_9_7, greeting};
+use super::describe::answers;
 
 /// Builds a COM_BINLOG_DUMP_GTID command.
 pub(crate) fn dump_command(flags: u16, server_id: u32, set: &GtidSet) -> Vec<u8> {
@@ -162,7 +162,7 @@ fn error_follows_the_events_in_number_and_is_cut() {
     let mut client = dumping();
     let mut room = [0; 1024];
     for len in [30, 31] {
-        let event = crate::framing::event(len);
+        let event = super::framing::event(len);
         let framed = client.session.frame(&event, &mut room);
         assert_eq!(framed.filled, 5 + len);
     }
@@ -176,7 +176,7 @@ fn error_follows_the_events_in_number_and_is_cut() {
     let expected = [b"\xff\xd4\x04#HY000", "ü".repeat(255).as_bytes()].concat();
     assert_eq!(packets, [(3, expected)]);
     assert!(client.closed.is_some());
-    let event = crate::framing::event(30);
+    let event = super::framing::event(30);
     let framed = client.session.frame(&event, &mut room);
     assert!(
         framed.filled == 0 && framed.is_done(),
@@ -197,7 +197,7 @@ fn end_of_a_dump_is_a_plain_eof() {
 #[test]
 fn nothing_is_put_into_the_middle_of_an_event() {
     let mut client = dumping();
-    let event = crate::framing::event(100);
+    let event = super::framing::event(100);
     client.session.frame(&event[..50], &mut [0; 1024]);
     client.step(Input::Refuse {
         code: 1236,

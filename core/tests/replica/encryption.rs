@@ -3,8 +3,8 @@
 use kingbus_core::protocol::auth::{Password, Plugin, scramble};
 use kingbus_core::server::{Greeting, Input, Tls};
 
-use crate::client::{Client, PYMYSQL, SCRAMBLE, greeting, packet, response};
-use crate::logins::said;
+use super::client::{Client, PYMYSQL, SCRAMBLE, greeting, packet, response};
+use super::logins::said;
 
 const SSL: u32 = 1 << 11;
 

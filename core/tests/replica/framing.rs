@@ -5,7 +5,7 @@ use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX};
 use kingbus_core::server::{DIRECT_BYTES_MIN, PACKETS_BUFFER_MIN, Packets};
 use proptest::prelude::*;
 
-use crate::dumps::dumping;
+use super::dumps::dumping;
 
 /// Returns an event of this length, with contents derived from the length.
 pub(crate) fn event(len: usize) -> Vec<u8> {

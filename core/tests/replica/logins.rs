@@ -5,8 +5,8 @@ use std::sync::Arc;
 use kingbus_core::protocol::auth::{Nonce, Password, Plugin, encrypt_password, scramble};
 use kingbus_core::server::Account;
 
-use crate::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, response, server_key};
-use crate::describe::{Agreed, describe};
+use super::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, response, server_key};
+use super::describe::{Agreed, describe};
 
 const DENIED: &str =
     "ERR 1045 #28000 \"Access denied for user 'repl'@'127.0.0.1' (using password: YES)\"";

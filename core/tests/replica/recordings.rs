@@ -6,8 +6,8 @@ use std::path::Path;
 
 use kingbus_core::protocol::auth::{Password, Plugin, scramble};
 
-use crate::client::{Client, SCRAMBLE, greeting, response_with, server_key};
-use crate::describe::{Agreed, describe};
+use super::client::{Client, SCRAMBLE, greeting, response_with, server_key};
+use super::describe::{Agreed, describe};
 
 #[test]
 fn replica_of_9_7_is_answered_as_by_mysql() {
@@ -125,7 +125,7 @@ fn replay(file: &str, password: &str) -> Client {
             .expect("a login");
         Client::connect_to(field(login, "user="), Ok(greeting), Some(server_key()))
     } else {
-        Client::logged_in(crate::client::PYMYSQL, greeting)
+        Client::logged_in(super::client::PYMYSQL, greeting)
     };
     if let Some(at) = lines
         .iter()

@@ -10,8 +10,8 @@ use kingbus_core::protocol::packet::{Inbound, PACKET_BYTES_MAX, parse_header};
 use kingbus_core::server::{Input, PACKETS_BUFFER_MIN};
 use proptest::prelude::*;
 
-use crate::client::{Client, REPLICA_9_7, greeting, packet};
-use crate::dumps::dump_command;
+use super::client::{Client, REPLICA_9_7, greeting, packet};
+use super::dumps::dump_command;
 
 /// A semi-sync replica that receives events and tracks sequence IDs as mysqld does.
 struct Replica {

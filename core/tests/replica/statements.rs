@@ -6,8 +6,8 @@ use std::sync::Arc;
 use kingbus_core::protocol::auth::{Password, Plugin, scramble};
 use kingbus_core::server::{NewSource, NodeRequest, Secret};
 
-use crate::client::{Client, NOW, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting};
-use crate::describe::{Agreed, answers, describe};
+use super::client::{Client, NOW, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting};
+use super::describe::{Agreed, answers, describe};
 
 /// Executes these statements in order on one connection and returns the responses.
 fn table(sqls: &[&str]) -> String {

@@ -13,7 +13,7 @@ use kingbus_core::source::{
 };
 use proptest::prelude::*;
 
-use crate::binlog::{Binlog, SERVER_ID, event};
+use crate::support::binlog::{Binlog, SERVER_ID, event};
 
 const EPOCH: Epoch = Epoch(9);
 

@@ -7,7 +7,7 @@ use kingbus_core::binlog::event::{FormatDescription, Header, make_rotate, parse_
 use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::source::{Assembler, History};
 
-use crate::assembler::Sink;
+use super::assembler::Sink;
 
 /// Files that cannot be replicated, or cannot be read as they are.
 const OTHERS: [&str; 7] = [

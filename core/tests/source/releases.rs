@@ -5,8 +5,8 @@ use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_core::protocol::auth::Plugin;
 use kingbus_core::source::{HistoryMismatch, Input, Retry};
 
-use crate::binlog::{Binlog, SERVER_ID};
-use crate::server::{FACTS, OK, UNKNOWN_VARIABLE, Wire, dump, greeting, settings, stream};
+use super::server::{FACTS, OK, UNKNOWN_VARIABLE, Wire, dump, greeting, settings, stream};
+use crate::support::binlog::{Binlog, SERVER_ID};
 
 /// A MySQL release and its quirks.
 struct Source {
@@ -168,7 +168,7 @@ fn members_of_a_group_are_followed() {
     }
     binlog.executed = executed.clone();
     binlog.rotate();
-    let (sink, failed) = crate::streaming::all_of(&binlog);
+    let (sink, failed) = super::streaming::all_of(&binlog);
     assert_eq!((failed, sink.whole), (None, executed));
     assert!(sink.bytes == binlog.bytes);
 }
@@ -207,7 +207,7 @@ fn last_transaction_that_is_purged_meanwhile_is_no_loss() {
         let mut wire = Wire::new(settings());
         wire.log_in();
         wire.set_up(&FACTS);
-        wire.step(crate::server::dump_after(asks));
+        wire.step(super::server::dump_after(asks));
         wire.says(1, purged);
         let alert = wire.why.expect("it ended").alert;
         assert_eq!(alert, asks.then_some(HistoryMismatch::LastIsGone));

@@ -12,7 +12,7 @@ use kingbus_core::protocol::encryption::{PublicKey, SslMode};
 use kingbus_core::protocol::packet::{Inbound, write_packet};
 use kingbus_core::source::{Failure, Input, Output, Session, Settings, StoredFile};
 
-use crate::binlog::UUID;
+use super::binlog::UUID;
 
 pub(crate) const NONCE: Nonce = *b"NR3HP:qIYa_9=db?Sd{`";
 pub(crate) const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];

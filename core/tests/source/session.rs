@@ -7,10 +7,10 @@ use kingbus_core::protocol::encryption::{PublicKey, SslMode};
 use kingbus_core::protocol::packet::write_packet;
 use kingbus_core::source::{Input, Settings};
 
-use crate::binlog::Binlog;
-use crate::server::{
+use super::server::{
     FACTS, NONCE, OK, UNKNOWN_VARIABLE, Wire, dump, greeting, of_response, settings, stream,
 };
+use crate::support::binlog::Binlog;
 
 #[test]
 fn what_is_said_is_what_a_replica_says() {

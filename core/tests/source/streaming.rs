@@ -8,9 +8,9 @@ use kingbus_core::protocol::compression::CompressionSettings;
 use kingbus_core::source::{Input, Settings, UNCOMMITTED_BYTES_MAX};
 use proptest::prelude::*;
 
-use crate::assembler::Sink;
-use crate::binlog::{Binlog, SERVER_ID};
-use crate::server::{Wire, settings, stream};
+use super::assembler::Sink;
+use super::server::{Wire, settings, stream};
+use crate::support::binlog::{Binlog, SERVER_ID};
 
 /// Maximum payload of a packet, in bytes.
 const PACKET: usize = (1 << 24) - 1;

@@ -8,8 +8,8 @@ use kingbus_core::binlog::event::{
 use kingbus_core::binlog::gtid::{GtidSet, Tsid, Uuid};
 use kingbus_core::source::{Assembler, Failure, History, HistoryMismatch, StoredFile};
 
-use crate::assembler::{Sink, drain, store_after};
-use crate::binlog::{Binlog, UUID};
+use super::assembler::{Sink, drain, store_after};
+use crate::support::binlog::{Binlog, UUID};
 
 fn stored(name: &str, raise: u64, of_source: bool) -> Option<StoredFile> {
     Some(StoredFile {

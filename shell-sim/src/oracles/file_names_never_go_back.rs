@@ -146,7 +146,7 @@ impl ServedFiles {
     }
 
     /// Records all files of this source as served under their own names.
-    #[cfg(feature = "ring2")]
+    #[cfg(feature = "shell")]
     pub(super) fn follow(&mut self, source: &Source) {
         for (at, file) in source.files().iter().enumerate().skip(self.all.len()) {
             let (format, previous) = source.file_header(at);

@@ -11,7 +11,7 @@
 //! `ci/test` runs seeds 0..20. To run one seed with its trace and, optionally, the server logs:
 //!
 //! ```text
-//! cargo run --release -p kingbus-sim --features ring2 --bin kingbus-ring2 -- run --seed 7 [--log]
+//! cargo run --release -p kingbus-sim --features shell --bin kingbus-sim-shell -- run --seed 7 [--log]
 //! ```
 
 mod impostor;

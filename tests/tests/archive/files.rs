@@ -12,7 +12,7 @@ use kingbus_tests::wait::seconds;
 use kingbus_tests::{binaries, disk};
 use serde_json::Value;
 
-use crate::{assert_files, done, fill, in_directory, refused, stage, text};
+use super::{assert_files, done, fill, in_directory, refused, stage, text};
 
 /// Returns the GTID sequence numbers that `mysqlbinlog` finds in the files of a directory.
 fn numbers(directory: &Path) -> Vec<u64> {

@@ -6,7 +6,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
 
-use crate::{done, fill, in_directory, refused, stage};
+use super::{done, fill, in_directory, refused, stage};
 
 #[test]
 fn dump_and_clone_get_back_to_the_transaction_before_a_mistake() {

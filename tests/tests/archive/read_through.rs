@@ -13,7 +13,7 @@ use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use mysql::prelude::Queryable;
 
-use crate::{assert_files, done, fill, in_directory, refused, stage, text};
+use super::{assert_files, done, fill, in_directory, refused, stage, text};
 
 /// Runs a query on a node and returns the first column.
 fn ask(node: &Node, query: &str) -> Vec<String> {

@@ -8,8 +8,8 @@ use kingbus_tests::http;
 use kingbus_tests::topology::Topology;
 use serde_json::{Value, json};
 
-use crate::changes;
-use crate::types::{FLAGS, fill};
+use super::changes;
+use super::types::{FLAGS, fill};
 
 /// Keeps the fields that do not depend on the server or the date. Long strings are replaced by
 /// their checksums.

@@ -8,8 +8,8 @@ use kingbus_tests::http;
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 
-use crate::types::FLAGS;
-use crate::{changes, rows};
+use super::types::FLAGS;
+use super::{changes, rows};
 
 #[test]
 fn token_of_a_reader_shows_its_tables_and_nothing_else() {

@@ -8,7 +8,7 @@ use mysql::Conn;
 use mysql::prelude::Queryable;
 use serde_json::{Value, json};
 
-use crate::{changes, rows};
+use super::{changes, rows};
 
 /// DDL as people and tools write it. Table `t` exists after each entry.
 const STATEMENTS: &[&str] = &[

@@ -8,7 +8,7 @@ use kingbus_tests::wait::seconds;
 use mysql::prelude::Queryable;
 use serde_json::Value;
 
-use crate::{changes, rows};
+use super::{changes, rows};
 
 /// Column types, each with its values as SQL.
 const COLUMNS: &[(&str, &[&str])] = &[

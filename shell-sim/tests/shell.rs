@@ -142,7 +142,7 @@ fn disks_that_lie_are_caught() {
 fn two_processes_with_one_seed_print_the_same_trace() {
     for seed in ["2", "6", "4242"] {
         let tell = |environment: &[(&str, &str)]| {
-            let mut program = Command::new(env!("CARGO_BIN_EXE_kingbus-ring2"));
+            let mut program = Command::new(env!("CARGO_BIN_EXE_kingbus-sim-shell"));
             program.args(["run", "--seed", seed]).env_clear();
             let output = program.envs(environment.iter().copied()).output();
             let output = output.expect("the program runs");

@@ -14,7 +14,7 @@ use kingbus_core::node::port::{
 };
 use kingbus_core::node::{Config, Node};
 
-use crate::member;
+use crate::support::member;
 
 /// A node, its segments and its admin replies.
 pub struct Machine {

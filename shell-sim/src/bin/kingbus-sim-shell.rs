@@ -11,7 +11,7 @@ use kingbus_sim::shell::{Outcome, run};
 
 /// Plays seeds of the shell in a model of the operating system. Exit code: 1 a property did not hold.
 #[derive(Debug, Parser)]
-#[command(name = "kingbus-ring2", version)]
+#[command(name = "kingbus-sim-shell", version)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

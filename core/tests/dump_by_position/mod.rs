@@ -1,9 +1,6 @@
 //! Tests dumps that start at a file and position: the client gets the binlog from there onward.
 
 mod archived;
-#[path = "../source/binlog.rs"]
-#[allow(dead_code)]
-mod binlog;
 mod cut;
 mod found;
 mod store;
@@ -14,8 +11,9 @@ use kingbus_core::binlog::gtid::{GtidSet, Tsid};
 use kingbus_core::node::config::FILES_READ_MAX;
 use proptest::prelude::*;
 
-use crate::binlog::Binlog;
-use crate::store::{Asked, Store};
+use self::store::{Asked, Store};
+use crate::support::binlog;
+use crate::support::binlog::Binlog;
 
 /// The files of a source: the name of each, and its bytes from position 4 on.
 struct Files(Vec<(String, Vec<u8>)>);

@@ -1,9 +1,6 @@
 //! Tests how a dump seeks through the index: a replica gets exactly the transactions it is missing,
 //! wherever the search ends.
 
-#[path = "../source/binlog.rs"]
-#[allow(dead_code)]
-mod binlog;
 mod dump;
 mod log;
 
@@ -11,8 +8,8 @@ use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::node::config::CURSOR_SKIPPED_ROWS_MAX;
 use proptest::prelude::*;
 
-use crate::dump::Dump;
-use crate::log::{Entry, Log, gtid};
+use self::dump::Dump;
+use self::log::{Entry, Log, gtid};
 
 fn all(log: &Log) -> GtidSet {
     let mut set = GtidSet::new();

@@ -1,6 +1,4 @@
 //! Tests the replica session from the client's side of the connection.
-// Tests read files; the state machines under test do not.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod accounts;
 mod any_bytes;

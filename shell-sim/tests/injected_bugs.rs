@@ -1,5 +1,5 @@
 //! Tests that each of the core's injected bugs is still caught, either by the scenario or seed that
-//! `planted_core.tsv` lists for it or by another seed. `ci/planted` measures how many seeds each
+//! `injected_bugs.tsv` lists for it or by another seed. `ci/injected-bugs` measures how many seeds each
 //! takes.
 
 use std::fs;
@@ -11,7 +11,7 @@ use kingbus_sim::run::{FailureKind, run};
 use kingbus_sim::schedule::Schedule;
 use kingbus_sim::trace::Print;
 
-const TABLE: &str = include_str!("planted_core.tsv");
+const TABLE: &str = include_str!("injected_bugs.tsv");
 
 /// The number of seeds to try when the listed seed or scenario no longer catches a bug. This is the
 /// most that any bug may take. The search is slow, so update the table when it happens.
@@ -39,7 +39,7 @@ fn every_injected_core_bug_is_still_caught() {
     let unknown: Vec<&str> = unknown.map(|bug| bug.name()).collect();
     assert!(
         unknown.is_empty(),
-        "not in planted_core.tsv: {unknown:?}, see ci/planted"
+        "not in injected_bugs.tsv: {unknown:?}, see ci/injected-bugs"
     );
     let mut missed = Vec::new();
     for (bug, by) in known {
@@ -49,7 +49,7 @@ fn every_injected_core_bug_is_still_caught() {
         let name = bug.name();
         let shows = |seed: &u64| caught(bug, &Schedule::generate(*seed, None)).is_some();
         match (0..SEEDS_MAX).find(shows) {
-            Some(seed) => eprintln!("planted_core.tsv: {name} is caught by {seed}, not by {by}"),
+            Some(seed) => eprintln!("injected_bugs.tsv: {name} is caught by {seed}, not by {by}"),
             None => missed.push(name),
         }
     }

@@ -11,7 +11,7 @@ use kingbus_sim::output::say;
 
 /// Plays seeds with each of the core's planted defects until it is caught. Exit code: 1 one is not.
 #[derive(Debug, Parser)]
-#[command(name = "kingbus-planted", version)]
+#[command(name = "kingbus-sim-bugs", version)]
 struct Arguments {
     /// Only these defects.
     #[arg(value_parser = bug)]
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         let lines: Result<Vec<_>, _> = lines.collect();
         let text = lines.expect("a finding is always encodable").join("\n");
         if let Err(error) = fs::write(&file, text + "\n") {
-            eprintln!("kingbus-planted: {}: {error}", file.display());
+            eprintln!("kingbus-sim-bugs: {}: {error}", file.display());
             return ExitCode::from(2);
         }
     }

@@ -1,0 +1,33 @@
+//! Integration tests of the core crates, linked into one executable.
+
+// Tests read files; the state machines under test do not.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod bounds;
+mod catalog;
+mod cluster;
+mod corpus;
+mod dump_by_position;
+mod dump_seek;
+mod follower_acks;
+mod gtid_set;
+mod health;
+mod leader;
+mod listing;
+mod members;
+mod parser_fuzz;
+mod recording;
+mod recovery;
+mod reindexing;
+mod released_formats;
+mod repair;
+mod replica;
+mod retention;
+mod rows;
+mod slow_leader_disk;
+mod source;
+mod source_retry;
+mod standalone;
+mod statements;
+mod support;
+mod wiped_disk;

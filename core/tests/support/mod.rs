@@ -1,0 +1,6 @@
+//! Fixtures that several tests share.
+
+pub mod binlog;
+pub mod member;
+pub mod nodes;
+pub mod upstream;

@@ -1,0 +1,16 @@
+//! Integration tests of the simulator, linked into one executable.
+
+mod command_line;
+mod explaining;
+#[cfg(feature = "injected-bugs")]
+mod injected_bugs;
+mod model_bugs;
+mod oracles;
+mod probes;
+mod recorded;
+mod refused;
+mod reproducible;
+mod scenarios;
+#[cfg(feature = "shell")]
+mod shell;
+mod shrinking;
