@@ -3,7 +3,7 @@
 use std::process::Command;
 
 fn told(arguments: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_kingbus-ring3"))
+    let output = Command::new(env!("CARGO_BIN_EXE_kingbus-sim-madsim"))
         .args(arguments)
         .output()
         .expect("the program starts");
@@ -64,7 +64,7 @@ fn failure_prints_repro_command_and_last_events() {
     assert_eq!(code, Some(12), "{text}");
     for fact in [
         "seed 1 FAILED",
-        "repeat with: ci/ring3 --seed 1 --plant early-acknowledgement",
+        "repeat with: ci/madsim --seed 1 --plant early-acknowledgement",
         "set faults_ms",
         "the last events",
         "node 1 up",
@@ -75,7 +75,7 @@ fn failure_prints_repro_command_and_last_events() {
 
 #[test]
 fn unsupported_faults_are_counted() {
-    let file = std::env::temp_dir().join(format!("kingbus-ring3-{}", std::process::id()));
+    let file = std::env::temp_dir().join(format!("kingbus-sim-madsim-{}", std::process::id()));
     let schedule = "expect: crash\nseed: 1\nset faults_ms 1000\nset duplicate_ppm 9\n";
     std::fs::write(&file, schedule).expect("a file can be written");
     let name = file.to_str().expect("a name of ours");
@@ -104,7 +104,7 @@ fn core_scenarios_reach_their_expected_states() {
         ("same-uuid-connects-twice", ": came again"),
         ("connection-dies-inside-a-large-append", " lost, "),
     ] {
-        let file = format!("{}/../scenarios/{scenario}.txt", env!("CARGO_MANIFEST_DIR"));
+        let file = format!("{}/../../scenarios/{scenario}.txt", env!("CARGO_MANIFEST_DIR"));
         let (code, text) = told(&["--file", &file, "--story"]);
         assert_eq!(code, Some(0), "{scenario}: {text}");
         assert!(text.contains(fact), "{scenario}: no '{fact}' in:\n{text}");

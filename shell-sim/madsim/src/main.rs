@@ -1,4 +1,4 @@
-//! `kingbus-ring3` runs the simulator's schedules on madsim's network and clock.
+//! `kingbus-sim-madsim` runs the simulator's schedules on madsim's network and clock.
 //!
 //! The core simulation (`kingbus-sim`) has its own models for everything, including the network and
 //! time, and a bug in those could hide bugs in the nodes. Here the same nodes are driven by async
@@ -6,12 +6,12 @@
 //! are those of the core simulation. Each run executes twice, and madsim compares every random draw
 //! and its timing.
 //!
-//! Build it with `ci/ring3`, because madsim needs a compiler flag.
+//! Build it with `ci/madsim`, because madsim needs a compiler flag.
 
 #![allow(clippy::print_stdout)]
 
 #[cfg(not(madsim))]
-compile_error!("ring 3 needs madsim's compiler flag: use ci/ring3, or RUSTFLAGS='--cfg madsim'");
+compile_error!("madsim needs a compiler flag: use ci/madsim, or RUSTFLAGS='--cfg madsim'");
 
 mod address;
 mod connections;
@@ -55,7 +55,7 @@ const EXIT_CANNOT_RUN: u8 = 2;
 /// Exit codes: 10 a node panicked, or a second run differed from the first; 11 something never arrived;
 /// 12 a property is broken.
 #[derive(Debug, Parser)]
-#[command(name = "kingbus-ring3", version)]
+#[command(name = "kingbus-sim-madsim", version)]
 struct Arguments {
     /// The schedules of these seeds, as FIRST..END.
     #[arg(long, value_parser = seeds, default_value = "0..50")]
@@ -98,7 +98,7 @@ impl Arguments {
             let name = file.display();
             let text = fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?;
             let schedule = Schedule::parse(&text).map_err(|error| format!("{name}: {error}"))?;
-            let again = format!("ci/ring3 --file {name}{injected}");
+            let again = format!("ci/madsim --file {name}{injected}");
             return Ok(vec![RunRequest {
                 schedule,
                 plant,
@@ -111,7 +111,7 @@ impl Arguments {
         let order = |seed| RunRequest {
             schedule: Schedule::generate(seed, nodes),
             plant,
-            again: format!("ci/ring3 --seed {seed}{said}{injected}"),
+            again: format!("ci/madsim --seed {seed}{said}{injected}"),
         };
         Ok(seeds.map(order).collect())
     }
@@ -122,7 +122,7 @@ fn main() -> ExitCode {
     match arguments.run_requests() {
         Ok(run_requests) => soak(&run_requests, arguments.jobs, arguments.story),
         Err(text) => {
-            eprintln!("kingbus-ring3: {text}");
+            eprintln!("kingbus-sim-madsim: {text}");
             ExitCode::from(EXIT_CANNOT_RUN)
         }
     }

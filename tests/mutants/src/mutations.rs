@@ -151,7 +151,7 @@ impl Mutator<'_> {
             // mutation.
             if let Some(id) = self.found(head.ident.span(), what) {
                 let at = body.brace_token.span.open().byte_range().end;
-                let text = format!(" if crate::mutants::on({id}) {{ return {value}; }}");
+                let text = format!(" if kingbus_base::mutants::on({id}) {{ return {value}; }}");
                 self.put(at..at, Kind::Begins, text);
             }
         }
@@ -177,7 +177,7 @@ fn is_test(attributes: &[Attribute]) -> bool {
 fn is_injected(expr: &Expr) -> bool {
     match expr {
         Expr::Call(call) => {
-            matches!(&*call.func, Expr::Path(name) if name.path.is_ident("planted"))
+            matches!(&*call.func, Expr::Path(name) if name.path.is_ident("injected"))
         }
         Expr::Binary(ExprBinary {
             op: BinOp::And(_),
@@ -283,7 +283,7 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
         };
         let found = self.found(expr.span(), what);
         if let Some(id) = found {
-            self.begin(expr.span(), format!("if !crate::mutants::on({id}) {{ "));
+            self.begin(expr.span(), format!("if !kingbus_base::mutants::on({id}) {{ "));
         }
         visit::visit_stmt(self, statement);
         if found.is_some() {
@@ -305,7 +305,7 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
         }
         self.visit_expr(&expr.cond);
         if let Some(id) = found {
-            self.end(expr.cond.span(), format!(") != crate::mutants::on({id})"));
+            self.end(expr.cond.span(), format!(") != kingbus_base::mutants::on({id})"));
         }
         self.visit_block(&expr.then_branch);
         if let Some((_, other)) = &expr.else_branch {
@@ -320,7 +320,7 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
         };
         if let Some(id) = found {
             self.begin(unary.span(), "(");
-            self.replace(unary.op.span(), format!("crate::mutants::on({id}) == ("));
+            self.replace(unary.op.span(), format!("kingbus_base::mutants::on({id}) == ("));
         }
         self.visit_expr(&unary.expr);
         if found.is_some() {
@@ -338,7 +338,7 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
         };
         let found = self.found(call.span(), format!("`{name}` is `{other}`"));
         if let Some(id) = found {
-            self.begin(call.span(), format!("crate::mutants::{name}({id}, "));
+            self.begin(call.span(), format!("kingbus_base::mutants::{name}({id}, "));
         }
         self.visit_expr(&call.receiver);
         if found.is_some() {
@@ -372,7 +372,7 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
             if let Some(id) = found {
                 self.begin(
                     binary.left.span(),
-                    format!("crate::mutants::{name}({id}, &("),
+                    format!("kingbus_base::mutants::{name}({id}, &("),
                 );
                 self.replace(binary.op.span(), "), &(");
             }
@@ -396,7 +396,7 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
         let what = if and { "`&&` is `||`" } else { "`||` is `&&`" };
         let found = self.found(binary.span(), what);
         if let Some(id) = found {
-            let on = format!("crate::mutants::on({id})");
+            let on = format!("kingbus_base::mutants::on({id})");
             self.begin(binary.left.span(), "(if (");
             let (then, other) = match and {
                 true => (format!(") != {on} {{ "), format!(" }} else {{ {on} }})")),
@@ -424,7 +424,7 @@ impl Mutator<'_> {
         {
             self.replace(
                 number.span(),
-                format!("(if crate::mutants::on({id}) {{ 0 }} else {{ 1 }})"),
+                format!("(if kingbus_base::mutants::on({id}) {{ 0 }} else {{ 1 }})"),
             );
         }
     }

@@ -21,6 +21,12 @@ use crate::mutations::Mutation;
 /// The runtime that the mutated files call.
 const SWITCH: &str = include_str!("switch.rs");
 
+/// The attribute at the top of every core crate, after which lines are inserted.
+const ROOT: &str = "#![forbid(unsafe_code)]";
+const ALLOW: &str = " #![allow(warnings, unused)]";
+/// Makes the switch available as `kingbus_base::mutants`, also inside that crate.
+const HOST: &str = " extern crate self as kingbus_base; pub mod mutants;";
+
 #[derive(Debug, Parser)]
 #[command(name = "kingbus-mutants", version)]
 struct Arguments {
@@ -94,6 +100,7 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
     };
     let mut all = Vec::new();
     files(from, Path::new(""), &mut all).map_err(failed(from))?;
+    all.retain(|path| path.iter().nth(1).is_some_and(|directory| directory == "src"));
     all.sort();
     let (mut known, mut lines) = (Vec::<Mutation>::new(), String::new());
     for path in all {
@@ -101,22 +108,19 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
         let name = path.display().to_string();
         let wrong = lines_with_errors(&errors, &name);
         // Do not mutate injected bugs or tests.
-        let is_left = name == "planted.rs" || name.ends_with("tests.rs");
+        let is_left = name.ends_with("/injected.rs") || name.ends_with("tests.rs");
         let changed = match is_left {
             true => text,
             false => mutations::change(&name, &text, &wrong, &mut known)?,
         };
-        let changed = match name.as_str() {
-            "lib.rs" => changed.replacen(
-                "\npub mod ",
-                "\n#![allow(warnings, missing_docs, unused)]\npub mod mutants;\npub mod ",
-                1,
-            ),
+        let changed = match name.split_once('/') {
+            Some(("base", "src/lib.rs")) => changed.replacen(ROOT, &format!("{ROOT}{ALLOW}{HOST}"), 1),
+            Some((_, "src/lib.rs")) => changed.replacen(ROOT, &format!("{ROOT}{ALLOW}"), 1),
             _ => changed,
         };
         update(&to.join(&path), &changed)?;
     }
-    update(&to.join("mutants.rs"), SWITCH)?;
+    update(&to.join("base/src/mutants.rs"), SWITCH)?;
     for change in known.iter().filter(|change| change.is_written) {
         let Mutation {
             id,
@@ -140,10 +144,10 @@ fn update(path: &Path, text: &str) -> Result<(), String> {
 }
 
 /// Returns the lines to exclude because of compiler errors, such as 12 for
-/// `core/src/gtid/set.rs:12:7: error...`. A recurring error has its cause nearby, so each
+/// `core/binlog/src/gtid/set.rs:12:7: error...`. A recurring error has its cause nearby, so each
 /// repetition excludes one more line on either side.
 fn lines_with_errors(errors: &str, name: &str) -> Vec<usize> {
-    let place = format!("core/src/{name}:");
+    let place = format!("core/{name}:");
     let lines = errors.lines().filter(|line| line.contains(": error"));
     let lines = lines.filter_map(|line| line.strip_prefix(&place)?.split(':').next()?.parse().ok());
     let mut times = BTreeMap::<usize, usize>::new();
