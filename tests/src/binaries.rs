@@ -81,7 +81,7 @@ fn built(name: &str) -> PathBuf {
         .find(|program| program.is_file())
         .unwrap_or_else(|| {
             panic!(
-                "no {name} near {}: run `cargo build --release --workspace`",
+                "no {name} near {}: run `cargo build --profile gate --workspace`",
                 this.display()
             )
         })

@@ -175,6 +175,19 @@ impl Node {
         self.status()?.pointer(pointer)?.as_str().map(str::to_owned)
     }
 
+    /// Returns the cluster version that it reports.
+    pub fn cluster_version(&self) -> Option<u64> {
+        self.status()?["speaks"].as_u64()
+    }
+
+    /// Waits until it reports this cluster version.
+    pub fn wait_cluster_version(&self, version: u64) {
+        let what = format!("node {} reports cluster version {version}", self.id);
+        wait::until(&what, seconds(20), || {
+            (self.cluster_version()? == version).then_some(())
+        });
+    }
+
     /// Whether it reports that it is serving replicas.
     pub fn serves(&self) -> bool {
         self.status()

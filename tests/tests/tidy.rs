@@ -1,9 +1,9 @@
 //! Enforces repository conventions: file length, line width, no unfinished code, and no I/O in the
 //! core crate even where the linter does not check.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use kingbus_tests::tree::{files, none};
+use kingbus_tests::tree::{files, none, root};
 
 const LINES_MAX: usize = 600;
 const COLUMNS_MAX: usize = 110;
@@ -59,7 +59,9 @@ fn core_is_pure() {
         "SystemTime",
         "OsRng",
     ];
-    let sources = files("core/src", ".rs");
+    let mut sources = files("core", ".rs");
+    sources.retain(|(path, _)| !path.starts_with(root().join("core/tests")));
+    sources.retain(|(path, _)| !path.starts_with(root().join("core/benches")));
     none(
         "not pure",
         lines_with(&sources, |line| {
@@ -68,33 +70,80 @@ fn core_is_pure() {
     );
 }
 
+/// Cargo does not discover test files here, so a file without its `mod` line would never run.
 #[test]
-fn every_module_is_part_of_its_crate() {
-    for crate_directory in ["core/src", "shell-tokio/src", "shell-sim/src", "ring3/src"] {
-        let sources = files(crate_directory, ".rs");
-        let all: String = sources.iter().map(|(_, text)| text.as_str()).collect();
-        // Each file in `bin` is a separate binary.
-        let modules = sources.iter();
-        let modules =
-            modules.filter(|(path, _)| !path.components().any(|c| c.as_os_str() == "bin"));
-        let dead = modules.filter(|(path, _)| {
-            let stem = path
-                .file_stem()
-                .and_then(|s| s.to_str())
-                .unwrap_or_default();
-            let name = match stem {
-                "mod" => path
-                    .parent()
-                    .and_then(Path::file_name)
-                    .and_then(|n| n.to_str()),
-                "lib" | "main" => return false,
-                stem => Some(stem),
-            };
-            !all.contains(&format!("mod {};", name.unwrap_or_default()))
-        });
-        none(
-            "not part of the crate",
-            dead.map(|(p, _)| p.display().to_string()).collect(),
-        );
+fn every_module_is_declared_by_its_parent() {
+    let mut undeclared = Vec::new();
+    for (path, _) in files("", ".rs") {
+        let module = match path.ends_with("mod.rs") {
+            true => path.with_file_name(""),
+            false => path.with_extension(""),
+        };
+        let name = module.file_name().expect("a name").to_string_lossy();
+        let parents = ["mod.rs", "lib.rs", "main.rs"].map(|file| module.with_file_name(file));
+        let parents: Vec<_> = parents.iter().flat_map(std::fs::read_to_string).collect();
+        // Crate roots, and the one file that ci/mutants copies into the core.
+        let is_root = parents.is_empty()
+            || ["lib", "main"].contains(&&*name)
+            || path.ends_with("mutants/src/switch.rs");
+        if !is_root && !parents.concat().contains(&format!("mod {name};")) {
+            undeclared.push(path.display().to_string());
+        }
     }
+    none("not declared", undeclared);
+}
+
+#[test]
+fn modules_with_children_are_named_mod_rs() {
+    let paths = files("", ".rs").into_iter().map(|(path, _)| path);
+    let beside = paths.filter(|path| path.with_extension("").is_dir());
+    none(
+        "beside a directory of the same name",
+        beside.map(|path| path.display().to_string()).collect(),
+    );
+}
+
+#[test]
+fn every_file_starts_by_saying_what_it_does() {
+    let silent = files("", ".rs").into_iter().filter(|(_, text)| {
+        let is_question = |word| text.starts_with(&format!("//! {word} "));
+        !text.starts_with("//! ")
+            || ["Who", "What", "Where", "How", "Which"]
+                .into_iter()
+                .any(is_question)
+    });
+    none(
+        "no opening sentence",
+        silent.map(|(path, _)| path.display().to_string()).collect(),
+    );
+}
+
+#[test]
+fn types_use_the_terms_of_the_field() {
+    let retired = [
+        "Chore",
+        "Conduct",
+        "Currency",
+        "Errand",
+        "Finding",
+        "Flaw",
+        "Historian",
+        "Keeper",
+        "Shelf",
+        "Sought",
+        "Stranger",
+        "Succession",
+        "Trouble",
+        "Upkeep",
+        "Urgency",
+        "Wish",
+    ];
+    let bad = |line: &str| {
+        let name = line.split_once("struct ").or(line.split_once("enum "));
+        name.is_some_and(|(_, name)| retired.iter().any(|word| name.starts_with(word)))
+    };
+    none(
+        "named in a private vocabulary",
+        lines_with(&files("", ".rs"), bad),
+    );
 }

@@ -7,8 +7,12 @@ use std::time::Duration;
 
 use kingbus_core::base::types::Epoch;
 use kingbus_core::node::Node;
-use kingbus_core::node::port::{AdminEffect, AdminInput, DiskInput, Effect, Input, Serving, SourceEffect, SourceInput};
-use kingbus_sim::oracles::{Violation, memory_is_bounded, only_what_a_connection_brought_is_acknowledged};
+use kingbus_core::node::port::{
+    AdminEffect, AdminInput, DiskInput, Effect, Input, Serving, SourceEffect, SourceInput,
+};
+use kingbus_sim::oracles::{
+    Violation, memory_is_bounded, only_what_a_connection_brought_is_acknowledged,
+};
 use kingbus_sim::trace::Note;
 use madsim::net::{Endpoint, TcpListener};
 use madsim::task::spawn;

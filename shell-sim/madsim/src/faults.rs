@@ -12,7 +12,7 @@ use madsim::task::{NodeId, spawn};
 use madsim::time::sleep;
 
 use crate::address::node_name;
-use crate::world::{Shared, RunEvent, World, now_us};
+use crate::world::{RunEvent, Shared, World, now_us};
 
 /// Network settings that madsim cannot model: its delays follow a single distribution, datagrams
 /// can always be reordered and are never duplicated, and links have unlimited capacity.
@@ -230,7 +230,9 @@ impl World {
             ActiveFault::Pause(node) => self.resume(node),
             ActiveFault::Isolate(node, sides) => self.isolate(node, sides, false),
             ActiveFault::Cut(from, to) => self.restore_link(from, to),
-            ActiveFault::SourceWall(node) => drop(self.hosts[node].source_unreachable.send_replace(false)),
+            ActiveFault::SourceWall(node) => {
+                drop(self.hosts[node].source_unreachable.send_replace(false))
+            }
             ActiveFault::SlowDisk(node) => self.hosts[node].disk.slow_us = 0,
             ActiveFault::FullDisk(node) => self.disk_full(node, false),
             ActiveFault::BadReads(node) => self.hosts[node].disk.bad_reads = None,

@@ -6,7 +6,9 @@ use std::time::Duration;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::port::{DiskInput, Input};
-use kingbus_sim::oracles::{Violation, a_damaged_node_is_silent, a_damaged_node_says_so, check_intact_disk_accepted};
+use kingbus_sim::oracles::{
+    Violation, a_damaged_node_is_silent, a_damaged_node_says_so, check_intact_disk_accepted,
+};
 use kingbus_sim::rng::Rng;
 use kingbus_sim::schedule::Hardware;
 use kingbus_sim::trace::Note;
@@ -193,7 +195,11 @@ impl World {
     }
 
     /// Checks the disk state in a node's status.
-    pub fn check_reported_corruption(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
+    pub fn check_reported_corruption(
+        &mut self,
+        node: usize,
+        status: &Status,
+    ) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
         host.given_up = host.wiped && status.disk.state == "damaged";
         match host.corrupt || host.given_up {

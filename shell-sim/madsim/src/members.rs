@@ -30,7 +30,8 @@ impl World {
             (*change, node)
         });
         let resolved: Vec<_> = resolved.collect();
-        self.member_changes.queue_member_change(resolved.into_iter());
+        self.member_changes
+            .queue_member_change(resolved.into_iter());
     }
 
     fn try_member_change(&mut self) {

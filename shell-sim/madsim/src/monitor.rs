@@ -12,7 +12,7 @@ use kingbus_sim::trace::Note;
 use madsim::time::sleep;
 
 use crate::host::Host;
-use crate::world::{Shared, RunEvent, World, now_us};
+use crate::world::{RunEvent, Shared, World, now_us};
 
 /// The operator's retry interval.
 const OPERATOR_RETRY: Duration = Duration::from_secs(1);
@@ -69,7 +69,9 @@ impl World {
     fn configure_source(&mut self) {
         let (nodes, settings) = (self.hosts.len(), &self.schedule.settings);
         let history = &mut self.oracles.history;
-        let (node, ask) = self.source_setup.ask(nodes, settings, &self.sources, history);
+        let (node, ask) = self
+            .source_setup
+            .ask(nodes, settings, &self.sources, history);
         if let Some(inbox) = &self.hosts[node].inbox {
             // If the node's queue is full, the request is retried.
             let _ = inbox.try_send(Input::Admin(ask));
@@ -158,6 +160,12 @@ impl World {
             alerts: &[],
         });
         let replicas = self.clients.iter_mut().map(|client| &mut client.model);
-        lacks(&self.sources, &self.oracles, &self.member_changes, said, replicas)
+        lacks(
+            &self.sources,
+            &self.oracles,
+            &self.member_changes,
+            said,
+            replicas,
+        )
     }
 }

@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 
 use crate::address::{self, node_name, replica_name, source_name};
 use crate::hardware::RESTART;
-use crate::world::{Shared, RunEvent};
-use crate::{driver, faults, members, replica, source, upstream, monitor};
+use crate::world::{RunEvent, Shared};
+use crate::{driver, faults, members, monitor, replica, source, upstream};
 
 /// The specification of each run, by seed. madsim's determinism check takes a function without
 /// arguments and provides only the seed.
@@ -85,7 +85,10 @@ pub async fn play() -> Outcome {
         .expect("nobody panics with it")
         .insert(seed, world);
     build(&shared);
-    let stage = Handle::current().create_node().name(SUPERVISOR_HOST).build();
+    let stage = Handle::current()
+        .create_node()
+        .name(SUPERVISOR_HOST)
+        .build();
     stage.spawn(source::clients(shared.clone()));
     stage.spawn(monitor::operate(shared.clone()));
     stage.spawn(monitor::watch(shared.clone()));

@@ -13,7 +13,7 @@ use kingbus_sim::schedule::Schedule;
 use madsim::Config;
 use madsim::runtime::Runtime;
 
-use crate::run::{Outcome, RunSpec, register_run, last_events, play};
+use crate::run::{Outcome, RunSpec, last_events, play, register_run};
 
 /// A requested run.
 pub struct RunRequest {

@@ -11,9 +11,9 @@ use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::node::port::{Input, SourceInput};
-use kingbus_core::source::{Assembler, Failure, HistoryMismatch, History, StoredFile};
-use kingbus_sim::oracles::{PURGED, no_silent_merge, the_source_is_understood};
+use kingbus_core::source::{Assembler, Failure, History, HistoryMismatch, StoredFile};
 use kingbus_sim::model_bugs::ModelBug;
+use kingbus_sim::oracles::{PURGED, no_silent_merge, the_source_is_understood};
 use kingbus_sim::trace::{Note, mark};
 use madsim::net::TcpStream;
 use madsim::time::timeout;
@@ -69,7 +69,9 @@ pub struct Endpoints {
 
 /// Runs the connection until it ends.
 pub async fn run(ends: Endpoints, requests: mpsc::UnboundedReceiver<Request>) {
-    let mut source_unreachable = ends.shared.lock().hosts[ends.node].source_unreachable.subscribe();
+    let mut source_unreachable = ends.shared.lock().hosts[ends.node]
+        .source_unreachable
+        .subscribe();
     let ended = tokio::select! {
         biased;
         _ = source_unreachable.wait_for(|source_unreachable| *source_unreachable) => Err(Failure::from("the source cannot be reached")),

@@ -5,8 +5,8 @@ use kingbus_core::node::port::Input;
 use kingbus_core::node::{Config, Node};
 use kingbus_sim::disk::Disk;
 use kingbus_sim::disk::open::Opened;
-use kingbus_sim::oracles::{Violation, a_crash_is_not_damage, cannot_read, damage_is_noticed};
 use kingbus_sim::model_bugs::ModelBug;
+use kingbus_sim::oracles::{Violation, a_crash_is_not_damage, cannot_read, damage_is_noticed};
 use kingbus_sim::schedule::{BadReads, CLUSTER, Moment};
 use kingbus_sim::trace::Note;
 use tokio::sync::mpsc;
@@ -44,7 +44,10 @@ impl World {
         let from = host.disk.read_from(CLUSTER, checkpoint_bytes);
         let corrupt_range = host.disk.segments.visible_corruption(from);
         let bad_reads = host.disk.bad_reads == Some(BadReads::Failing);
-        let opened = match host.disk.open(CLUSTER, checkpoint_bytes, host.supported_version) {
+        let opened = match host
+            .disk
+            .open(CLUSTER, checkpoint_bytes, host.supported_version)
+        {
             Ok(opened) => opened,
             Err(corruption) if corruption.later => {
                 return cannot_read(node, &format!("cannot start: {corruption}"));
@@ -56,9 +59,12 @@ impl World {
             }
             Err(corruption) => return a_crash_is_not_damage(node, &corruption.to_string()),
         };
-        let corrupt_range =
-            corrupt_range.filter(|_| opened.recovered.passed.is_none() && !host.disk.segments.is_patched());
-        damage_is_noticed(node, corrupt_range.map(|corrupt_range| format!("{corrupt_range:?}")))?;
+        let corrupt_range = corrupt_range
+            .filter(|_| opened.recovered.passed.is_none() && !host.disk.segments.is_patched());
+        damage_is_noticed(
+            node,
+            corrupt_range.map(|corrupt_range| format!("{corrupt_range:?}")),
+        )?;
         self.applied_at_the_start(node, &opened)?;
         let recovered = opened.recovered;
         let disk = &self.hosts[node].disk;

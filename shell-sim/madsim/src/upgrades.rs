@@ -15,7 +15,11 @@ impl World {
         let others = others
             .filter(|(other, _)| *other != node && members.is_voter(NodeId(*other as u64 + 1)));
         let supported_version = self.hosts[node].supported_version;
-        may_run(version, supported_version, others.map(|(_, host)| host.supported_version))
+        may_run(
+            version,
+            supported_version,
+            others.map(|(_, host)| host.supported_version),
+        )
     }
 
     /// Upgrades all nodes to the same binary when the faults end.

@@ -121,7 +121,8 @@ impl World {
     /// Crashes the source's machine, which loses its last `lost` transactions.
     fn lose_tail(&mut self, lost: usize) -> Option<ActiveFault> {
         self.source_down().then(|| {
-            self.sources.lose_tail(lost.min(self.losable_transactions()));
+            self.sources
+                .lose_tail(lost.min(self.losable_transactions()));
             self.sources.primary_mut().pass_a_second();
             ActiveFault::SourceDown
         })

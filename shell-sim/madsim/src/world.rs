@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_sim::operator::{SourceSetup, PendingMemberChanges};
-use kingbus_sim::oracles::{Oracles, Violation};
 use kingbus_sim::model_bugs::ModelBug;
+use kingbus_sim::operator::{PendingMemberChanges, SourceSetup};
+use kingbus_sim::oracles::{Oracles, Violation};
 use kingbus_sim::replica::Replica;
 use kingbus_sim::schedule::Schedule;
 use kingbus_sim::source::Sources;
@@ -24,15 +24,9 @@ pub fn now_us() -> u64 {
 /// A message to the task that coordinates the run.
 pub enum RunEvent {
     /// Restart a crashed node after a delay.
-    Start {
-        node: usize,
-        after_ms: u64,
-    },
+    Start { node: usize, after_ms: u64 },
     /// Have the operator restart a node whose disk is corrupt in this incarnation.
-    Restart {
-        node: usize,
-        life: u64,
-    },
+    Restart { node: usize, life: u64 },
     /// A property was violated.
     Broken(Violation),
     /// The cluster has converged.

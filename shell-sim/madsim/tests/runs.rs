@@ -104,7 +104,10 @@ fn core_scenarios_reach_their_expected_states() {
         ("same-uuid-connects-twice", ": came again"),
         ("connection-dies-inside-a-large-append", " lost, "),
     ] {
-        let file = format!("{}/../../scenarios/{scenario}.txt", env!("CARGO_MANIFEST_DIR"));
+        let file = format!(
+            "{}/../../scenarios/{scenario}.txt",
+            env!("CARGO_MANIFEST_DIR")
+        );
         let (code, text) = told(&["--file", &file, "--story"]);
         assert_eq!(code, Some(0), "{scenario}: {text}");
         assert!(text.contains(fact), "{scenario}: no '{fact}' in:\n{text}");

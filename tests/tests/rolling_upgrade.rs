@@ -1,0 +1,92 @@
+//! Tests rolling upgrades under load from the released binaries. `ci/upgrade` builds those and runs
+//! these tests.
+
+use std::time::Duration;
+
+use kingbus_tests::binaries;
+use kingbus_tests::check::{assert_same_data, assert_same_events, follow, wait_same_executed};
+use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::load::{self, Load};
+use kingbus_tests::mysqld::Server;
+use kingbus_tests::scratch::Scratch;
+use kingbus_tests::topology::Topology;
+use kingbus_tests::wait::{self, seconds};
+
+#[test]
+fn from_db0419e() {
+    upgrade_under_load("db0419e", 1);
+}
+
+#[test]
+fn from_296c620() {
+    upgrade_under_load("296c620", 2);
+}
+
+/// Upgrades a cluster from the release of this commit, whose highest cluster version is `version`.
+fn upgrade_under_load(commit: &str, version: u64) {
+    let old = binaries::released(commit);
+    let scratch = Scratch::new("upgrade");
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    for node in &mut cluster.nodes {
+        node.program.clone_from(&old);
+    }
+    cluster.start_all();
+    let source = Server::start(&scratch, "source", &[]);
+    let port = source.port();
+    let mut stage = Topology::with(scratch, cluster, source, port);
+    load::prepare(&stage.source);
+    let load = Load::start(&stage.source, 1, 2, Duration::from_millis(2));
+
+    // The leader is upgraded last, and the second node is rolled back once.
+    let leader = stage.cluster.leader();
+    let others: Vec<usize> = (0..3).filter(|&at| at != leader).collect();
+    let new = binaries::kingbus();
+    let steps = [
+        (others[0], &new),
+        (others[1], &new),
+        (others[1], &old),
+        (others[1], &new),
+        (leader, &new),
+    ];
+    for (number, (at, program)) in steps.into_iter().enumerate() {
+        let node = &mut stage.cluster.nodes[at];
+        node.program.clone_from(program);
+        if *program == new {
+            let (text, done) = node.command(&["upgrade", "check"], None);
+            let can = text.contains("can join") && text.contains("can go back");
+            assert!(done && can, "{text}");
+        }
+        node.stop();
+        node.start();
+        stage.cluster.wait_serving();
+        stage.cluster.wait_source("streaming", seconds(30));
+        let committed = load.committed();
+        wait::until("the source writes on", seconds(20), || {
+            (load.committed() > committed).then_some(())
+        });
+        if number < 4 {
+            let upgraded = &stage.cluster.nodes[others[0]];
+            assert_eq!(
+                upgraded.cluster_version(),
+                Some(version),
+                "after step {number}"
+            );
+        }
+    }
+    stage
+        .cluster
+        .nodes
+        .iter()
+        .for_each(|node| node.wait_cluster_version(2));
+    let rows = load.stop();
+    wait_same_executed(&stage.source, &stage.replica, seconds(60));
+    assert_eq!(load::rows(&stage.replica), rows);
+    assert_same_data(&stage.source, &stage.replica);
+    assert_same_events(&stage.scratch, &stage.source, &stage.cluster);
+
+    // A new replica reads what was stored before, during and after the upgrade.
+    let late = Server::start(&stage.scratch, "late", &[]);
+    follow(&late, &stage.cluster.ports()[..1]);
+    wait_same_executed(&stage.source, &late, seconds(60));
+    assert_same_data(&stage.source, &late);
+}
