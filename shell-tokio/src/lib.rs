@@ -4,26 +4,30 @@
 //! ```text
 //! source ────chunks───▶ driver (Node) ─────Effect::Disk──▶ disk (segments, index)
 //!                        ▲    │    ▲ └────Effect::Peer──▶ peers
-//! admin ────requests─────┘    │    └──frames───────────── peers
+//! http ─────requests─────┘    │    └──frames───────────── peers
 //!                             └──Effect::Replica──▶ replicas ──bytes──▶ clients
 //! ```
 //!
 //! One thread drives the node and waits only for its inputs, including the source and peer sockets.
 //! Other threads own the segment files and the index. Client sockets run on a tokio runtime. All
 //! operating system access goes through [`os`], which the simulation replaces.
+//!
+//! Each module imports only those before it: `os`, `secret`, `tls`, `metrics`, `config`, `disk`,
+//! `node`, `peers`, `archive`, `replicas`, `source`, `archiver`, `http`, `serve`, `cli`.
 
 mod archive;
+mod archiver;
 pub mod cli;
 pub mod config;
 pub mod disk;
 mod http;
 mod metrics;
-pub mod node;
+mod node;
 pub mod os;
 pub mod peers;
 #[cfg(test)]
 mod reference;
-pub mod replicas;
+mod replicas;
 pub mod secret;
 pub mod serve;
 mod source;

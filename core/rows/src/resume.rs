@@ -21,6 +21,14 @@ pub enum ResumeError {
     Diverged(String),
 }
 
+impl std::fmt::Display for ResumeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (ResumeError::Ahead(text) | ResumeError::Purged(text) | ResumeError::Diverged(text)) =
+            self;
+        f.write_str(text)
+    }
+}
+
 /// Returns the GTIDs up to and including this transaction. None means that it must be looked up and
 /// passed to [`executed_through_found`].
 pub fn behind(status: &Status, scn: Scn) -> Result<Option<GtidSet>, ResumeError> {

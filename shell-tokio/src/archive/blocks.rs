@@ -4,14 +4,14 @@
 use std::io;
 
 /// Uncompressed block size. It is small in the simulator, whose files are short.
-pub(super) const BLOCK_BYTES: usize = if cfg!(feature = "simulated") {
+pub const BLOCK_BYTES: usize = if cfg!(feature = "simulated") {
     4 << 10
 } else {
     1 << 20
 };
 
 /// Maximum block size accepted when reading, compressed or not.
-pub(super) const BLOCK_BYTES_MAX: usize = 8 << 20;
+pub const BLOCK_BYTES_MAX: usize = 8 << 20;
 
 /// Higher levels gain little on binlog and are much slower.
 const LEVEL: i32 = 1;
@@ -22,7 +22,7 @@ const TABLE_MAGIC: u32 = 0x8F92_EAB1;
 const FOOTER_LEN: usize = 9;
 
 /// Compresses one block.
-pub(super) fn pack(block: &[u8]) -> io::Result<Vec<u8>> {
+pub fn pack(block: &[u8]) -> io::Result<Vec<u8>> {
     let mut packer = zstd::bulk::Compressor::new(LEVEL)?;
     packer.include_checksum(true)?;
     packer.compress(block)
@@ -30,12 +30,12 @@ pub(super) fn pack(block: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Returns the length of the compressed block at the start of `bytes`, or `None` if it is
 /// incomplete.
-pub(super) fn packed_len(bytes: &[u8]) -> Option<usize> {
+pub fn packed_len(bytes: &[u8]) -> Option<usize> {
     zstd::zstd_safe::find_frame_compressed_size(bytes).ok()
 }
 
 /// Decompresses one block. Returns `None` if it is corrupt.
-pub(super) fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
+pub fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
     let len = zstd::zstd_safe::get_frame_content_size(packed).ok()??;
     let block = zstd::bulk::decompress(packed, BLOCK_BYTES_MAX.min(len as usize));
     block.ok().filter(|block| !block.is_empty())
@@ -43,19 +43,19 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
 
 /// The seek table: each block's compressed and uncompressed length.
 #[derive(Debug, Default)]
-pub(super) struct Table(Vec<(u32, u32)>);
+pub struct Table(Vec<(u32, u32)>);
 
 impl Table {
-    pub(super) fn add(&mut self, packed: usize, block: usize) {
+    pub fn add(&mut self, packed: usize, block: usize) {
         let len = |len| u32::try_from(len).expect("a block is small");
         self.0.push((len(packed), len(block)));
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let len = u32::try_from(8 * self.0.len() + FOOTER_LEN).expect("a file has few blocks");
         let mut out = [SKIPPABLE_MAGIC, len].map(u32::to_le_bytes).concat();
         for (packed, block) in &self.0 {

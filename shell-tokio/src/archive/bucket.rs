@@ -32,9 +32,9 @@ const ERROR_CHARS_MAX: usize = 300;
 /// An open archive directory or bucket. Cheap to clone.
 #[derive(Clone)]
 pub struct Bucket {
-    pub(super) store: Arc<dyn ObjectStore>,
+    pub store: Arc<dyn ObjectStore>,
     /// The client for single-part uploads.
-    pub(super) puts: Arc<dyn ObjectStore>,
+    pub puts: Arc<dyn ObjectStore>,
     prefix: Path,
     settings: Arc<config::Archive>,
 }
@@ -69,15 +69,15 @@ impl Bucket {
     }
 
     /// Returns the path of a file's data object.
-    pub(super) fn path_of(&self, file: &Manifest) -> Path {
+    pub fn path_of(&self, file: &Manifest) -> Path {
         self.path(&file.name, if file.key.is_some() { SEALED } else { PACKED })
     }
 
-    pub(super) fn failed(&self, name: &str, what: &str, error: impl Display) -> String {
+    pub fn failed(&self, name: &str, what: &str, error: impl Display) -> String {
         format!("{}: {name} cannot be {what}: {error}", self.settings.url)
     }
 
-    pub(super) fn read_error(&self, name: &str, error: &Error) -> ArchiveError {
+    pub fn read_error(&self, name: &str, error: &Error) -> ArchiveError {
         match error {
             Error::NotFound { .. } => match location::check_mounted(&self.settings) {
                 Ok(()) => ArchiveError::Lost(self.failed(name, "read", "it is not there")),
@@ -88,7 +88,7 @@ impl Bucket {
     }
 
     /// Fails if the file is encrypted with a key that is not configured.
-    pub(super) fn check_key(&self, file: &Manifest) -> Result<(), String> {
+    pub fn check_key(&self, file: &Manifest) -> Result<(), String> {
         match &file.key {
             Some(print)
                 if self
@@ -127,7 +127,7 @@ impl Bucket {
     }
 
     /// Whether an object exists.
-    pub(super) async fn has(&self, path: &Path) -> Result<bool, String> {
+    pub async fn has(&self, path: &Path) -> Result<bool, String> {
         match self.store.head(path).await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
@@ -136,7 +136,7 @@ impl Bucket {
     }
 
     /// Whether a file is archived.
-    pub(super) async fn has_manifest(&self, name: &str) -> Result<bool, String> {
+    pub async fn has_manifest(&self, name: &str) -> Result<bool, String> {
         self.has(&self.path(name, MANIFEST)).await
     }
 
@@ -168,7 +168,7 @@ impl Bucket {
 
     /// Writes the manifest, which marks the file as archived. Another node may already have written
     /// the same one.
-    pub(super) async fn put_manifest(&self, file: &Manifest) -> Result<(), String> {
+    pub async fn put_manifest(&self, file: &Manifest) -> Result<(), String> {
         let text = serde_json::to_string_pretty(file).expect("it can be written") + "\n";
         let path = self.path(&file.name, MANIFEST);
         match self
@@ -189,14 +189,14 @@ impl Bucket {
         }
     }
 
-    pub(super) fn conflict_error(&self, name: &str) -> String {
+    pub fn conflict_error(&self, name: &str) -> String {
         let text = "other binlog is there: give each cluster a folder of its own";
         self.failed(name, "archived", text)
     }
 
     /// Deletes `last` and all earlier files, oldest first, so that a failure leaves no gap. Each
     /// manifest is deleted before its data object, and the next call removes any orphaned data.
-    pub(super) async fn delete_up_to(&self, last: &Manifest) -> Result<(), String> {
+    pub async fn delete_up_to(&self, last: &Manifest) -> Result<(), String> {
         let is_old =
             |object: &&Object| (Some(0)..=number(&last.name)).contains(&number(&object.file));
         let objects = self.objects().await?;
@@ -216,7 +216,7 @@ impl Bucket {
 
 /// Returns an error's root cause, in the storage's own words if possible. The outer errors would
 /// include the request URL, which may contain a token.
-pub(super) fn reason(error: &Error) -> String {
+pub fn reason(error: &Error) -> String {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
         error.source()
     });

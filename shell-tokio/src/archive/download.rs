@@ -13,11 +13,12 @@ use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 
 use super::blocks::{self, BLOCK_BYTES_MAX, Table};
-use super::key::sealed_len;
-use super::{ArchiveError, Bucket, hex};
+use super::{ArchiveError, Bucket};
 use crate::metrics::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
 use crate::metrics::gauge::CountGuard;
 use crate::os;
+use crate::secret::archive_key::sealed_len;
+use crate::secret::hex;
 
 /// Maximum number of concurrent downloads. Each uses about 8 MiB of memory on its way to a client.
 const READERS_MAX: usize = 32;

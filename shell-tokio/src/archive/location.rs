@@ -12,7 +12,7 @@ use object_store::path::Path;
 use object_store::{ClientOptions, HeaderMap, ObjectStore, ObjectStoreScheme, RetryConfig};
 use url::Url;
 
-use crate::config::Archive;
+use crate::config::{Archive, archive_url};
 
 /// The cloud providers, each with the prefix of its environment variables and the variables that
 /// hold credentials. One of those must be set. Otherwise the client would query the instance
@@ -56,21 +56,6 @@ const REQUEST_TIMEOUT: &str = "60s";
 /// The setting that sends S3 a checksum with each put.
 const CHECKSUM: &str = "aws_checksum_algorithm";
 
-/// Parses an archive URL. A directory may be given as a plain path.
-pub(super) fn url(text: &str) -> Result<Url, String> {
-    let url = match text.starts_with('/') {
-        true => Url::from_file_path(text).map_err(|()| "it is no path".to_owned()),
-        false => Url::parse(text).map_err(|error| error.to_string()),
-    };
-    let meant = "a folder, or s3://BUCKET/FOLDER, gs://BUCKET/FOLDER, az://CONTAINER/FOLDER";
-    let url = url.map_err(|error| format!("`{text}` is not {meant}: {error}"))?;
-    match cloud(&url) {
-        Some(_) => Ok(url),
-        None if url.scheme() == "file" => Ok(url),
-        None => Err(format!("`{text}` is not {meant}")),
-    }
-}
-
 fn cloud(url: &Url) -> Option<&'static (&'static str, &'static [&'static str])> {
     match ObjectStoreScheme::parse(url).ok()?.0 {
         ObjectStoreScheme::AmazonS3 => Some(&CLOUDS[0]),
@@ -97,7 +82,7 @@ pub(super) fn open(
     if let Some(store) = crate::os::OBJECT_STORE.with_borrow(Clone::clone) {
         return Ok((store, Path::default()));
     }
-    let url = url(&given.url)?;
+    let url = archive_url::parse(&given.url)?;
     let Some((prefix, credentials)) = cloud(&url) else {
         let store = LocalFileSystem::new_with_prefix(directory(&url)?)
             .map_err(|error| error.to_string())?;
@@ -195,7 +180,7 @@ fn open_cloud(
 
 /// Fails if the archive is a directory that no longer exists.
 pub(super) fn check_mounted(given: &Archive) -> Result<(), String> {
-    let url = url(&given.url)?;
+    let url = archive_url::parse(&given.url)?;
     cloud(&url).map_or_else(|| directory(&url).map(|_| ()), |_| Ok(()))
 }
 
@@ -227,10 +212,13 @@ mod tests {
             "gs://b",
             "az://c/f",
         ] {
-            assert!(url(good).is_ok(), "{good}");
+            assert!(archive_url::parse(good).is_ok(), "{good}");
         }
         for bad in ["", "srv/archive", "ftp://h/f", "http://h/f", "memory:///"] {
-            assert!(url(bad).is_err_and(|text| text.contains("s3://")), "{bad}");
+            assert!(
+                archive_url::parse(bad).is_err_and(|text| text.contains("s3://")),
+                "{bad}"
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! Archives each closed binlog file to object storage, byte for byte, and reads it back. See
+//! Reads the archive: the closed binlog files in object storage. `archiver` writes it. See
 //! docs/internals/archive.md.
 //!
 //! ```text
@@ -6,48 +6,32 @@
 //! each node   Archive: the manifests ──> archive dump ──> Download ──> Replay ──> client
 //! ```
 
-mod archiver;
-mod blocks;
-mod bucket;
+pub mod blocks;
+pub mod bucket;
 mod download;
-mod key;
 mod location;
 mod repair_copies;
-mod serve_archived;
-mod throttle;
-mod upload;
-mod watch;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
 use kingbus_core::archive::{Inventory, Lookup, RetainedStart};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::ARCHIVE;
+use kingbus_core::rows::resume::{self, ResumeError};
 use tokio::sync::watch::Receiver;
 
 pub use self::bucket::{Bucket, Manifests};
 pub use self::download::Download;
-pub use self::key::Key;
 pub use self::repair_copies::serve_repair_copies;
-pub use self::serve_archived::serve_archived;
-pub use self::watch::{Backlog, watch};
 use crate::config::{self, Config};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 
 /// A node tracks and serves at most this many archived files, the newest ones. Each uses about 2 kB
 /// of memory.
 const FILES_MAX: usize = 100_000;
-
-/// Validates an archive URL.
-pub fn check_url(text: &str) -> Result<(), String> {
-    location::url(text).map(|_| ())
-}
-
-/// Formats bytes as lowercase hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 /// An error reading from the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,9 +57,6 @@ pub struct Archive {
     /// Locked while the storage is being listed.
     opened: tokio::sync::Mutex<Option<(Bucket, Manifests)>>,
     seen: Mutex<Option<Listing>>,
-    /// Why the archiver's last round failed.
-    trouble: Mutex<Option<String>>,
-    pace: throttle::Throttle,
 }
 
 /// The result of listing the archive.
@@ -86,7 +67,7 @@ pub struct Listing {
     /// Errors of the manifests that could not be read.
     pub unreadable: Vec<String>,
     /// The oldest file on the nodes at the time of the listing.
-    first_file: Option<String>,
+    pub first_file: Option<String>,
 }
 
 impl Listing {
@@ -163,6 +144,21 @@ impl Archive {
         }
     }
 
+    /// Returns the GTID set up to and including the transaction `scn`. The outer error is
+    /// transient.
+    pub async fn executed_through(
+        &self,
+        requests: &NodeHandle,
+        status: &Status,
+        scn: Scn,
+    ) -> Result<Result<GtidSet, ResumeError>, String> {
+        if let Some(known) = resume::behind(status, scn).transpose() {
+            return Ok(known);
+        }
+        let found = self.find(requests, SearchKey::Scn(scn)).await?;
+        Ok(resume::executed_through_found(scn, found))
+    }
+
     /// Locates a transaction on the nodes or in the archive.
     pub async fn find(
         &self,
@@ -212,7 +208,7 @@ impl Archive {
 }
 
 /// Returns the sequence number of the last transaction that the Raft log records as archived.
-fn last_archived(status: &Status) -> Option<u64> {
+pub fn last_archived(status: &Status) -> Option<u64> {
     let archive = status.consumers.iter().find(|known| known.name == ARCHIVE);
     archive.map(|known| known.scn.number())
 }

@@ -9,10 +9,11 @@ use kingbus_core::archive::{FileScanner, Inventory, Manifest, RetainedStart};
 use serde_json::json;
 
 use super::client::note;
+use super::local_node;
+use super::output::{pretty, say};
 use super::output_file::{NewFile, sha256};
 use super::progress::Progress;
 use super::status_text::table;
-use super::{local_node, pretty, say};
 use crate::archive::{Bucket, Download, Manifests};
 use crate::config::{self, user_input};
 

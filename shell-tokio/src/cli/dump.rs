@@ -15,7 +15,7 @@ use super::node_args::NodeArgs;
 use super::output_file::NewFile;
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
-use crate::http::v1::Place;
+use crate::http::binlogs::Place;
 use crate::os::timestamp;
 
 /// Which binlog, and where to.

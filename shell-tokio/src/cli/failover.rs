@@ -6,9 +6,11 @@ use kingbus_core::log::state::failover_state::Server;
 use serde_json::json;
 
 use super::client::{Method, encoded};
+use super::listings;
 use super::node_args::NodeArgs;
+use super::output::{pretty, say};
+use super::source::SourceArgs;
 use super::status_text::table;
-use super::{SourceArgs, listings, pretty, say};
 use crate::config::user_input;
 
 const PATH: &str = "/v1/source/candidates";

@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::client::{Client, encoded, note};
 use super::node_args::NodeArgs;
+use super::output::{pretty, say};
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
-use super::{pretty, say};
-use crate::http::v1::Place;
+use crate::http::binlogs::Place;
 use crate::os::timestamp;
 
 /// The length of a UUID. Timestamps are shorter.

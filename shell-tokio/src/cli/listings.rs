@@ -8,9 +8,10 @@ use serde::de::DeserializeOwned;
 
 use super::client::{Client, Method, encoded};
 use super::node_args::NodeArgs;
+use super::output::{pretty, say};
 use super::status_text::table;
-use super::{pretty, say};
-use crate::http::v1::{Binlog, Replica, all_replicas};
+use crate::http::binlogs::Binlog;
+use crate::http::replicas::{Replica, all_replicas};
 
 /// Which node, and how it is shown.
 #[derive(Debug, Args)]

@@ -9,8 +9,9 @@ use kingbus_core::base::version::Version;
 
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
-use super::{pretty, say, status_text};
-use crate::http::Change;
+use super::output::{pretty, say};
+use super::status_text;
+use crate::http::members::Change;
 
 /// Polling interval while a node catches up.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::client::{Client, Encryption, note};
-use super::{local_node, secret, text_of};
+use super::local_node;
+use super::option_files::{secret, text_of};
 use crate::config::ADMIN_DEFAULT;
 use crate::http::cross_site;
 

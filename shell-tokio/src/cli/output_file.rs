@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use crate::archive::hex;
+use crate::secret::hex;
 
 /// An output file that is removed on drop unless it was finished.
 pub(super) struct NewFile {

@@ -4,7 +4,7 @@
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
-use super::say;
+use super::output::say;
 
 /// Minimum interval between progress updates.
 const PAUSE: Duration = Duration::from_millis(250);

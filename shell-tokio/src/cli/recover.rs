@@ -14,7 +14,7 @@ use kingbus_core::node::port::{DiskEffect, DiskInput};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::cli::say;
+use crate::cli::output::say;
 use crate::cli::status_text::table;
 use crate::config::Config;
 use crate::disk::data_dir::Directory;

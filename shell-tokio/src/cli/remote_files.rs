@@ -5,8 +5,8 @@ use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::source::number;
 
 use super::client::{Client, encoded};
+use crate::http::binlogs::Binlog;
 use crate::http::files::ArchivedFile;
-use crate::http::v1::Binlog;
 
 /// One copy of a binlog file, on the node or in the archive.
 pub(super) struct RemoteFile {

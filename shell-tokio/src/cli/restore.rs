@@ -5,8 +5,8 @@ use clap::Args;
 
 use super::find::place_path;
 use super::node_args::NodeArgs;
-use super::say;
-use crate::http::v1::Place;
+use super::output::say;
+use crate::http::binlogs::Place;
 
 /// Before which transaction.
 #[derive(Debug, Args)]

@@ -9,9 +9,10 @@ use kingbus_core::api::alert::Severity;
 
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
-use super::{pretty, say, status_text};
-use crate::http::NodeStatus;
-use crate::http::v1::source_after;
+use super::output::{pretty, say};
+use super::status_text;
+use crate::http::source::source_after;
+use crate::http::status::NodeStatus;
 
 /// Refresh interval of `--watch`.
 const PAUSE: Duration = Duration::from_secs(2);

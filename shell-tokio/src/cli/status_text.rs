@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 
 use kingbus_core::api::alert::{AlertStatus, Severity};
 use kingbus_core::api::report::Report;
-use kingbus_core::api::retention::Limits;
 use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
 
-use crate::http::NodeStatus;
-use crate::http::v1::leaders_source;
+use crate::config::units::{bytes, limits, span};
+use crate::http::source::leaders_source;
+use crate::http::status::NodeStatus;
 
 /// A member is shown as unreachable after this long. Members report once a second.
 const UNREACHABLE_MS_SHOWN: u64 = 2_500;
@@ -170,17 +170,6 @@ pub(crate) fn table<const N: usize>(heads: [&str; N], rows: &[[String; N]]) -> S
     all.iter().map(line).collect()
 }
 
-/// Formats a byte count with a decimal unit.
-fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let (mut count, mut unit) = (count as f64, 0);
-    while count >= 1_000.0 && unit < UNITS.len() - 1 {
-        (count, unit) = (count / 1_000.0, unit + 1);
-    }
-    let digits = usize::from(unit > 0 && count < 10.0);
-    format!("{count:.digits$} {}", UNITS[unit])
-}
-
 /// Formats a severity, in color if enabled.
 fn severity(severity: Severity, colours: bool) -> String {
     let (name, colour) = match severity {
@@ -199,16 +188,6 @@ pub(crate) fn alert_line(alert: &AlertStatus) -> String {
     let AlertStatus { text, for_s, .. } = alert;
     let severity = severity(alert.severity, false);
     format!("{severity} {text} (for {})", span(*for_s))
-}
-
-/// Formats a duration in a suitable unit.
-fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
 }
 
 /// Formats the cluster version and the nodes that hold back the next one.
@@ -252,28 +231,6 @@ pub(crate) fn retention(status: &Status) -> String {
         false => "by this node's configuration",
     };
     format!("{}, {by}", limits(&status.retention))
-}
-
-/// Formats the retention limits.
-pub(crate) fn limits(limits: &Limits) -> String {
-    let kept = [
-        limits.bytes.map(bytes),
-        limits
-            .seconds
-            .map(|seconds| format!("{} long", span(seconds))),
-        limits
-            .free_bytes
-            .map(|free| format!("as long as {} are free", bytes(free))),
-    ];
-    let kept: Vec<String> = kept.into_iter().flatten().collect();
-    if kept.is_empty() {
-        return "all binlog is kept".to_owned();
-    }
-    let (held, longer) = (bytes(limits.held_bytes), span(limits.held_seconds));
-    format!(
-        "binlog is kept: {}; for who is behind up to {held} more and {longer} longer",
-        kept.join(", ")
-    )
 }
 
 /// Formats a member as one line.
@@ -351,11 +308,5 @@ mod tests {
             ["bcd".to_owned(), String::new()],
         ];
         assert_eq!(table(["X", "Y"], &rows), "X    Y\na    1\nbcd\n");
-    }
-
-    #[test]
-    fn sizes_have_two_or_three_digits() {
-        let said = [999, 1_500, 25_000_000_000, 3_000_000_000_000].map(bytes);
-        assert_eq!(said, ["999 B", "1.5 kB", "25 GB", "3.0 TB"]);
     }
 }

@@ -8,7 +8,8 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::version::Version;
 
 use super::node_args::NodeArgs;
-use super::{say, status};
+use super::output::say;
+use super::status;
 use crate::config::Config;
 
 /// What is done about upgrades.

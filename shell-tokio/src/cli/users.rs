@@ -7,7 +7,8 @@ use serde_json::json;
 
 use super::client::{Method, encoded};
 use super::node_args::NodeArgs;
-use super::{pretty, say, secret};
+use super::option_files::secret;
+use super::output::{pretty, say};
 use crate::http::users::{NewPassword, NewUser, User};
 use crate::os;
 

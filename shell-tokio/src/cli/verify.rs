@@ -10,13 +10,14 @@ use sha2::{Digest, Sha256};
 use super::archive::{self, block_on};
 use super::client::Client;
 use super::node_args::NodeArgs;
+use super::output::say;
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
-use super::say;
-use crate::archive::{Bucket, hex};
+use crate::archive::Bucket;
 use crate::cli::inspect_log;
 use crate::config::{Config, user_input};
 use crate::http::files::ArchiveStatus;
+use crate::secret::hex;
 
 /// Default read rate from a running node, in bytes per second.
 const ONLINE_BYTES_S: u64 = 50_000_000;

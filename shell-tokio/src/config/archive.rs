@@ -4,9 +4,10 @@ use std::path::Path;
 
 use serde::Deserialize;
 
+use super::archive_url;
 use super::sections::ArchiveSection;
 use super::user_input::{self, without_value};
-use crate::archive::{self, Key};
+use crate::secret::archive_key::Key;
 
 /// Someone who writes `"6m"` means months but would get minutes.
 const KEEP_S_MIN: u64 = 86_400;
@@ -34,7 +35,7 @@ struct File {
 
 /// Validates the section. The error holds the key and the problem.
 pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, String)> {
-    archive::check_url(&section.url).map_err(|text| ("archive.url", text))?;
+    archive_url::parse(&section.url).map_err(|text| ("archive.url", text))?;
     let keys = section
         .key_file
         .as_deref()
@@ -71,7 +72,7 @@ impl Archive {
     /// Builds the settings for a URL given on the command line. Everything else comes from the
     /// environment.
     pub fn at(url: &str) -> Result<Archive, String> {
-        archive::check_url(url)?;
+        archive_url::parse(url)?;
         Ok(Archive {
             url: url.to_owned(),
             ..Archive::default()

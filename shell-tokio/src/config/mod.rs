@@ -3,12 +3,15 @@
 
 mod admin_endpoint;
 mod archive;
+pub(crate) mod archive_url;
 mod file;
 mod hooks;
 mod log;
+pub(crate) mod new_source;
 mod sections;
 mod token;
-pub mod user_input;
+pub(crate) mod units;
+pub(crate) mod user_input;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,9 +28,9 @@ pub use self::archive::Archive;
 pub use self::file::is_address;
 pub use self::hooks::Hooks;
 pub use self::log::Log;
-pub use crate::archive::Key;
 use crate::secret::Secret;
-use crate::{peers, tls};
+pub use crate::secret::archive_key::Key;
+use crate::tls;
 
 /// Default address of the admin port, for both the server and the command line.
 pub const ADMIN_DEFAULT: &str = "127.0.0.1:9306";
@@ -188,7 +191,7 @@ pub struct Cluster {
     /// The previous secret, for as long as nodes or stored passwords may still use it.
     pub secret_before: Option<Secret>,
     /// Peer certificates. If `None`, each node generates its own.
-    pub certificates: Option<peers::Given>,
+    pub certificates: Option<tls::PeerCertificates>,
 }
 
 /// A configuration error, with the file, the key and a suggested fix.

@@ -297,27 +297,6 @@ async fn executed(
     }
 }
 
-/// Returns the GTID set up to and including the transaction `scn`.
-pub(crate) async fn after_scn(
-    archive: &Archive,
-    requests: &NodeHandle,
-    status: &Status,
-    scn: Scn,
-) -> Result<GtidSet, Refusal> {
-    let refusal = |why| match why {
-        ResumeError::Ahead(text) | ResumeError::Diverged(text) => (StatusCode::CONFLICT, text),
-        ResumeError::Purged(text) => (StatusCode::GONE, text),
-    };
-    if let Some(executed) = resume::behind(status, scn).map_err(refusal)? {
-        return Ok(executed);
-    }
-    let found = archive
-        .find(requests, SearchKey::Scn(scn))
-        .await
-        .map_err(unavailable)?;
-    resume::executed_through_found(scn, found).map_err(refusal)
-}
-
 impl Stream {
     /// Sends lines until the requested end is reached or the client disconnects.
     async fn run(mut self, to: mpsc::Sender<Option<Bytes>>) {
@@ -391,4 +370,19 @@ async fn send(out: &mut Vec<u8>, to: &mpsc::Sender<Option<Bytes>>) -> Result<(),
     to.send(Some(lines))
         .await
         .map_err(|_| "nobody reads".to_owned())
+}
+
+/// Returns the GTID set up to and including the transaction `scn`.
+async fn after_scn(
+    archive: &Archive,
+    requests: &NodeHandle,
+    status: &Status,
+    scn: Scn,
+) -> Result<GtidSet, Refusal> {
+    let refusal = |why| match why {
+        ResumeError::Ahead(text) | ResumeError::Diverged(text) => (StatusCode::CONFLICT, text),
+        ResumeError::Purged(text) => (StatusCode::GONE, text),
+    };
+    let executed = archive.executed_through(requests, status, scn).await;
+    executed.map_err(unavailable)?.map_err(refusal)
 }

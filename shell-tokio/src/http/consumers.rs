@@ -6,24 +6,16 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use clap::Subcommand;
 use kingbus_core::api::search::SearchKey;
-use kingbus_core::api::status::{ConsumerStatus, Status};
+use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::{CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::{Port, error};
-use crate::cli::client::{Method, encoded};
-use crate::cli::node_args::NodeArgs;
-use crate::cli::status_text::table;
-use crate::cli::{pretty, say};
 use crate::node::handle::NodeHandle;
 use crate::os;
-
-const PATH: &str = "/v1/consumers";
 
 /// Body of `PUT /v1/consumers/{name}`.
 #[derive(Debug, Deserialize, Serialize)]
@@ -99,74 +91,4 @@ async fn entry_of(requests: &NodeHandle, status: &Status, scn: Scn) -> Result<In
 pub(super) async fn delete(State(port): State<Port>, Path(name): Path<String>) -> Response {
     port.done(|requests| async move { requests.consume(ConsumerChange::Remove(name)).await })
         .await
-}
-
-/// What is done with them.
-#[derive(Debug, Subcommand)]
-pub enum ConsumersCommand {
-    /// List them, with how far they are
-    List {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Say how far a program is
-    Set {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// What it is called
-        name: String,
-        /// The scn of the last transaction that it has
-        scn: u64,
-    },
-    /// Keep nothing for a program any more
-    Remove {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// What it is called
-        name: String,
-    },
-}
-
-impl ConsumersCommand {
-    /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
-        match self {
-            ConsumersCommand::List { node, json } => {
-                let value = node.client()?.ask(Method::Get, PATH)?;
-                if json {
-                    return say(&pretty(&value));
-                }
-                let all: Vec<ConsumerStatus> = serde_json::from_value(value).map_err(|error| {
-                    format!("an answer of another version ({error}): use --json")
-                })?;
-                let rows = all.into_iter().map(|one| {
-                    let silent = one.silent_s.map_or_else(String::new, |s| format!("{s} s"));
-                    [
-                        one.name,
-                        one.scn.to_string(),
-                        one.behind.to_string(),
-                        silent,
-                    ]
-                });
-                say(&table(
-                    ["CONSUMER", "SCN", "BEHIND", "SILENT FOR"],
-                    &rows.collect::<Vec<_>>(),
-                ))
-            }
-            ConsumersCommand::Set { node, name, scn } => {
-                let path = format!("{PATH}/{}", encoded(&name));
-                node.client()?
-                    .ask(Method::Put(json!(NewPlace { scn })), &path)?;
-                say("done: all nodes know it\n")
-            }
-            ConsumersCommand::Remove { node, name } => {
-                let path = format!("{PATH}/{}", encoded(&name));
-                node.client()?.ask(Method::Delete, &path)?;
-                say("done: nothing is kept for it any more\n")
-            }
-        }
-    }
 }

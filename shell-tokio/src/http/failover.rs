@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::source_body::{self, NewSource};
-use super::v1::leaders_source;
+use super::source::leaders_source;
 use super::{Port, error};
+use crate::config::new_source::{self, NewSource};
 use crate::config::user_input;
 
 /// With a shorter delay, a mere restart of the source would trigger a failover.
@@ -83,10 +83,10 @@ pub(super) async fn candidates(State(port): State<Port>) -> Response {
 
 pub(super) async fn add(State(port): State<Port>, body: Bytes) -> Response {
     let new = serde_json::from_slice::<NewCandidate>(&body);
-    let new = new.map_err(|error| source_body::without_values(&error));
+    let new = new.map_err(|error| new_source::without_values(&error));
     let candidate = new.and_then(|new| {
         Ok(Candidate {
-            definition: source_body::definition(new.server, &port.keys)?,
+            definition: new_source::definition(new.server, &port.keys)?,
             priority: new.priority,
             named_by: None,
         })

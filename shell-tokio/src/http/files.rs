@@ -16,9 +16,9 @@ use tracing::warn;
 
 use super::connections::ConnectionSlot;
 use super::streaming::StreamingBody;
-use super::v1::FILES_MAX;
 use super::{Port, error};
-use crate::archive::{Backlog, Download};
+use crate::archive::Download;
+use crate::archiver::Backlog;
 use crate::metrics::gauge::CountGuard;
 use crate::os::timestamp;
 use crate::replicas::local_dump::LocalFile;
@@ -87,7 +87,7 @@ pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStat
         port.node().await.map_err(unavailable)?,
     );
     let waiting = Backlog::among(
-        &requests.files(FILES_MAX).await.map_err(unavailable)?,
+        &requests.files().await.map_err(unavailable)?,
         archive,
         &status,
     );

@@ -20,9 +20,9 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::connections::Connections;
-use super::source_body::{NewSource, definition, without_values};
-use super::v1::{leaders_source, source_after};
+use super::source::{leaders_source, source_after};
 use super::{Port, cross_site};
+use crate::config::new_source::{NewSource, definition, without_values};
 use crate::os::TcpListener;
 
 /// Shown where kingbus 0.8 showed a password.

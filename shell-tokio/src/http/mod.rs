@@ -2,56 +2,50 @@
 //! endpoints.
 
 pub mod auth;
-pub mod changes;
+pub mod binlogs;
+mod changes;
 pub mod connections;
 pub mod consumers;
 pub mod cross_site;
-pub mod databus;
+mod databus;
 pub mod failover;
 pub mod files;
 pub mod legacy;
-pub mod metrics;
-pub mod operations;
+pub mod members;
+mod metrics;
+mod operations;
+pub mod replicas;
 pub mod retention;
 pub mod routes;
 pub mod schema;
-pub mod source_body;
-pub mod streaming;
-pub mod ui;
+pub mod source;
+pub mod status;
+mod streaming;
+mod ui;
 pub mod users;
-pub mod v1;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, State};
-use axum::http::{StatusCode, header};
+use axum::extract::DefaultBodyLimit;
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, middleware};
-use kingbus_core::api::status::{SourceStatus, Status};
-use kingbus_core::base::types::NodeId;
+use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::log::members::MemberChange;
-use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::server::StoredAccounts;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
-use tracing::info;
 
-use self::auth::Admission;
-use self::auth::admit;
+use self::auth::{Admission, admit};
 use self::connections::Connections;
 use self::operations::Operations;
-use super::metrics::history::Sample;
-use super::node::handle::NodeHandle;
-use crate::config;
+use crate::node::handle::NodeHandle;
+use crate::node::serving::OPENING;
 use crate::os::TcpListener;
 use crate::replicas::local_dump::LocalDumps;
 use crate::secret::Keys;
-use crate::serve::ports::OPENING;
 use crate::source::schema_tracker::SchemaTracker;
 
 /// Maximum request body size. GTID sets can be long.
@@ -59,69 +53,6 @@ const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// How long a request waits for the Raft log to open. Most logs open sooner.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Timeout of the liveness check.
-const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// One change in the body of `POST /members`, for example `{"add": {"node": 4, "address": "h:7307"}}` or
-/// `{"promote": 4}`.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "lowercase", deny_unknown_fields)]
-pub enum Change {
-    /// Adds a node as a learner.
-    Add {
-        /// The node's `cluster.id`.
-        node: u64,
-        /// The node's peer address.
-        address: String,
-        /// Whether the leader promotes the node once it has caught up.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        voter: bool,
-    },
-    /// Promotes a learner to voter.
-    Promote(u64),
-    /// Demotes a voter to learner.
-    Demote(u64),
-    /// Removes a node.
-    Remove(u64),
-}
-
-impl From<Change> for MemberChange {
-    fn from(change: Change) -> MemberChange {
-        match change {
-            Change::Add {
-                node,
-                address,
-                voter,
-            } => match (NodeId(node), voter) {
-                (id, true) => MemberChange::AddVoter { id, address },
-                (id, false) => MemberChange::Add { id, address },
-            },
-            Change::Promote(node) => MemberChange::Promote(NodeId(node)),
-            Change::Demote(node) => MemberChange::Demote(NodeId(node)),
-            Change::Remove(node) => MemberChange::Remove(NodeId(node)),
-        }
-    }
-}
-
-/// Response of `GET /status`.
-#[derive(Deserialize, Serialize)]
-pub struct NodeStatus {
-    /// The node's status.
-    #[serde(flatten)]
-    pub status: Status,
-    /// A warning that this port needs no token. None: a token is required.
-    #[serde(default)]
-    pub admin_open: Option<String>,
-}
-
-/// Body of `POST /purge`.
-#[derive(Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct NewPurge {
-    /// Purge everything before this binlog file.
-    pub to: String,
-}
 
 /// The backend that answers admin requests.
 #[derive(Clone)]
@@ -221,194 +152,8 @@ impl Port {
             Err(text) => error(StatusCode::SERVICE_UNAVAILABLE, &text),
         }
     }
-
-    /// Parses and validates the membership changes in a request body.
-    pub(super) fn changes(&self, body: &[u8]) -> Result<Vec<MemberChange>, String> {
-        let changes: Vec<Change> =
-            serde_json::from_slice(body).map_err(|wrong| wrong.to_string())?;
-        if !self.clustered {
-            let text = "this node stands alone: its configuration has no [cluster]. Add one with this node, \
-                        and restart it";
-            return Err(text.to_owned());
-        }
-        let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
-        for change in &changes {
-            if let Some(address) = change.new_address()
-                && !config::is_address(address)
-            {
-                return Err(format!(
-                    "`{address}` is not HOST:PORT, such as 10.0.0.4:7307"
-                ));
-            }
-        }
-        let said: Vec<String> = changes.iter().map(MemberChange::to_string).collect();
-        info!("an operator changes the members: {}", said.join(", "));
-        Ok(changes)
-    }
-
-    async fn set_source(&self, definition: Option<SourceDefinition>) -> Response {
-        self.done(|requests| async move { requests.set_source(definition).await })
-            .await
-    }
 }
 
 pub(super) fn error(code: StatusCode, text: &str) -> Response {
     (code, Json(json!({ "error": text }))).into_response()
-}
-
-/// Reports whether the process is alive. Cluster state is ignored, because a restart would not fix
-/// it.
-pub(super) async fn livez(State(port): State<Port>) -> Response {
-    let Some(Backend::Node(requests)) = port.backend.get() else {
-        // The node is opening its log, or can only report that the log is corrupt.
-        return "ok\n".into_response();
-    };
-    match timeout(LIVENESS_TIMEOUT, requests.status()).await {
-        Ok(Some(_)) => "ok\n".into_response(),
-        Ok(None) | Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "the node hangs\n").into_response(),
-    }
-}
-
-pub(super) async fn healthz(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Err(response) => response,
-        Ok(status) if status.serving => "ok\n".into_response(),
-        Ok(status) => {
-            let because = status.not_serving_because;
-            let text = because.unwrap_or_else(|| "not serving replicas yet".to_owned());
-            (StatusCode::SERVICE_UNAVAILABLE, text + "\n").into_response()
-        }
-    }
-}
-
-pub(super) async fn status(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(NodeStatus {
-            status: *status,
-            admin_open: port.admission.open(),
-        })
-        .into_response(),
-        Err(response) => response,
-    }
-}
-
-pub(super) async fn history(State(port): State<Port>) -> Response {
-    match port.backend().await {
-        Ok(Backend::Node(requests)) => Json(requests.history.all()).into_response(),
-        Ok(Backend::Corrupt(_)) => Json(Vec::<Sample>::new()).into_response(),
-        Err(text) => error(StatusCode::SERVICE_UNAVAILABLE, text),
-    }
-}
-
-pub(super) async fn metrics(State(port): State<Port>) -> Response {
-    let seen = match port.backend.get() {
-        Some(Backend::Node(requests)) => requests.history.last(),
-        Some(Backend::Corrupt(_)) | None => None,
-    };
-    let status = match seen {
-        Some(status) => status,
-        None => match port.status().await {
-            Ok(status) => Arc::from(status),
-            Err(response) => return response,
-        },
-    };
-    let form = [(header::CONTENT_TYPE, metrics::CONTENT_TYPE)];
-    (form, metrics::text(&status)).into_response()
-}
-
-pub(super) async fn source(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json::<SourceStatus>(status.source).into_response(),
-        Err(response) => response,
-    }
-}
-
-pub(super) async fn put_source(State(port): State<Port>, body: Bytes) -> Response {
-    let definition = match source_body::parse(&body, &port.keys) {
-        Ok(definition) => definition,
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
-    info!(
-        "an operator names the source {}:{}",
-        definition.host, definition.port
-    );
-    port.set_source(Some(definition)).await
-}
-
-pub(super) async fn delete_source(State(port): State<Port>) -> Response {
-    info!("an operator ends the following of the source");
-    port.set_source(None).await
-}
-
-pub(super) async fn pause(State(port): State<Port>) -> Response {
-    info!("an operator pauses the following of the source");
-    port.done(|requests| async move { requests.follow(false).await })
-        .await
-}
-
-pub(super) async fn resume(State(port): State<Port>) -> Response {
-    info!("an operator has the source followed again");
-    port.done(|requests| async move { requests.follow(true).await })
-        .await
-}
-
-pub(super) async fn members(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(status.members).into_response(),
-        Err(response) => response,
-    }
-}
-
-pub(super) async fn post_members(State(port): State<Port>, body: Bytes) -> Response {
-    match port.changes(&body) {
-        Ok(changes) => {
-            port.done(|requests| async move { requests.change_members(changes).await })
-                .await
-        }
-        Err(text) => error(StatusCode::BAD_REQUEST, &text),
-    }
-}
-
-pub(super) async fn purge(State(port): State<Port>, body: Bytes) -> Response {
-    let new: NewPurge = match serde_json::from_slice(&body) {
-        Ok(new) => new,
-        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
-    };
-    info!("an operator purges what is before {}", new.to);
-    port.done(|requests| async move { requests.purge(new.to).await })
-        .await
-}
-
-pub(super) async fn rejoin(State(port): State<Port>) -> Response {
-    info!("an operator lets this node come back with a new disk");
-    port.done(|requests| async move { requests.rejoin().await })
-        .await
-}
-
-pub(super) async fn transfer_leadership(State(port): State<Port>) -> Response {
-    info!("an operator has this node hand over");
-    port.done(|requests| async move { requests.transfer_leadership().await })
-        .await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn changes_of_members_are_read() {
-        let body = r#"[{"add":{"node":4,"address":"h:1"}},{"promote":5},{"remove":1}]"#;
-        let changes: Vec<Change> = serde_json::from_str(body).expect("accepted");
-        let changes: Vec<MemberChange> = changes.into_iter().map(MemberChange::from).collect();
-        let added = MemberChange::Add {
-            id: NodeId(4),
-            address: "h:1".to_owned(),
-        };
-        let rest = [
-            MemberChange::Promote(NodeId(5)),
-            MemberChange::Remove(NodeId(1)),
-        ];
-        assert_eq!(changes, [&[added][..], &rest].concat());
-        assert!(serde_json::from_str::<Vec<Change>>(r#"[{"eject":1}]"#).is_err());
-    }
 }

@@ -3,9 +3,14 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
+use super::{Port, error};
 use crate::os::{self, timestamp};
 
 /// Maximum number of operations that a node remembers. The oldest finished one is evicted first.
@@ -105,6 +110,37 @@ impl Operations {
 
     fn lock(&self) -> MutexGuard<'_, (u64, VecDeque<Operation>)> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Port {
+    /// Starts an operation and responds with its ID and location.
+    pub(super) fn begin<F>(&self, what: String, work: F) -> Response
+    where
+        F: Future<Output = Result<String, String>> + Send + 'static,
+    {
+        match self.operations.begin(what, work) {
+            Ok(operation) => {
+                let place = format!("/v1/operations/{}", operation.id);
+                let head = [(header::LOCATION, place)];
+                (StatusCode::ACCEPTED, head, Json(operation)).into_response()
+            }
+            Err(text) => error(StatusCode::TOO_MANY_REQUESTS, &text),
+        }
+    }
+}
+
+pub(super) async fn operations(State(port): State<Port>) -> Response {
+    Json(port.operations.all()).into_response()
+}
+
+pub(super) async fn operation(State(port): State<Port>, Path(id): Path<String>) -> Response {
+    match port.operations.all().into_iter().find(|one| one.id == id) {
+        Some(operation) => Json(operation).into_response(),
+        None => {
+            let text = format!("this node knows no operation {id}: ask the node that began it");
+            error(StatusCode::NOT_FOUND, &text)
+        }
     }
 }
 

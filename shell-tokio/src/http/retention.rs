@@ -1,23 +1,16 @@
-//! Shows and sets the cluster's binlog retention, over HTTP and on the command line.
+//! Shows and sets the cluster's binlog retention, and purges binlog files.
 
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use clap::{Args, Subcommand};
 use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tracing::info;
 
 use super::{Port, error};
-use crate::cli::client::Method;
-use crate::cli::node_args::NodeArgs;
-use crate::cli::{pretty, say, status, status_text};
-use crate::config::user_input;
-
-const PATH: &str = "/v1/retention";
+use crate::config::units;
 
 /// Body of `PUT /v1/retention`.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -60,10 +53,7 @@ pub(super) async fn put(State(port): State<Port>, body: Bytes) -> Response {
         Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
     };
     let limits = Limits::from(new);
-    info!(
-        "an operator sets what is kept: {}",
-        status_text::limits(&limits)
-    );
+    info!("an operator sets what is kept: {}", units::limits(&limits));
     port.done(|requests| async move { requests.set_limits(Some(limits)).await })
         .await
 }
@@ -74,88 +64,33 @@ pub(super) async fn delete(State(port): State<Port>) -> Response {
         .await
 }
 
-/// What is done with it.
-#[derive(Debug, Subcommand)]
-pub enum RetentionCommand {
-    /// Show how much binlog is kept
-    Show {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Keep so much on all nodes from now on, whatever their configurations say
-    Set {
-        #[command(flatten)]
-        node: NodeArgs,
-        #[command(flatten)]
-        limits: LimitArgs,
-    },
-    /// Keep as much as the configuration of the leader says
-    Unset {
-        #[command(flatten)]
-        node: NodeArgs,
-    },
+/// Body of `POST /purge`.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewPurge {
+    /// Purge everything before this binlog file.
+    pub to: String,
 }
 
-/// What goes by itself: whole binlog files that are beyond one of these. Without any, all binlog stays.
-#[derive(Debug, Args)]
-pub struct LimitArgs {
-    /// Keep at least so much, such as 100GB; what is older goes
-    #[arg(long, value_name = "SIZE", value_parser = size)]
-    size: Option<u64>,
-    /// Keep files for so long after their end, such as 7d
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
-    age: Option<u64>,
-    /// Have so much stay free on the disk of each node, at the cost of the oldest files
-    #[arg(long, value_name = "SIZE", value_parser = size)]
-    free: Option<u64>,
-    /// Keep so much more for a replica or a node that is behind [default: 16GiB]
-    #[arg(long, value_name = "SIZE", value_parser = size)]
-    held_size: Option<u64>,
-    /// Keep files for so much longer for a replica or a node that is behind [default: 1d]
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
-    held_age: Option<u64>,
+pub(super) async fn purge(State(port): State<Port>, body: Bytes) -> Response {
+    let new: NewPurge = match serde_json::from_slice(&body) {
+        Ok(new) => new,
+        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
+    };
+    info!("an operator purges what is before {}", new.to);
+    port.done(|requests| async move { requests.purge(new.to).await })
+        .await
 }
 
-fn size(text: &str) -> Result<u64, String> {
-    user_input::size(text).ok_or_else(|| "no size such as 100GB or 500MiB".to_owned())
-}
-
-fn seconds(text: &str) -> Result<u64, String> {
-    let span = user_input::span(text).ok_or_else(|| "no time such as 7d, 12h or 30min".to_owned());
-    span.map(|span| span.as_secs())
-}
-
-impl RetentionCommand {
-    /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
-        match self {
-            RetentionCommand::Show { node, json } => {
-                let client = node.client()?;
-                if json {
-                    return say(&pretty(&client.ask(Method::Get, PATH)?));
-                }
-                let status = status::fetch_status(&client)?.status;
-                say(&(status_text::retention(&status) + "\n"))
-            }
-            RetentionCommand::Set { node, limits } => {
-                let new = NewRetention {
-                    bytes: limits.size,
-                    seconds: limits.age,
-                    free_bytes: limits.free,
-                    held_bytes: limits.held_size,
-                    held_seconds: limits.held_age,
-                };
-                node.client()?.ask(Method::Put(json!(new)), PATH)?;
-                let text = status_text::limits(&Limits::from(new));
-                say(&format!("done: a majority of the nodes has it\n{text}\n"))
-            }
-            RetentionCommand::Unset { node } => {
-                node.client()?.ask(Method::Delete, PATH)?;
-                say("done: each leader keeps what its configuration says\n")
-            }
-        }
-    }
+pub(super) async fn begin_purge(State(port): State<Port>, body: Bytes) -> Response {
+    let new: NewPurge = match serde_json::from_slice(&body) {
+        Ok(new) => new,
+        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
+    };
+    let (this, what) = (port.clone(), format!("purge before {}", new.to));
+    info!("an operator begins: {what}");
+    port.begin(what, async move {
+        let requests = this.node().await?;
+        requests.purge(new.to).await.map(|()| String::new())
+    })
 }

@@ -1,15 +1,16 @@
 //! Lists the admin port's endpoints. `docs/reference/` and `docs/openapi.json` are generated from
 //! their descriptions.
 
-use axum::Router;
 use axum::handler::Handler;
-use axum::http::Method;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::{Json, Router};
+use serde_json::json;
 
 use super::{
-    Port, changes, consumers, databus, delete_source, failover, files, healthz, history, livez,
-    members, metrics, pause, post_members, purge, put_source, rejoin, resume, retention, schema,
-    source, status, transfer_leadership, ui, users, v1,
+    Port, binlogs, changes, consumers, databus, failover, files, members, operations, replicas,
+    retention, schema, source, status, ui, users,
 };
 
 /// One endpoint.
@@ -44,7 +45,7 @@ pub(super) fn router() -> Router<Port> {
         let (_, path) = route.request.split_once(' ').expect("method and path");
         router.route(path, route.handler)
     });
-    router.fallback(v1::not_found)
+    router.fallback(not_found)
 }
 
 /// Returns the unversioned endpoints. They never change, because scripts depend on them.
@@ -52,32 +53,37 @@ pub fn unversioned() -> Vec<Route> {
     vec![
         route(
             "GET /livez",
-            livez,
+            status::livez,
             TEXT,
             "`ok` while the process works; otherwise 503: start it again",
         ),
         route(
             "GET /readyz",
-            healthz,
+            status::healthz,
             TEXT,
             "`ok` while replicas are served; otherwise 503 and the reason",
         ),
-        route("GET /healthz", healthz, TEXT, "The same as `/readyz`"),
+        route(
+            "GET /healthz",
+            status::healthz,
+            TEXT,
+            "The same as `/readyz`",
+        ),
         route(
             "GET /metrics",
-            metrics,
+            status::metrics,
             TEXT,
             "The state of the node and the cluster, as Prometheus reads it",
         ),
         route(
             "GET /status",
-            status,
+            status::status,
             "NodeStatus",
             "The [status](status.md)",
         ),
         route(
             "GET /source",
-            source,
+            source::source,
             "SourceStatus",
             "`source` of the status",
         ),
@@ -93,34 +99,34 @@ pub fn unversioned() -> Vec<Route> {
             "object",
             "`numDataEvents` (transactions here), `minScn` and `maxScn`, as a relay of Databus names them",
         ),
-        route("PUT /source", put_source, DONE, "Names the source"),
+        route("PUT /source", source::put_source, DONE, "Names the source"),
         route(
             "DELETE /source",
-            delete_source,
+            source::delete_source,
             DONE,
             "Follows no source any more. What is stored stays",
         ),
         route(
             "POST /purge",
-            purge,
+            retention::purge,
             DONE,
             "Purges old binlog files, on all nodes",
         ),
         route(
             "POST /handover",
-            transfer_leadership,
+            members::transfer_leadership,
             DONE,
             "Has another voter lead",
         ),
         route(
             "GET /members",
-            members,
+            members::members,
             "[MemberStatus]",
             "`members` of the status",
         ),
         route(
             "POST /members",
-            post_members,
+            members::post_members,
             DONE,
             "Changes the members, in one step. Body: a list of changes such as \
              `[{\"add\": {\"node\": 4, \"address\": \"10.0.0.4:7307\"}}, {\"promote\": 3}, {\"demote\": 2}, \
@@ -135,38 +141,43 @@ pub fn v1_routes() -> Vec<Route> {
     vec![
         route(
             "GET /v1/openapi.json",
-            v1::openapi,
+            openapi,
             "object",
             "These requests as OpenAPI 3.1 describes them",
         ),
         route(
             "GET /v1/status",
-            status,
+            status::status,
             "NodeStatus",
             "The [status](status.md)",
         ),
         route(
             "GET /v1/findings",
-            v1::alerts,
+            status::alerts,
             "[FindingStatus]",
             "What is wrong with the cluster, the most urgent first",
         ),
         route(
             "GET /v1/source",
-            v1::source,
+            source::source_of_leader,
             "SourceStatus",
             "The source as the leader sees it",
         ),
-        route("PUT /v1/source", put_source, DONE, "Names the source"),
+        route(
+            "PUT /v1/source",
+            source::put_source,
+            DONE,
+            "Names the source",
+        ),
         route(
             "DELETE /v1/source",
-            delete_source,
+            source::delete_source,
             DONE,
             "Follows no source any more. What is stored stays",
         ),
         route(
             "POST /v1/source/test",
-            v1::test_source,
+            source::test_source,
             "Operation",
             "Logs in to a source as the store would, and says what is wrong. Body: as of `PUT /source`",
         ),
@@ -202,25 +213,25 @@ pub fn v1_routes() -> Vec<Route> {
         ),
         route(
             "POST /v1/source/pause",
-            pause,
+            source::pause,
             DONE,
             "Does not follow the source for a while",
         ),
         route(
             "POST /v1/source/resume",
-            resume,
+            source::resume,
             DONE,
             "Follows the source again",
         ),
         route(
             "GET /v1/replicas",
-            v1::replicas,
+            replicas::replicas,
             "[Replica]",
             "The clients that read binlog, of all nodes",
         ),
         route(
             "GET /v1/binlogs",
-            v1::binlogs,
+            binlogs::binlogs,
             "[Binlog]",
             "The stored binlog files",
         ),
@@ -250,13 +261,13 @@ pub fn v1_routes() -> Vec<Route> {
         ),
         route(
             "GET /v1/transaction",
-            v1::transaction,
+            binlogs::transaction,
             "Place",
             "Where a transaction is: with `?gtid=GTID` or `?scn=SCN`, or the first one since `?time=TIME`",
         ),
         route(
             "POST /v1/purge",
-            v1::purge,
+            retention::begin_purge,
             "Operation",
             "Begins to purge old binlog files, on all nodes. Body: as of `POST /purge`",
         ),
@@ -322,25 +333,25 @@ pub fn v1_routes() -> Vec<Route> {
         ),
         route(
             "POST /v1/handover",
-            v1::transfer_leadership,
+            members::begin_transfer,
             "Operation",
             "Begins to have another voter lead",
         ),
         route(
             "POST /v1/rejoin",
-            rejoin,
+            members::rejoin,
             DONE,
             "Lets this node, whose disk was replaced, come back under a new number",
         ),
         route(
             "GET /v1/members",
-            members,
+            members::members,
             "[MemberStatus]",
             "`members` of the status",
         ),
         route(
             "POST /v1/members",
-            v1::post_members,
+            members::begin_change,
             "Operation",
             "Begins to change the members. Body: as of `POST /members`",
         ),
@@ -365,19 +376,19 @@ pub fn v1_routes() -> Vec<Route> {
         ),
         route(
             "GET /v1/history",
-            history,
+            status::history,
             "[Sample]",
             "Samples of the last hour, for the charts of the page",
         ),
         route(
             "GET /v1/operations",
-            v1::operations,
+            operations::operations,
             "[Operation]",
             "What was begun at this node, the newest last",
         ),
         route(
             "GET /v1/operations/{id}",
-            v1::operation,
+            operations::operation,
             "Operation",
             "One of them",
         ),
@@ -398,4 +409,17 @@ where
         text,
         handler: on(filter, handler),
     }
+}
+
+/// The OpenAPI description of the admin port. A test generates it from the code.
+const OPENAPI: &str = include_str!("../../../docs/openapi.json");
+
+async fn openapi() -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response()
+}
+
+/// Responds with 404 to an unknown path.
+async fn not_found() -> Response {
+    let text = "there is no such request: GET /v1/openapi.json has all of them";
+    (StatusCode::NOT_FOUND, Json(json!({ "error": text }))).into_response()
 }

@@ -1,4 +1,4 @@
-//! Shows and manages the schema history, over HTTP and on the command line.
+//! Serves the endpoints that show and manage the schema history.
 
 use std::sync::Arc;
 
@@ -6,19 +6,11 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use clap::Subcommand;
 use kingbus_core::rows::schema::History;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tracing::info;
 
 use super::{Port, error};
-use crate::cli::client::Method;
-use crate::cli::node_args::NodeArgs;
-use crate::cli::status_text::table;
-use crate::cli::{listings, pretty, say};
-
-const PATH: &str = "/v1/schema";
 
 /// A table on the source.
 #[derive(Deserialize, Serialize)]
@@ -80,61 +72,4 @@ pub(super) async fn delete(State(port): State<Port>) -> Response {
     info!("an operator ends the schema history");
     port.done(|requests| async move { requests.set_schemas(None).await })
         .await
-}
-
-/// What is done with it.
-#[derive(Debug, Subcommand)]
-pub enum SchemaCommand {
-    /// Read the source's tables, and follow their definitions from now on
-    Read {
-        #[command(flatten)]
-        node: NodeArgs,
-    },
-    /// List the tables and their columns
-    Show {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// As JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Keep no history of tables any more
-    Forget {
-        #[command(flatten)]
-        node: NodeArgs,
-    },
-}
-
-impl SchemaCommand {
-    /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<(), String> {
-        match self {
-            SchemaCommand::Read { node } => {
-                let client = node.client()?;
-                let begun = client.ask(Method::Post(json!({})), PATH)?;
-                say(&listings::wait_for_operation(&client, &begun)?)
-            }
-            SchemaCommand::Show { node, json } => {
-                let value = node.client()?.ask(Method::Get, PATH)?;
-                if json {
-                    return say(&pretty(&value));
-                }
-                let all: Vec<KnownTable> = serde_json::from_value(value).map_err(|error| {
-                    format!("an answer of another version ({error}): use --json")
-                })?;
-                let rows = all.into_iter().map(|one| {
-                    let columns = match one.columns.is_empty() {
-                        true => "(not known: kingbus schema read)".to_owned(),
-                        false => one.columns.join(", "),
-                    };
-                    [format!("{}.{}", one.database, one.table), columns]
-                });
-                say(&table(["TABLE", "COLUMNS"], &rows.collect::<Vec<_>>()))
-            }
-            SchemaCommand::Forget { node } => {
-                node.client()?.ask(Method::Delete, PATH)?;
-                say("done: only the binlog names columns\n")
-            }
-        }
-    }
 }

@@ -148,7 +148,7 @@ async fn changed(port: &Port, change: Result<AccountChange, String>) -> Response
 
 /// Parses a request body. Errors never contain the password.
 fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, String> {
-    serde_json::from_slice(body).map_err(|error| super::source_body::without_values(&error))
+    serde_json::from_slice(body).map_err(|error| crate::config::new_source::without_values(&error))
 }
 
 fn created(new: NewUser) -> Result<AccountChange, String> {

@@ -1,4 +1,4 @@
-//! Defines the lock-free counters that [`metrics`](crate::admin) exports.
+//! Defines the lock-free counters that `GET /metrics` exports.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 

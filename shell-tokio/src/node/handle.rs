@@ -23,11 +23,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::metrics::history::History;
-use crate::node::driver::Inbox;
+use crate::node::inbox::Inbox;
 use crate::node::rejoin::RejoinedId;
 
 /// How long to wait for the node's response. The node's own timeout is shorter.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Maximum number of files in one listing.
+const FILES_MAX: usize = 100_000;
 
 /// The error for a node that has stopped or hangs.
 pub(crate) const NODE_UNRESPONSIVE: &str = "the node does not answer";
@@ -93,9 +96,9 @@ impl NodeHandle {
         }
     }
 
-    /// Lists the stored binlog files. Fails if there are more than `files_max` or the node does not
+    /// Lists the stored binlog files. Fails if there are more than 100,000 or the node does not
     /// respond.
-    pub async fn files(&self, files_max: usize) -> Result<Vec<ListedFile>, String> {
+    pub async fn files(&self) -> Result<Vec<ListedFile>, String> {
         let mut all = Vec::new();
         let mut from = Some(Index(0));
         while let Some(first) = from {
@@ -110,8 +113,8 @@ impl NodeHandle {
                     return Err(NODE_UNRESPONSIVE.to_owned());
                 }
             }
-            if all.len() > files_max {
-                return Err(format!("there are more than {files_max} binlog files"));
+            if all.len() > FILES_MAX {
+                return Err(format!("there are more than {FILES_MAX} binlog files"));
             }
         }
         Ok(all)

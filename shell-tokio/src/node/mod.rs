@@ -1,9 +1,10 @@
-//! Runs the core's `Node` on a thread and gives the rest of the process a handle to it.
+//! Connects the rest of the process to the core's `Node`: its input queues, a handle for requests,
+//! and its identity on disk. The node's thread is in `serve/driver.rs`.
 
-pub mod driver;
 pub mod event_log;
 pub mod handle;
 pub mod identity;
+pub mod inbox;
 pub mod recording;
 pub mod rejoin;
 pub mod serving;

@@ -9,6 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use kingbus_core::node::port::Serving;
 use tokio::sync::Notify;
 
+/// The error that clients get until the log is open.
+pub const OPENING: &str =
+    "this node is opening its log; where the index is missing it is made anew, which takes time";
+
 /// The node's latest serving state. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ServingState(Arc<Shared>);

@@ -5,10 +5,10 @@
 //! simulation, and the same seed gives the same run. The index is the exception: it uses real
 //! files, but what is read from them depends only on the node.
 
-pub mod listen;
-pub mod open_files;
-pub mod srv;
-pub mod timestamp;
+pub(crate) mod listen;
+pub(crate) mod open_files;
+pub(crate) mod srv;
+pub(crate) mod timestamp;
 
 #[cfg(not(feature = "simulated"))]
 mod real;

@@ -24,19 +24,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::handshake::HandshakeError;
 use crate::os::TcpStream;
-use crate::secret::{Keys, Secret};
-use crate::tls::{Authority, Stream, certificates, private_key, reason};
-
-/// Operator-provided peer certificates, in PEM format.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Given {
-    /// The CAs of all nodes' certificates.
-    pub ca: String,
-    /// This node's certificate.
-    pub certificate: String,
-    /// The certificate's private key.
-    pub key: Secret,
-}
+use crate::secret::Keys;
+use crate::tls::{Authority, PeerCertificates, Stream, reason};
 
 /// The TLS configuration for incoming and outgoing peer connections.
 pub struct Encryption {
@@ -101,24 +90,15 @@ impl Encryption {
 
     /// Uses operator-provided certificates. The error holds the setting and the problem.
     pub fn from_certificates(
-        given: &Given,
+        given: &PeerCertificates,
         keys: &Keys,
     ) -> Result<Encryption, (&'static str, String)> {
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates(&given.ca).map_err(|text| ("ssl_ca", text))? {
-            let added = roots.add(certificate);
-            added.map_err(|error| ("ssl_ca", format!("holds what is no authority: {error}")))?;
-        }
-        let roots = Arc::new(roots);
-        let chain = certificates(&given.certificate).map_err(|text| ("ssl_cert", text))?;
-        let key = private_key(&given.key).map_err(|text| ("ssl_key", text))?;
-        let wrong = |error: rustls::Error| {
-            let text = format!("does not go with the certificate of ssl_cert: {error}");
-            ("ssl_key", text)
-        };
+        let (roots, chain, key) = given.parse()?;
         let shown = client(roots.clone()).with_client_auth_cert(chain.clone(), key.clone_key());
-        let connector = connector(shown.map_err(wrong)?);
-        let server = server(roots).with_single_cert(chain, key).map_err(wrong)?;
+        let connector = connector(shown.expect("a certificate with its key"));
+        let server = server(roots)
+            .with_single_cert(chain, key)
+            .expect("a certificate with its key");
         Ok(Encryption {
             connectors: keys.each().map(|_| connector.clone()).collect(),
             acceptor: acceptor(server),

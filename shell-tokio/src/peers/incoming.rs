@@ -18,7 +18,7 @@ use super::advertised_addresses::AdvertisedAddresses;
 use super::handshake::{self, Credentials};
 use super::pending_handshakes::PendingHandshakes;
 use super::{CONNECT_TIMEOUT, frame};
-use crate::node::driver::Inbox;
+use crate::node::inbox::Inbox;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::tls::{HANDSHAKE, Stream};
 

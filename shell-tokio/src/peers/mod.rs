@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 pub use self::advertised_addresses::AdvertisedAddresses;
-pub use self::encryption::{Encryption, Given};
+pub use self::encryption::Encryption;
 pub use self::handshake::Credentials;
 pub use self::incoming::listen;
 use crate::disk::Reader;

@@ -8,8 +8,9 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::disk::{Cache, Files};
-use crate::node::driver::{self, Inputs};
+use crate::node::inbox::{self, Inputs};
 use crate::secret::{Keys, Secret};
+use crate::tls::PeerCertificates;
 
 const OLD: &str = "the secret before";
 const NEW: &str = "the present secret";
@@ -53,7 +54,7 @@ fn envelope(from: u64, commit: u64) -> Envelope {
 
 /// Starts a listening node. Returns its address and its input queue.
 async fn listening(own: Credentials) -> (String, Inputs) {
-    let (inbox, _answers, inputs) = driver::queues();
+    let (inbox, _answers, inputs) = inbox::queues();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     tokio::spawn(listen(listener, own, Arc::default(), inbox));
@@ -64,7 +65,7 @@ async fn listening(own: Credentials) -> (String, Inputs) {
 fn calling(own: Credentials, in_file: Option<String>, in_log: &str) -> Peers {
     let directory = tempfile::tempdir().expect("a folder");
     let files = Arc::new(Files::open(directory.path()).expect("opened"));
-    let (_inbox, answers, _inputs) = driver::queues();
+    let (_inbox, answers, _inputs) = inbox::queues();
     let reader = Reader::new(files, Arc::new(Cache::new(0)), answers);
     let file = in_file.map(|address| (NodeId(2), address)).into_iter();
     let file = file.chain([(own.node, "127.0.0.1:1".to_owned())]);
@@ -169,7 +170,7 @@ fn given(host: &str, authority: &Issuer<'_, KeyPair>, ca: &str) -> Encryption {
     let key = KeyPair::generate().expect("a key");
     let params = CertificateParams::new([host.to_owned()]).expect("a name");
     let certificate = params.signed_by(&key, authority).expect("signed");
-    let given = Given {
+    let given = PeerCertificates {
         ca: ca.to_owned(),
         certificate: certificate.pem(),
         key: Secret::new(key.serialize_pem()),

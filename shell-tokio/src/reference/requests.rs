@@ -6,17 +6,19 @@ use crate::http::auth::OPEN;
 use crate::http::routes::{self, Route};
 
 /// The sources that define the request and response types.
-pub const SOURCES: [&str; 19] = [
+pub const SOURCES: [&str; 21] = [
     include_str!("../http/files.rs"),
     include_str!("../http/schema.rs"),
     include_str!("../http/databus.rs"),
-    include_str!("../http/mod.rs"),
-    include_str!("../http/source_body.rs"),
+    include_str!("../http/members.rs"),
+    include_str!("../http/status.rs"),
+    include_str!("../config/new_source.rs"),
     include_str!("../http/users.rs"),
     include_str!("../http/retention.rs"),
     include_str!("../http/failover.rs"),
     include_str!("../../../core/api/src/retention.rs"),
-    include_str!("../http/v1.rs"),
+    include_str!("../http/binlogs.rs"),
+    include_str!("../http/replicas.rs"),
     include_str!("../http/changes.rs"),
     include_str!("../http/consumers.rs"),
     include_str!("../http/operations.rs"),

@@ -11,9 +11,10 @@ use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
 use tokio::sync::{oneshot, watch};
 
 use super::Registry;
-use crate::archive::{self, Archive, ArchiveError};
-use crate::node::driver::{Inbox, NodeGone};
+use super::serve_archived::serve_archived;
+use crate::archive::{Archive, ArchiveError};
 use crate::node::handle::NodeHandle;
+use crate::node::inbox::{Inbox, NodeGone};
 
 /// MySQL's ER_SERVER_SHUTDOWN, after which a replica reconnects.
 const TRY_AGAIN: (u16, &str) = (1053, "08S01");
@@ -103,13 +104,8 @@ impl Feeds {
                 state,
                 text,
             };
-            request = match archive::serve_archived(
-                &self.archive,
-                requests,
-                (request, self.server_id),
-                to,
-            )
-            .await
+            request = match serve_archived(&self.archive, requests, (request, self.server_id), to)
+                .await
             {
                 Ok(Some(rest)) => rest,
                 Ok(None) => break refusal,

@@ -5,11 +5,12 @@ pub mod access;
 mod client_writer;
 mod clients;
 mod connection;
-pub mod feed;
+mod feed;
 pub mod local_dump;
 mod login_throttle;
 mod outbox;
 mod pending_logins;
+mod serve_archived;
 mod shared_packets;
 mod split_stream;
 mod statements;
@@ -32,23 +33,19 @@ use tracing::{info, warn};
 
 use self::access::Access;
 use self::client_writer::EffectSender;
-use self::clients::ClientEntry;
-use self::clients::Clients;
+use self::clients::{ClientEntry, Clients};
 use self::feed::Feeds;
 use self::local_dump::LocalDumps;
-use self::login_throttle::LoginThrottle;
-use self::login_throttle::Refused;
-use self::pending_logins::PendingLogin;
-use self::pending_logins::PendingLogins;
+use self::login_throttle::{LoginThrottle, Refused};
+use self::pending_logins::{PendingLogin, PendingLogins};
 use self::shared_packets::Shared;
-use self::threads::Accepted;
-use self::threads::Threads;
+use self::threads::{Accepted, Threads};
 use crate::archive::Archive;
 use crate::disk::Reader;
 use crate::metrics::counters::CLIENTS;
 use crate::metrics::gauge::CountGuard;
-use crate::node::driver::Inbox;
 use crate::node::handle::NodeHandle;
+use crate::node::inbox::Inbox;
 use crate::node::serving::ServingState;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::secret::Keys;
@@ -308,12 +305,13 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::node::driver::{self, Inputs};
+    use crate::node::inbox;
+    use crate::node::inbox::Inputs;
     use crate::secret::Secret;
 
     /// Returns a port without a log, and the receiver that keeps its node's queues open.
     pub(super) fn serving_port(connections_max: usize) -> (Port, Inputs) {
-        let (inbox, _answers, inputs) = driver::queues();
+        let (inbox, _answers, inputs) = inbox::queues();
         let identity = Identity {
             server_id: 1,
             server_uuid: Uuid([1; 16]),

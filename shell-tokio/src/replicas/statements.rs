@@ -13,7 +13,7 @@ use tracing::info;
 
 use super::Port;
 use super::local_dump::{Ended, Piece};
-use crate::http::{source_body, v1};
+use crate::config::new_source;
 use crate::node::handle::NodeHandle;
 
 const GONE: &str = "the node does not answer";
@@ -176,7 +176,7 @@ impl Port {
             let text = "SOURCE_PASSWORD is missing: kingbus tells its password to nobody, so name it again";
             (1210, text.to_owned())
         })?;
-        let source = source_body::NewSource {
+        let source = new_source::NewSource {
             host: new
                 .host
                 .or(known.host)
@@ -201,7 +201,7 @@ impl Port {
             public_key: None,
             get_public_key: new.get_public_key,
         };
-        source_body::definition(source, &self.keys).map_err(|text| (1210, text))
+        new_source::definition(source, &self.keys).map_err(|text| (1210, text))
     }
 
     /// Runs SHOW BINLOG EVENTS by dumping the events and describing each one.
@@ -244,8 +244,5 @@ impl Port {
 
 /// Lists all stored binlog files.
 async fn list(requests: &NodeHandle) -> Result<Vec<ListedFile>, Refusal> {
-    requests
-        .files(v1::FILES_MAX)
-        .await
-        .map_err(|text| (0, text))
+    requests.files().await.map_err(|text| (0, text))
 }

@@ -1,6 +1,8 @@
 //! Handles secrets: strings that are redacted in output, keys derived from the cluster secret, and
 //! encrypted passwords.
 
+pub(crate) mod archive_key;
+
 use std::iter;
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
@@ -243,6 +245,11 @@ fn keyed(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
         mac.update(part);
     }
     mac
+}
+
+/// Formats bytes as lowercase hexadecimal.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! Implements `kingbus serve`: opens the log, starts the node and its ports, and shuts them down in
 //! order.
 
+pub(crate) mod driver;
 pub mod logging;
-pub mod ports;
-pub mod reload;
+mod ports;
+pub(crate) mod reload;
 pub mod systemd;
 
 use std::collections::BTreeMap;
@@ -25,8 +26,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-use self::ports::Ports;
-use self::ports::STOP_TIMEOUT;
+use self::driver::{Driver, EffectSinks};
+use self::ports::{Ports, STOP_TIMEOUT};
 use self::systemd::ServiceManager;
 use crate::config::Config;
 use crate::disk::data_dir::{Directory, StateFile};
@@ -34,9 +35,9 @@ use crate::disk::files::Files;
 use crate::disk::open::{self, OpenError, Opened};
 use crate::disk::{self, Cache, Disk, DiskResponses, Reader, log_directory};
 use crate::metrics::counters::SOURCES;
-use crate::node::driver::{self, Driver, EffectSinks, Inbox, Inputs};
 use crate::node::handle::NodeHandle;
 use crate::node::identity::Identity;
+use crate::node::inbox::{self, Inbox, Inputs};
 use crate::node::recording::Recording;
 use crate::node::{event_log, rejoin};
 use crate::os::listen::bind;
@@ -45,7 +46,7 @@ use crate::peers::{self, AdvertisedAddresses, Credentials, Encryption, Peers};
 use crate::secret::Keys;
 use crate::source::configured::ConfiguredSource;
 use crate::tls::Authority;
-use crate::{archive, source};
+use crate::{archive, archiver, source};
 
 /// Interval at which a node that cannot open its log reports that to its peers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,7 +121,7 @@ pub async fn serve(
     if known.read()?.as_ref() != Some(&pem) {
         known.keep(&pem)?;
     }
-    let (inbox, answers, inputs) = driver::queues();
+    let (inbox, answers, inputs) = inbox::queues();
     let base = Startup {
         config,
         changes: changes.clone(),
@@ -198,7 +199,7 @@ impl Startup<'_> {
         });
         let own_source = own_source.map(|source| tokio::spawn(source.offer()));
         tokio::spawn(event_log::write(requests.clone()));
-        tokio::spawn(archive::watch(
+        tokio::spawn(archiver::watch(
             self.ports.dumps(),
             requests.clone(),
             self.identity.server_uuid,

@@ -17,10 +17,10 @@ use crate::config::Config;
 use crate::disk::Reader;
 use crate::http::auth::{AccessPolicy, Admission};
 use crate::http::{self, Backend, legacy};
-use crate::node::driver::Inbox;
 use crate::node::handle::NodeHandle;
 use crate::node::identity::Identity;
-use crate::node::serving::ServingState;
+use crate::node::inbox::Inbox;
+use crate::node::serving::{OPENING, ServingState};
 use crate::os::TcpListener;
 use crate::replicas::access::Access;
 use crate::replicas::local_dump::LocalDumps;
@@ -29,10 +29,6 @@ use crate::secret::Keys;
 use crate::source;
 use crate::source::schema_tracker::SchemaTracker;
 use crate::tls::Authority;
-
-/// The error that clients get until the log is open.
-pub const OPENING: &str =
-    "this node is opening its log; where the index is missing it is made anew, which takes time";
 
 /// Time allowed at shutdown for clients to disconnect and for the disk to finish its writes.
 pub const STOP_TIMEOUT: Duration = Duration::from_millis(700);

@@ -113,7 +113,7 @@ fn address(name: &OsStr) -> io::Result<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::driver;
+    use crate::node::inbox;
 
     /// Returns a service manager at this address, and the socket that receives its notifications.
     fn listens(name: &str) -> (ServiceManager, UnixDatagram) {
@@ -175,7 +175,7 @@ mod tests {
             assert_eq!(hear().await.as_deref(), Some("WATCHDOG=1"));
         }
         // A node that never reads its queue, so the pings stop.
-        let (inbox, _answers, _inputs) = driver::queues();
+        let (inbox, _answers, _inputs) = inbox::queues();
         node.set(Arc::new(NodeHandle::new(inbox)))
             .expect("one node");
         while hear().await.is_some() {}

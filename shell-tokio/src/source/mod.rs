@@ -2,8 +2,9 @@
 //! `source::Session`, and passes the session's output to the node. The node decides when to connect
 //! and reconnect.
 
+pub mod check;
 pub mod configured;
-pub mod failover_actions;
+mod failover_actions;
 mod queries;
 pub mod schema_tracker;
 
@@ -30,7 +31,7 @@ pub use self::queries::{query, test_connection};
 use crate::metrics::counters::SOURCES;
 use crate::metrics::gauge::CountGuard;
 use crate::metrics::histogram;
-use crate::node::driver::{Inbox, NodeGone};
+use crate::node::inbox::{Inbox, NodeGone};
 use crate::os::{self, TcpStream};
 use crate::secret::Keys;
 use crate::tls::{self, Stream};
@@ -475,11 +476,11 @@ mod tests {
     use kingbus_core::node::port::Input;
 
     use super::*;
-    use crate::node::driver;
+    use crate::node::inbox;
 
     #[tokio::test]
     async fn connection_that_panics_is_over() {
-        let (inbox, _answers, mut inputs) = driver::queues();
+        let (inbox, _answers, mut inputs) = inbox::queues();
         let (_to, orders) = mpsc::unbounded_channel();
         let connection = Connection {
             epoch: Epoch(3),

@@ -17,7 +17,6 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::http::changes::after_scn;
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::replicas::local_dump::{LocalDumps, Piece};
 use crate::source::{self, Identity};
@@ -93,9 +92,12 @@ impl SchemaTracker {
             return Ok(history);
         }
         let until = Scn::new(status.scn.generation(), history.until);
-        let mut executed = after_scn(self.dumps.archive(), requests, &status, until)
-            .await
-            .map_err(|(_, text)| text)?;
+        let mut executed = self
+            .dumps
+            .archive()
+            .executed_through(requests, &status, until)
+            .await?
+            .map_err(|error| error.to_string())?;
         executed.union(&status.purged);
         let request = resume::request("schema history", executed, true);
         let mut dump = self.dumps.begin(request).ok_or(NODE_UNRESPONSIVE)?;

@@ -3,6 +3,7 @@
 mod authority;
 mod certificate;
 mod client;
+mod peer_certificates;
 mod server;
 mod stream;
 
@@ -18,6 +19,7 @@ use rustls::{CertificateError, RootCertStore};
 pub use self::authority::Authority;
 pub use self::certificate::{Validity, subject};
 pub use self::client::{Given, encrypt};
+pub use self::peer_certificates::PeerCertificates;
 pub use self::server::{acceptor, acceptor_of, check_authorities};
 pub use self::stream::Stream;
 use crate::secret::Secret;

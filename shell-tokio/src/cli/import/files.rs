@@ -103,7 +103,7 @@ impl Files {
         let (inventory, flaws) = listed(&bucket, None).await?;
         flaws
             .iter()
-            .try_for_each(|text| crate::cli::say(&format!("{text}\n")))?;
+            .try_for_each(|text| crate::cli::output::say(&format!("{text}\n")))?;
         Files::archived(
             &bucket,
             &inventory.files()[inventory.files().len().saturating_sub(1)..],

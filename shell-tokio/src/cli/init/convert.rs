@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::terminal::note;
 use super::{InitArgs, legacy_config};
-use crate::cli::text_of;
+use crate::cli::option_files::text_of;
 use crate::config::user_input;
 use crate::secret::Secret;
 

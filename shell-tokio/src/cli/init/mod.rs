@@ -1,7 +1,6 @@
 //! Implements `kingbus init`, which tests the source and writes the configuration of a new node or
 //! cluster.
 
-pub mod check;
 mod cluster;
 mod convert;
 mod legacy_config;
@@ -25,10 +24,11 @@ use self::prompts::Questions;
 use self::render::{Account, Answers};
 use self::source_args::SourceArgs;
 use self::terminal::{Terminal, note};
-use crate::cli::secret;
+use crate::cli::option_files::secret;
 use crate::config::ADMIN_DEFAULT;
 use crate::os;
 use crate::secret::{Keys, Secret};
+use crate::source::check;
 
 /// What `kingbus init` is told.
 #[derive(Debug, Args)]

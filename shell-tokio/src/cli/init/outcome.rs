@@ -11,7 +11,7 @@ use super::paths::{self, Owner, SERVICE_CONFIG, SERVICE_DATA};
 use super::render::Answers;
 use super::replica;
 use super::terminal::note;
-use crate::cli::say;
+use crate::cli::output::say;
 use crate::config::Config;
 use crate::os;
 

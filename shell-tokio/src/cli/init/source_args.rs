@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::prompts::Questions;
 use super::render::{Account, Source, quoted};
-use crate::cli::secret;
+use crate::cli::option_files::secret;
 use crate::config::user_input;
 use crate::secret::Secret;
 

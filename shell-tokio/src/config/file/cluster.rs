@@ -8,8 +8,8 @@ use kingbus_core::node::members::rejoin::REJOIN_STEP;
 use super::ConfigReader;
 use crate::config::sections::ClusterSection;
 use crate::config::{Cluster, ConfigError};
-use crate::peers;
-use crate::secret::{Keys, SECRET_BYTES_MIN, Secret};
+use crate::secret::{SECRET_BYTES_MIN, Secret};
+use crate::tls;
 
 const NODES_MAX: usize = 7;
 
@@ -96,7 +96,10 @@ impl ConfigReader<'_> {
     }
 
     /// Reads the CA, certificate and key for peer connections.
-    fn peer_tls(&self, files: [Option<PathBuf>; 3]) -> Result<Option<peers::Given>, ConfigError> {
+    fn peer_tls(
+        &self,
+        files: [Option<PathBuf>; 3],
+    ) -> Result<Option<tls::PeerCertificates>, ConfigError> {
         let keys = ["cluster.ssl_ca", "cluster.ssl_cert", "cluster.ssl_key"];
         if files.iter().all(Option::is_none) {
             return Ok(None);
@@ -110,13 +113,14 @@ impl ConfigReader<'_> {
             })
         });
         let mut next = || read.next().expect("there are three");
-        let given = peers::Given {
+        let given = tls::PeerCertificates {
             ca: next()?,
             certificate: next()?,
             key: Secret::new(next()?),
         };
-        let usable = peers::Encryption::from_certificates(&given, &Keys::new(&Secret::new("")));
-        usable.map_err(|(key, text)| self.error(&format!("cluster.{key}"), text))?;
+        given
+            .parse()
+            .map_err(|(key, text)| self.error(&format!("cluster.{key}"), text))?;
         Ok(Some(given))
     }
 }

@@ -14,12 +14,13 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::disk::{Cache, Disk, Reader};
-use crate::node::driver::{self, Driver, EffectSinks};
 use crate::node::handle::NodeHandle;
+use crate::node::inbox;
 use crate::node::serving::ServingState;
 use crate::peers::Peers;
 use crate::replicas::Registry;
 use crate::secret::{Keys, Secret};
+use crate::serve::driver::{Driver, EffectSinks};
 use crate::source::{Connector, Identity};
 
 const CLUSTER: Uuid = Uuid([7; 16]);
@@ -29,7 +30,7 @@ const CLUSTER: Uuid = Uuid([7; 16]);
 fn run(data: &Path, sources: &[&str]) -> Box<Status> {
     let opened = open(data, CLUSTER).unwrap_or_else(|trouble| panic!("{trouble:?}"));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let (inbox, answers, inputs) = driver::queues();
+    let (inbox, answers, inputs) = inbox::queues();
     let cache = Arc::new(Cache::new(0));
     let reader = Reader::new(opened.storage.files.clone(), cache, answers.clone());
     let keys = Keys::new(&Secret::new("0123456789abcdef"));

@@ -33,7 +33,7 @@ use super::split_stream::{FromClient, ToClient};
 use super::{Port, Registry};
 use crate::disk::Reader;
 use crate::metrics::gauge::CountGuard;
-use crate::node::driver::NodeGone;
+use crate::node::inbox::NodeGone;
 use crate::os::{self, TcpStream};
 
 /// Idle timeout of a client without a dump.
@@ -429,7 +429,7 @@ mod tests {
     use super::super::tests::serving_port;
     use super::*;
     use crate::disk::{Cache, Files};
-    use crate::node::driver::Inputs;
+    use crate::node::inbox::Inputs;
 
     /// Returns a port whose log files are missing, and a channel that reports each read attempt.
     fn port(directory: &Path) -> (Port, Inputs, mpsc::UnboundedReceiver<DiskInput>) {

@@ -10,9 +10,8 @@ use kingbus_core::node::port::ListedFile;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
-use super::archiver::Archiver;
-use super::{Archive, last_archived, locked};
-use crate::http::v1::FILES_MAX;
+use super::{Archiver, Shared};
+use crate::archive::{Archive, last_archived};
 use crate::metrics::counters::{ARCHIVE_WAITING, ARCHIVE_WAITING_S};
 use crate::node::handle::NodeHandle;
 use crate::os::{self, timestamp};
@@ -86,11 +85,15 @@ pub async fn watch(dumps: LocalDumps, requests: Arc<NodeHandle>, cluster: Uuid) 
     while archive.settings().is_none() {
         sleep(PAUSE).await;
     }
+    let shared = Arc::<Shared>::default();
     os::spawn(
         "archive",
-        Archiver::new(dumps, requests.clone(), cluster).run(),
+        Archiver::new(dumps, requests.clone(), cluster, shared.clone()).run(),
     );
-    tokio::join!(list(&archive, &requests), report(&archive, &requests));
+    tokio::join!(
+        list(&archive, &requests),
+        report(&archive, &requests, &shared)
+    );
 }
 
 async fn list(archive: &Archive, requests: &NodeHandle) {
@@ -114,13 +117,13 @@ async fn list(archive: &Archive, requests: &NodeHandle) {
     }
 }
 
-async fn report(archive: &Archive, requests: &NodeHandle) {
+async fn report(archive: &Archive, requests: &NodeHandle, shared: &Shared) {
     let (mut files, mut listed, mut told) = (Vec::new(), None, None::<String>);
     let (mut rested, mut warned) = (Instant::now(), Instant::now());
     while let Some(status) = requests.next_status().await {
         let now = Some((status.first, status.binlog.file.clone()));
         if listed != now
-            && let Ok(all) = requests.files(FILES_MAX).await
+            && let Ok(all) = requests.files().await
         {
             (files, listed) = (all, now);
         }
@@ -128,7 +131,7 @@ async fn report(archive: &Archive, requests: &NodeHandle) {
             .settings()
             .map(|_| Backlog::among(&files, archive, &status))
             .unwrap_or_default();
-        archive.pace.set(
+        shared.throttle.set(
             waiting.bytes,
             &status.retention,
             status.quiet_ms,
@@ -147,7 +150,9 @@ async fn report(archive: &Archive, requests: &NodeHandle) {
         );
         let is_slow = status.role == "leader" && rested.elapsed() >= WAITING_MAX;
         let slow = is_slow.then(|| "the upload has not caught up for half an hour".to_owned());
-        let trouble = locked(&archive.trouble)
+        let trouble = shared
+            .error
+            .borrow()
             .clone()
             .or(slow)
             .map(|why| waiting.because(&why));

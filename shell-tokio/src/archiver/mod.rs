@@ -1,6 +1,10 @@
 //! Archives closed binlog files and deletes expired ones, on the leader. Progress is derived from
 //! the storage's contents, so a new leader resumes where the last one stopped.
 
+mod throttle;
+mod upload;
+pub mod watch;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,13 +22,16 @@ use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::upload::Upload;
-use super::{Archive, ArchiveError, Bucket, Download, Key, Listing, hex, last_archived, locked};
-use crate::http::v1::FILES_MAX;
+use self::throttle::Throttle;
+use self::upload::Upload;
+pub use self::watch::{Backlog, watch};
+use crate::archive::{Archive, ArchiveError, Bucket, Download, Listing, last_archived};
 use crate::metrics::counters::ARCHIVED_BYTES;
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::os::{self, timestamp};
 use crate::replicas::local_dump::{LocalDumps, LocalFile};
+use crate::secret::archive_key::Key;
+use crate::secret::hex;
 
 /// Polling interval, and the delay after a failure.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -37,7 +44,16 @@ const PAUSE_FAILED_MAX: Duration = Duration::from_secs(60);
 /// Delay after the storage refuses a delete, as it does under an object lock.
 const PAUSE_LOCKED: Duration = Duration::from_secs(3600);
 
-pub(super) struct Archiver {
+/// State shared by the archiver and the task that reports its backlog.
+#[derive(Default)]
+struct Shared {
+    /// Why the last round failed.
+    error: tokio::sync::watch::Sender<Option<String>>,
+    throttle: Throttle,
+}
+
+struct Archiver {
+    shared: Arc<Shared>,
     archive: Arc<Archive>,
     dumps: LocalDumps,
     requests: Arc<NodeHandle>,
@@ -61,9 +77,15 @@ struct RoundState {
 }
 
 impl Archiver {
-    pub(super) fn new(dumps: LocalDumps, requests: Arc<NodeHandle>, cluster: Uuid) -> Archiver {
+    fn new(
+        dumps: LocalDumps,
+        requests: Arc<NodeHandle>,
+        cluster: Uuid,
+        shared: Arc<Shared>,
+    ) -> Archiver {
         let archive = dumps.archive().clone();
         Archiver {
+            shared,
             archive,
             dumps,
             requests,
@@ -76,7 +98,7 @@ impl Archiver {
     }
 
     /// Runs until the node stops.
-    pub(super) async fn run(mut self) {
+    async fn run(mut self) {
         os::set_background_priority();
         while let Some(status) = self.requests.next_status().await {
             let trouble = match status.role == "leader" && self.archive.settings().is_some() {
@@ -89,7 +111,7 @@ impl Archiver {
             } else {
                 PAUSE
             };
-            *locked(&self.archive.trouble) = trouble;
+            self.shared.error.send_replace(trouble);
             sleep(pause).await;
         }
     }
@@ -140,7 +162,7 @@ impl Archiver {
             .files()
             .last()
             .map_or(Ok(()), |last| bucket.check_key(last))?;
-        let files = self.requests.files(FILES_MAX).await?;
+        let files = self.requests.files().await?;
         let (mut before, mut number) = (
             status.purged.clone(),
             status.first_scn.number().saturating_sub(1),
@@ -241,13 +263,13 @@ impl Archiver {
         bucket.put_manifest(&file).await?;
         info!("{} is archived: {} bytes", file.name, file.bytes);
         ARCHIVED_BYTES.fetch_add(file.bytes, Ordering::Relaxed);
-        *locked(&self.archive.trouble) = None;
+        self.shared.error.send_replace(None);
         Ok(())
     }
 
     async fn read_back(&self, mut download: Download) -> Result<(), ArchiveError> {
         while let Some(block) = download.next().await? {
-            self.archive.pace.rest(block.len()).await;
+            self.shared.throttle.rest(block.len()).await;
         }
         Ok(())
     }
@@ -277,7 +299,7 @@ impl Archiver {
             if let Some(upload) = upload {
                 upload.take(&bytes).await?;
             }
-            self.archive.pace.rest(bytes.len()).await;
+            self.shared.throttle.rest(bytes.len()).await;
         }
         survey.finish(&file.gtids)?;
         if let Some(upload) = upload {

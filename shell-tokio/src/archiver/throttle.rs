@@ -7,7 +7,7 @@ use std::time::Duration;
 use kingbus_core::api::retention::Limits;
 use tokio::time::sleep;
 
-use super::blocks::BLOCK_BYTES;
+use crate::archive::blocks::BLOCK_BYTES;
 
 /// Delay after each block uploaded or read back: about a minute per GiB.
 const REST: Duration = Duration::from_millis(25);

@@ -9,7 +9,7 @@ use kingbus_core::archive::{Manifest, Next, Replay, RetainedStart};
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
-use super::{Archive, ArchiveError, Bucket, Download};
+use crate::archive::{Archive, ArchiveError, Bucket, Download};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::replicas::feed::ArchiveSink;
 

@@ -9,9 +9,9 @@ use object_store::path::Path;
 use object_store::{Error, MultipartUpload, ObjectStoreExt, PutMode, PutPayloadMut};
 use tokio::task::JoinSet;
 
-use super::Bucket;
-use super::blocks::{self, BLOCK_BYTES, Table};
-use super::bucket::reason;
+use crate::archive::Bucket;
+use crate::archive::blocks::{self, BLOCK_BYTES, Table};
+use crate::archive::bucket::reason;
 use crate::os;
 
 /// Size of one upload part. S3 allows 10,000 parts, or 80 GB of compressed binlog.

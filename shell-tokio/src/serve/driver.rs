@@ -8,24 +8,20 @@ use std::time::Duration;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::Node;
 use kingbus_core::node::config::CONFIRM_MS;
-use kingbus_core::node::port::{
-    AdminInput, DiskInput, Effect, Input, PeerInput, ReplicaInput, SourceInput,
-};
+use kingbus_core::node::port::{Effect, Input, PeerInput};
 use kingbus_core::server::StoredAccounts;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::disk::Disk;
 use crate::node::handle::NodeHandle;
+use crate::node::inbox::Inputs;
 use crate::node::recording::Recording;
 use crate::node::serving::ServingState;
 use crate::os;
 use crate::peers::Peers;
 use crate::replicas::Registry;
 use crate::source::Connector;
-
-/// Capacity of the input queue. Senders wait when it is full.
-const INPUTS_MAX: usize = 64;
 
 /// Maximum number of inputs per batch.
 const BATCH_MAX: usize = 64;
@@ -38,67 +34,6 @@ const TICKS_BEHIND_MAX: u32 = 5;
 const CLOCK_TICKS: u64 = 10_000 / TICK_MS;
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
-
-/// Sends inputs to the node from everything but the disk. Sends fail once the node has stopped.
-#[derive(Clone, Debug)]
-pub struct Inbox(mpsc::Sender<Input>);
-
-/// The node has stopped, and the process is about to exit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeGone;
-
-impl Inbox {
-    /// Sends an input from a peer.
-    pub async fn peer(&self, input: PeerInput) -> Result<(), NodeGone> {
-        self.send(Input::Peer(input)).await
-    }
-
-    /// Sends an input from the source.
-    pub async fn source(&self, input: SourceInput) -> Result<(), NodeGone> {
-        self.send(Input::Source(input)).await
-    }
-
-    /// Sends an input from a client.
-    pub async fn replica(&self, input: ReplicaInput) -> Result<(), NodeGone> {
-        self.send(Input::Replica(input)).await
-    }
-
-    /// Sends an admin request.
-    pub async fn admin(&self, input: AdminInput) -> Result<(), NodeGone> {
-        self.send(Input::Admin(input)).await
-    }
-
-    /// Whether the node has stopped accepting inputs.
-    pub fn is_gone(&self) -> bool {
-        self.0.is_closed()
-    }
-
-    async fn send(&self, input: Input) -> Result<(), NodeGone> {
-        self.0.send(input).await.map_err(|_| NodeGone)
-    }
-}
-
-/// The receiving end of the input queues.
-pub struct Inputs {
-    inputs: mpsc::Receiver<Input>,
-    disk: mpsc::UnboundedReceiver<DiskInput>,
-}
-
-#[cfg(test)]
-impl Inputs {
-    /// Returns the next input that is not from the disk.
-    pub(crate) async fn next(&mut self) -> Option<Input> {
-        self.inputs.recv().await
-    }
-}
-
-/// Creates the node's input queues: a general one and one for the disk. The disk's is unbounded,
-/// because it carries only responses to the node's own requests.
-pub fn queues() -> (Inbox, mpsc::UnboundedSender<DiskInput>, Inputs) {
-    let (to, inputs) = mpsc::channel(INPUTS_MAX);
-    let (disk_to, disk) = mpsc::unbounded_channel();
-    (Inbox(to), disk_to, Inputs { inputs, disk })
-}
 
 /// The destinations of the node's effects.
 pub struct EffectSinks {

@@ -1,4 +1,4 @@
-//! Parses and validates a source definition in a request body.
+//! Parses and validates a source definition from an HTTP request or an SQL statement.
 
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::protocol::compression::CompressionSettings;
@@ -65,13 +65,13 @@ fn yes() -> bool {
 }
 
 /// Parses the body of `PUT /source` and encrypts its password. Errors never contain the password.
-pub(super) fn parse(body: &[u8], keys: &Keys) -> Result<SourceDefinition, String> {
+pub fn parse(body: &[u8], keys: &Keys) -> Result<SourceDefinition, String> {
     let new = serde_json::from_slice(body).map_err(|error| without_values(&error))?;
     definition(new, keys)
 }
 
 /// Describes a JSON error without quoting values, since the body may contain a password.
-pub(super) fn without_values(error: &serde_json::Error) -> String {
+pub fn without_values(error: &serde_json::Error) -> String {
     match error.classify() {
         // serde's message may quote the offending value.
         serde_json::error::Category::Data if !about_fields(error) => {

@@ -57,11 +57,11 @@ impl Key {
     }
 
     /// Returns a fingerprint that identifies the key without revealing it.
-    pub(super) fn fingerprint(&self) -> String {
+    pub(crate) fn fingerprint(&self) -> String {
         hex(&mac(&*self.0, &[b"kingbus archive key"])[..8])
     }
 
-    pub(super) fn seal(&self, place: (&str, usize), msg: &[u8]) -> Vec<u8> {
+    pub(crate) fn seal(&self, place: (&str, usize), msg: &[u8]) -> Vec<u8> {
         let (nonce, aad): ([u8; NONCE_LEN], _) = (os::random(), &associated(place));
         let sealed = self.cipher().encrypt(&nonce.into(), Payload { msg, aad });
         let sealed = sealed.expect("a block is short enough");
@@ -70,7 +70,7 @@ impl Key {
     }
 
     /// Decrypts a block. Returns `None` if it is corrupt, misplaced or encrypted with another key.
-    pub(super) fn open(&self, place: (&str, usize), sealed: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn open(&self, place: (&str, usize), sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, msg) = sealed.get(LENGTH_LEN..)?.split_at_checked(NONCE_LEN)?;
         let aad = &associated(place);
         self.cipher()
@@ -89,7 +89,7 @@ fn associated((name, number): (&str, usize)) -> Vec<u8> {
 
 /// Returns the length of the encrypted block at the start of `bytes`, or `None` if it is
 /// incomplete.
-pub(super) fn sealed_len(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn sealed_len(bytes: &[u8]) -> Option<usize> {
     let len = LENGTH_LEN + u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     (len <= bytes.len()).then_some(len)
 }

@@ -1,0 +1,27 @@
+//! Reads the files and secrets that command-line options name.
+
+use std::path::{Path, PathBuf};
+
+use crate::config::user_input;
+use crate::secret::Secret;
+
+/// Reads a secret from a file or an environment variable.
+pub(super) fn secret(
+    file: Option<&PathBuf>,
+    option: &str,
+    name: &str,
+) -> Result<Option<Secret>, String> {
+    let variable = |name| std::env::var(name).ok();
+    let text = match file {
+        None => variable(name),
+        Some(file) => Some(text_of(file, option)?),
+    };
+    Ok(text.map(|text| Secret::new(user_input::secret(&text))))
+}
+
+/// Reads the file named by a command-line option.
+pub(super) fn text_of(file: &Path, option: &str) -> Result<String, String> {
+    let file = user_input::path(file, std::env::var("HOME").ok());
+    let file = file.map_err(|text| format!("{option} {text}"))?;
+    user_input::read(&file).map_err(|error| format!("{option} {}: {error}", file.display()))
+}
