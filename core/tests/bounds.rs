@@ -1,6 +1,8 @@
 //! Tests that a node's memory stays bounded while its disk is stalled.
 
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::search::SearchKey;
+use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, NodeId, SegmentId, Term};
 use kingbus_core::log::Recovered;
@@ -135,7 +137,11 @@ fn a_node_without_its_index_reserves_space_and_blocks_no_request() {
         recovered.end.sealed = true;
         Node::new(member::config(member::three()), recovered)
     };
-    for (unindexed, state) in [(None, "ok"), (Some(1), "nearly full"), (Some(90), "ok")] {
+    for (unindexed, state) in [
+        (None, DiskState::Ok),
+        (Some(1), DiskState::NearlyFull),
+        (Some(90), DiskState::Ok),
+    ] {
         let mut node = start(unindexed.map(SegmentId));
         told(&mut node, Input::Disk(DiskInput::Free(64 << 20)));
         assert_eq!(status(&mut node).disk.state, state, "{unindexed:?}");
@@ -148,7 +154,7 @@ fn a_node_without_its_index_reserves_space_and_blocks_no_request() {
         AdminInput::Find { token, search_key },
     ] {
         let is_refused = |effect: &Effect| {
-            matches!(effect, Effect::Admin(AdminEffect::Refused { text, .. })
+            matches!(effect, Effect::Admin(AdminEffect::Refused { refusal: Refusal { text, .. }, .. })
                 if text.contains("segments left: 100"))
         };
         assert!(

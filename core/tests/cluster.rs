@@ -1,5 +1,7 @@
 //! Tests the control messages that nodes exchange besides Raft, on a lossless network.
 
+use kingbus_core::api::refusal::Refusal;
+use kingbus_core::api::states::NodeRole;
 use kingbus_core::base::types::{NodeId, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members};
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
@@ -52,7 +54,9 @@ fn without_leave_it_waits_for_an_operator() {
 fn neither_a_node_with_a_log_nor_one_that_is_away_is_replaced() {
     let mut cluster = Cluster::founded();
     let answer = cluster.ask(3, AdminInput::Rejoin { token: 2 });
-    assert!(matches!(&answer, AdminEffect::Refused { text, .. } if text.contains("has a log")));
+    assert!(
+        matches!(&answer, AdminEffect::Refused { refusal: Refusal { text, .. }, .. } if text.contains("has a log"))
+    );
     cluster.machines.remove(&2);
     cluster.wait(12_000);
     assert_eq!(
@@ -67,7 +71,9 @@ fn any_node_has_the_leader_carry_out_a_request_and_passes_its_answer_on() {
     let (leader, follower) = cluster.roles();
     let changes = vec![MemberChange::Remove(NodeId(9))];
     let answer = cluster.ask(follower, AdminInput::ChangeMembers { token: 2, changes });
-    assert!(matches!(&answer, AdminEffect::Refused { token: 2, text } if text.contains('9')));
+    assert!(
+        matches!(&answer, AdminEffect::Refused { token: 2, refusal: Refusal { text, .. } } if text.contains('9'))
+    );
     let answer = cluster.ask(follower, AdminInput::TransferLeadership { token: 3 });
     assert!(
         matches!(answer, AdminEffect::Done { token: 3 }),
@@ -94,7 +100,7 @@ fn node_removed_while_offline_is_notified() {
     );
     cluster.machines.insert(follower, away);
     cluster.wait(3_000);
-    assert_eq!(cluster.status(follower).role, "outside");
+    assert_eq!(cluster.status(follower).role, NodeRole::Outside);
 }
 
 /// Returns a cluster with caught-up learner 4, and its leader.

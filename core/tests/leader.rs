@@ -1,5 +1,6 @@
 //! Tests the order and timing of a leader's messages: followers with waiting replicas come first.
 
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::report::Report;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{DiskId, Index, NodeId, TICK_MS};
@@ -64,7 +65,10 @@ impl Leader {
                         seq, sync: true, ..
                     }) => inputs.push(Input::Disk(DiskInput::Written { seq })),
                     Effect::Peer(envelope) => sent.push(envelope),
-                    Effect::Admin(AdminEffect::Refused { text, .. }) => self.refused.push(text),
+                    Effect::Admin(AdminEffect::Refused {
+                        refusal: Refusal { text, .. },
+                        ..
+                    }) => self.refused.push(text),
                     _ => {}
                 }
             }

@@ -1,6 +1,7 @@
 //! Tests automatic purging by the leader, and what it reports when purging is blocked.
 
 use kingbus_core::api::retention::Limits;
+use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{Index, NodeId, SegmentId, Span, Term};
@@ -144,7 +145,7 @@ impl Alone {
     }
 
     /// Advances time by one second and returns the disk's state and error.
-    fn disk_after_a_second(&mut self) -> (String, Option<String>) {
+    fn disk_after_a_second(&mut self) -> (DiskState, Option<String>) {
         let disk = self.status_after_a_second().disk;
         (disk.state, disk.error)
     }
@@ -221,8 +222,8 @@ fn a_leader_that_cannot_purge_says_why_until_it_can() {
         held_bytes: 0,
         ..Limits::default()
     });
-    let ok = "ok".to_owned();
-    assert_eq!(alone.disk_after_a_second(), (ok.clone(), None));
+    let ok = DiskState::Ok;
+    assert_eq!(alone.disk_after_a_second(), (ok, None));
     for _ in 0..3 {
         let done = alone.told(long_entry());
         assert!(matches!(done, Some(AdminEffect::Done { .. })), "{done:?}");

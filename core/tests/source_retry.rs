@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::base::buffers::Buffer;
 use kingbus_core::base::types::{Epoch, Index, NodeId, TICK_MS};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
@@ -162,7 +163,10 @@ impl Alone {
                     definition,
                     order,
                 }) => self.orders.push((number, definition.host, order)),
-                Effect::Admin(AdminEffect::Refused { text, .. }) => self.refused = Some(text),
+                Effect::Admin(AdminEffect::Refused {
+                    refusal: Refusal { text, .. },
+                    ..
+                }) => self.refused = Some(text),
                 _ => {}
             }
         }

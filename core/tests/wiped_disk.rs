@@ -2,6 +2,8 @@
 //! at bootstrap, by requiring all votes. Also tests a node that bootstrapped its own cluster
 //! instead of joining.
 
+use kingbus_core::api::refusal::Refusal;
+use kingbus_core::api::states::{DiskState, NodeRole};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{DiskId, Index, NodeId};
 use kingbus_core::log::members::{Member, MemberChange, Members};
@@ -73,7 +75,10 @@ impl Two {
             changes,
         }));
         match self.answer.take().expect("an answer") {
-            AdminEffect::Refused { text, .. } => Some(text),
+            AdminEffect::Refused {
+                refusal: Refusal { text, .. },
+                ..
+            } => Some(text),
             _ => None,
         }
     }
@@ -134,7 +139,10 @@ fn grants(msg_type: MessageType, term: u64) -> Message {
 /// Asserts that the node reports itself as failed for this reason and sends no messages.
 fn is_out(two: &mut Two, why: &str) {
     let status = two.status();
-    assert_eq!((&*status.role, &*status.disk.state), ("damaged", "damaged"));
+    assert_eq!(
+        (status.role, status.disk.state),
+        (NodeRole::Corrupt, DiskState::Corrupt)
+    );
     let text = status.disk.error.expect("it says why");
     assert!(text.contains(why), "{text}");
     assert!(text.contains("kingbus members rejoin"), "{text}");
@@ -165,7 +173,7 @@ fn a_node_that_is_known_by_another_disk_says_so_and_nothing_else() {
 fn a_heartbeat_with_nothing_to_count_on_is_no_proof() {
     let mut two = two();
     two.told(says(1, 1, 0, heartbeat(0)));
-    assert_eq!(two.status().role, "follower");
+    assert_eq!(two.status().role, NodeRole::Follower);
 }
 
 #[test]
@@ -189,12 +197,12 @@ fn a_cluster_begins_with_the_votes_of_all() {
     assert_eq!(two.told(says(1, 1, 0, votes.clone())), []);
     assert_eq!(two.told(says(1, 1, 0, votes.clone())), [], "the same again");
     let status = two.status();
-    assert_eq!(status.role, "candidate");
+    assert_eq!(status.role, NodeRole::Candidate);
     let because = status.not_serving_because.expect("it has nothing");
     assert!(because.contains("when all its voters run"), "{because}");
     let begins = two.told(says(3, 3, 0, votes));
     let status = two.status();
-    assert_eq!(status.role, "leader");
+    assert_eq!(status.role, NodeRole::Leader);
     let because = status.not_serving_because.expect("it has nothing");
     assert!(because.contains("name a source"), "{because}");
     assert_eq!(begins.len(), 2, "the first entry goes to both");
@@ -242,7 +250,7 @@ fn alone() -> Two {
     let mut two = Two::of(member::two_of(itself));
     two.told(Input::Tick);
     let status = two.status();
-    assert_eq!((&*status.role, status.term), ("leader", 1));
+    assert_eq!((status.role, status.term), (NodeRole::Leader, 1));
     two
 }
 
@@ -257,7 +265,7 @@ fn a_node_takes_nothing_from_another_cluster_and_both_say_so() {
     let said = answers.iter().map(|e| (e.message.msg_type, e.founder));
     assert_eq!(said.collect::<Vec<_>>(), [(ENVELOPE_ONLY, DiskId::new(2))]);
     let status = two.status();
-    assert_eq!((&*status.role, status.term), ("leader", 1));
+    assert_eq!((status.role, status.term), (NodeRole::Leader, 1));
     let text = status.stranger.expect("it says whom it met");
     assert!(text.contains("node 1 belongs to another cluster"), "{text}");
     assert!(text.contains("`join = true`"), "{text}");

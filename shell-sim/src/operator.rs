@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 
+use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::NodeId;
@@ -144,7 +145,7 @@ impl SourceSetup {
                 .error
                 .as_ref()
                 .is_some_and(|text| text.contains(crate::oracles::PURGED));
-        if status.role == "leader" && (is_other || begins_too_early) {
+        if status.role == NodeRole::Leader && (is_other || begins_too_early) {
             self.done = false;
         }
     }

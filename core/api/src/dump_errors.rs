@@ -3,9 +3,29 @@
 
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_protocol::packet::ERROR_TEXT_BYTES_MAX;
+use serde::Serialize;
 
 /// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG. It stops a replica.
 pub const FATAL_ERROR_READING_BINLOG: u16 = 1236;
+
+/// Why a dump was refused. A MySQL client sees only the error number and the message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum DumpError {
+    /// The requested file does not exist.
+    NoSuchFile,
+    /// No stored event starts at the requested position.
+    InvalidPosition,
+    /// The client needs transactions that have been purged.
+    Purged,
+    /// The client needs binlog of which no intact copy is left.
+    DataLost,
+    /// The client has GTIDs of the source that the source does not have.
+    ErrantGtids,
+    /// Another client with the same server UUID or server ID has connected.
+    Superseded,
+    /// The archive cannot be read now.
+    ArchiveUnavailable,
+}
 
 /// The requested file does not exist.
 pub const NO_SUCH_FILE: &str = "Could not find first log file name in binary log index file";

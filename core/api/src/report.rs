@@ -5,13 +5,14 @@ use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 
 use super::alert::{Alert, Kind};
+use crate::states::{DiskState, NodeRole, ReplicaState};
 use crate::status::SourceStatus;
 
 /// A node's health report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The node's role, with the same values as `role` in the status.
-    pub role: String,
+    pub role: NodeRole,
     /// Whether the node is serving replicas.
     pub serving: bool,
     /// Raft term.
@@ -25,7 +26,7 @@ pub struct Report {
     /// How long the node has been lagging behind the leader, in milliseconds.
     pub behind_ms: u64,
     /// `ok`, `nearly full`, `full` or `damaged`.
-    pub disk: String,
+    pub disk: DiskState,
     /// For a learner: whether it has verified the data it received and found no corruption.
     #[serde(default)]
     pub checked: bool,
@@ -52,14 +53,14 @@ impl Report {
     /// Builds the report of a node that cannot open its log. `text` is the reason.
     pub fn for_corrupt_node(node: NodeId, text: &str) -> Report {
         Report {
-            role: "damaged".to_owned(),
+            role: NodeRole::Corrupt,
             serving: false,
             term: 0,
             applied: 0,
             log_bytes: 0,
             transactions: 0,
             behind_ms: 0,
-            disk: "damaged".to_owned(),
+            disk: DiskState::Corrupt,
             checked: false,
             kept_bytes: 0,
             free_bytes: None,
@@ -88,7 +89,7 @@ pub struct ReplicaReport {
     /// The client's server UUID.
     pub uuid: Option<String>,
     /// `locating`, `streaming` or `waiting` (for new binlog from the source).
-    pub state: String,
+    pub state: ReplicaState,
     /// How long the client has been lagging behind its node, in milliseconds.
     pub behind_ms: u64,
     /// Position up to which everything has been sent.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::alert::AlertStatus;
 use super::report::NodeReport;
 use super::retention::Limits;
+use super::states::{DiskState, MemberRole, NodeRole, ReplicaState, SourceState};
 
 /// The response of `GET /status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +17,7 @@ pub struct Status {
     pub node: u64,
     /// `leader`, `follower`, `candidate`, `learner`, `outside` (not yet or no longer a member) or
     /// `damaged` (out of the cluster until its disk is repaired).
-    pub role: String,
+    pub role: NodeRole,
     /// Node ID of the leader, if known.
     pub leader: Option<u64>,
     /// Raft term.
@@ -98,7 +99,7 @@ pub struct Status {
 pub struct SourceStatus {
     /// `none`, `connecting`, `streaming`, `failed` (retried automatically), `paused` (by an
     /// operator) or `followed by the leader`.
-    pub state: String,
+    pub state: SourceState,
     /// Host name or IP address.
     pub host: Option<String>,
     /// TCP port.
@@ -183,7 +184,7 @@ pub struct MemberStatus {
     /// Address at which other nodes reach it.
     pub address: String,
     /// `voter`, `learner` or `leaving` (removed when the change in progress completes).
-    pub role: String,
+    pub role: MemberRole,
     /// Whether it was a voter before the membership change in progress.
     pub outgoing: bool,
     /// Whether it is a learner that the leader promotes once it has caught up.
@@ -206,7 +207,7 @@ pub struct ReplicaStatus {
     /// The client's server UUID.
     pub uuid: Option<String>,
     /// `locating`, `streaming` or `waiting` (for new binlog from the source).
-    pub state: String,
+    pub state: ReplicaState,
     /// GTIDs that the client has and this node does not. Either they are errant, or this node is
     /// lagging.
     pub ahead: GtidSet,
@@ -234,7 +235,7 @@ pub struct ConsumerStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskStatus {
     /// `ok`, `nearly full`, `full` or `damaged`.
-    pub state: String,
+    pub state: DiskState,
     /// The problem and how to fix it. If the state is `ok`, why the disk holds more binlog than the
     /// retention limits allow.
     pub error: Option<String>,

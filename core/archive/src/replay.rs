@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kingbus_api::dump::DumpRequest;
 use kingbus_api::dump_errors::{
-    NO_SUCH_FILE, POSITION_PAST_END, hole_text, inside_of_event_text, purged_text,
+    DumpError, NO_SUCH_FILE, POSITION_PAST_END, hole_text, inside_of_event_text, purged_text,
 };
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::{
@@ -37,7 +37,7 @@ pub enum Next {
     /// Continue from the node's log, with this request.
     Node(DumpRequest),
     /// Fail with error 1236 and this message.
-    Refuse(String),
+    Refuse(DumpError, String),
 }
 
 /// The progress through one file.
@@ -93,7 +93,7 @@ impl Replay {
             (Some(_), Some(last)) => self.behind(last, ahead.first(), oldest),
             (Some(place), None) => match ahead.iter().find(|file| file.name == place.file) {
                 Some(file) => Next::File(file.clone()),
-                None => Next::Refuse(NO_SUCH_FILE.to_owned()),
+                None => Next::Refuse(DumpError::NoSuchFile, NO_SUCH_FILE.to_owned()),
             },
         };
         if let Next::File(manifest) = &next {
@@ -124,7 +124,7 @@ impl Replay {
             _ if missing.is_empty() => Next::Node(self.request.clone()),
             Some(_) | None => {
                 ahead.iter().for_each(|file| missing.subtract(&file.gtids));
-                Next::Refuse(purged_text(has, &missing))
+                Next::Refuse(DumpError::Purged, purged_text(has, &missing))
             }
         }
     }
@@ -141,6 +141,7 @@ impl Replay {
         );
         match next {
             _ if !missing.is_empty() => Next::Refuse(
+                DumpError::DataLost,
                 Gap {
                     behind: last.name.clone(),
                     missing,

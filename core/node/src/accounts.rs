@@ -3,20 +3,21 @@
 
 use std::sync::Arc;
 
+use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
 use kingbus_protocol::accounts::AccountChange;
 
 use super::Node;
-use super::port::{AdminEffect, Effect};
+use super::port::Effect;
 
 impl Node {
     pub(super) fn change_account(&mut self, token: u64, change: AccountChange) {
         if self.applied.cluster_version < Version::SECOND {
             let text = "a node of the cluster runs an older version, which knows only the accounts of its \
                         configuration: upgrade it first";
-            return self.refuse_request(token, text);
+            return self.refuse_request(token, ErrorCode::UpgradeRequired, text);
         }
         let (by, number) = (self.config.id.0, self.next_request());
         self.request_command(token, number, &Command::Account { by, number, change });
@@ -36,8 +37,7 @@ impl Node {
         }
         let (statement, name) = (change.what.statement(), &change.name);
         let text = format!("Operation {statement} failed for '{name}'@'%'");
-        let refused = AdminEffect::Refused { token, text };
-        self.out.push_back(Effect::Admin(refused));
+        self.refuse_request(token, ErrorCode::Rejected, &text);
     }
 
     /// Sends the accounts to the shell if they have changed since they were last sent.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::retention::Limits;
+use kingbus_api::states::{DiskState, NodeRole, SourceState};
 use kingbus_api::status::{ConsumerStatus, DiskStatus, MemberStatus, SourceStatus, Status};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, TICK_MS, Tick};
@@ -18,9 +20,6 @@ use super::config::{REQUEST_MS_MAX, REQUESTS_MAX, SEGMENTS_FREE_MIN, STEADY_MS};
 use super::ingest::State;
 use super::port::{AdminEffect, AdminInput, Effect};
 use super::words::LeaderRequest;
-
-/// The role of a node that has not joined a cluster yet, or has been removed from it.
-pub(super) const OUTSIDE: &str = "outside";
 
 /// Admin requests waiting for their entry to be applied: the shell's token and the deadline, by
 /// request number.
@@ -111,7 +110,7 @@ impl Node {
         if definition.as_ref().map(SourceDefinition::version) > Some(self.applied.cluster_version) {
             let text = "a compressed connection to the source needs that all members run this version of \
                         kingbus: upgrade those that `kingbus status` names, or try again in a moment";
-            return self.refuse_request(token, text);
+            return self.refuse_request(token, ErrorCode::UpgradeRequired, text);
         }
         let (by, number) = (self.config.id.0, self.next_request());
         let command = Command::SetSource {
@@ -126,11 +125,11 @@ impl Node {
         if self.applied.cluster_version < Version::SECOND {
             let text =
                 "a node of the cluster runs an older version, which cannot pause: upgrade it first";
-            return self.refuse_request(token, text);
+            return self.refuse_request(token, ErrorCode::UpgradeRequired, text);
         }
         if self.applied.catalog.source.is_none() {
             let text = "no source is named: kingbus source set names one";
-            return self.refuse_request(token, text);
+            return self.refuse_request(token, ErrorCode::Rejected, text);
         }
         let (by, number) = (self.config.id.0, self.next_request());
         self.request_command(token, number, &Command::Follow { by, number, follow });
@@ -140,7 +139,7 @@ impl Node {
         if self.applied.cluster_version < Version::SECOND {
             let text = "a node of the cluster runs an older version, which keeps binlog as its own \
                         configuration says: upgrade it first";
-            return self.refuse_request(token, text);
+            return self.refuse_request(token, ErrorCode::UpgradeRequired, text);
         }
         let (by, number) = (self.config.id.0, self.next_request());
         let command = Command::SetRetention { by, number, limits };
@@ -149,15 +148,17 @@ impl Node {
 
     fn consume(&mut self, token: u64, change: ConsumerChange) {
         let consumers = &self.applied.catalog.consumers;
-        let text = match &change {
-            _ if self.applied.cluster_version < Version::SECOND => {
-                "a node of the cluster runs an older version, which knows no consumers: upgrade it first"
-            }
-            ConsumerChange::Is(one) if !consumers.has_capacity_for(&one.name) => {
-                "there are 256 consumers, and no more can be: remove those that are gone"
-            }
+        let (code, text) = match &change {
+            _ if self.applied.cluster_version < Version::SECOND => (
+                ErrorCode::UpgradeRequired,
+                "a node of the cluster runs an older version, which knows no consumers: upgrade it first",
+            ),
+            ConsumerChange::Is(one) if !consumers.has_capacity_for(&one.name) => (
+                ErrorCode::Rejected,
+                "there are 256 consumers, and no more can be: remove those that are gone",
+            ),
             ConsumerChange::Remove(name) if consumers.get(name).is_none() => {
-                "there is no consumer of this name"
+                (ErrorCode::NotFound, "there is no consumer of this name")
             }
             ConsumerChange::Is(_) | ConsumerChange::Remove(_) => {
                 let (by, number) = (self.config.id.0, self.next_request());
@@ -165,7 +166,7 @@ impl Node {
                 return self.request_command(token, number, &command);
             }
         };
-        self.refuse_request(token, text);
+        self.refuse_request(token, code, text);
     }
 
     fn consumer_status(&self) -> Vec<ConsumerStatus> {
@@ -185,17 +186,22 @@ impl Node {
     /// Proposes a command for an admin request, which is answered when the command is applied.
     pub(super) fn request_command(&mut self, token: u64, number: u64, command: &Command) {
         if self.requests.waiting.len() >= REQUESTS_MAX {
-            return self.refuse_request(token, "too many requests are waiting; try again later");
+            return self.refuse_request(
+                token,
+                ErrorCode::TooManyRequests,
+                "too many requests are waiting; try again later",
+            );
         }
         if !command.fits() {
             let text = "too long for an entry of the log: names, password and GTID set together";
-            return self.refuse_request(token, text);
+            return self.refuse_request(token, ErrorCode::InvalidRequest, text);
         }
         if self.propose_command(command) {
             self.await_request(number, token);
         } else {
             self.refuse_request(
                 token,
+                ErrorCode::NoLeader,
                 "no leader is known to this node; try again, or ask another node",
             );
         }
@@ -214,8 +220,8 @@ impl Node {
         self.requests.waiting.insert(number, (token, deadline));
     }
 
-    pub(super) fn refuse_request(&mut self, token: u64, text: &str) {
-        self.answer(token, Some(text.to_owned()));
+    pub(super) fn refuse_request(&mut self, token: u64, code: ErrorCode, text: &str) {
+        self.answer(token, Some(Refusal::new(code, text)));
     }
 
     pub(super) fn request_done(&mut self, by: u64, number: u64) {
@@ -242,24 +248,26 @@ impl Node {
         let late: Vec<u64> = late.map(|(_, (token, _))| token).collect();
         for token in late {
             self.refuse_request(
-                token,
+                token, ErrorCode::Timeout,
                 "a majority did not confirm it in time; it may still take effect: look at the status",
             );
         }
     }
 
-    pub(super) fn role(&self) -> &'static str {
+    pub(super) fn role(&self) -> NodeRole {
         match self.raft.raft.state {
             // A corrupt node neither votes nor leads, whatever its Raft role was.
-            _ if self.disk.corrupt.is_some() => "damaged",
-            _ if self.reconfiguring.gone => OUTSIDE,
-            raft::StateRole::Leader => "leader",
+            _ if self.disk.corrupt.is_some() => NodeRole::Corrupt,
+            _ if self.reconfiguring.gone => NodeRole::Outside,
+            raft::StateRole::Leader => NodeRole::Leader,
             raft::StateRole::Follower => match self.members().get(self.config.id) {
-                None => OUTSIDE,
-                Some(member) if member.role == Role::Learner && !member.outgoing => "learner",
-                Some(_) => "follower",
+                None => NodeRole::Outside,
+                Some(member) if member.role == Role::Learner && !member.outgoing => {
+                    NodeRole::Learner
+                }
+                Some(_) => NodeRole::Follower,
             },
-            raft::StateRole::Candidate | raft::StateRole::PreCandidate => "candidate",
+            raft::StateRole::Candidate | raft::StateRole::PreCandidate => NodeRole::Candidate,
         }
     }
 
@@ -267,7 +275,7 @@ impl Node {
         let raft = &self.raft.raft;
         Status {
             node: self.config.id.0,
-            role: self.role().to_owned(),
+            role: self.role(),
             leader: Some(raft.leader_id).filter(|id| *id != 0 && self.disk.corrupt.is_none()),
             term: raft.term,
             commit: raft.raft_log.committed,
@@ -326,7 +334,7 @@ impl Node {
             .map(|member| MemberStatus {
                 node: member.id.0,
                 address: member.address.clone(),
-                role: member.role.name().to_owned(),
+                role: member.role.into(),
                 outgoing: member.outgoing,
                 becomes_voter: member.becomes_voter,
                 lacks: lacks(member.id.0),
@@ -342,18 +350,18 @@ impl Node {
         let source = catalog.source.as_ref();
         let leads = self.is_leader() && self.disk.corrupt.is_none();
         let state = match (&self.ingest.state, source) {
-            (_, None) => "none",
-            (_, Some(_)) if catalog.paused => "paused",
-            (_, Some(_)) if !leads => "followed by the leader",
+            (_, None) => SourceState::Unconfigured,
+            (_, Some(_)) if catalog.paused => SourceState::Paused,
+            (_, Some(_)) if !leads => SourceState::OnLeader,
             (State::None | State::Confirming(_) | State::Confirmed(_), Some(_))
             | (State::Connecting | State::AwaitingApply(_), Some(_))
-            | (State::UpdatingCatalog { .. }, Some(_)) => "connecting",
-            (State::Waiting(_) | State::Refused, Some(_)) => "failed",
-            (State::Streaming(_), Some(_)) if !self.ingest.begun => "connecting",
-            (State::Streaming(_), Some(_)) => "streaming",
+            | (State::UpdatingCatalog { .. }, Some(_)) => SourceState::Connecting,
+            (State::Waiting(_) | State::Refused, Some(_)) => SourceState::Failed,
+            (State::Streaming(_), Some(_)) if !self.ingest.begun => SourceState::Connecting,
+            (State::Streaming(_), Some(_)) => SourceState::Streaming,
         };
         SourceStatus {
-            state: state.to_owned(),
+            state,
             host: source.map(|s| s.host.clone()),
             port: source.map(|s| s.port),
             user: source.map(|s| s.user.clone()),
@@ -393,16 +401,18 @@ impl Node {
 
     pub(super) fn disk_status(&self) -> DiskStatus {
         let (state, error) = match (&self.disk.corrupt, self.disk.full) {
-            (Some(text), _) => ("damaged", Some(text.clone())),
+            (Some(text), _) => (DiskState::Corrupt, Some(text.clone())),
             (None, true) => (
-                "full",
+                DiskState::Full,
                 Some("no space: make room, writing goes on by itself".to_owned()),
             ),
-            (None, false) if self.is_nearly_full() => ("nearly full", Some(self.nearly_full())),
-            (None, false) => ("ok", self.kept_beyond_limits()),
+            (None, false) if self.is_nearly_full() => {
+                (DiskState::NearlyFull, Some(self.nearly_full()))
+            }
+            (None, false) => (DiskState::Ok, self.kept_beyond_limits()),
         };
         DiskStatus {
-            state: state.to_owned(),
+            state,
             error,
             segment: self.writer.segment().0,
             corruption: self.maintenance.flaws.status(),

@@ -1,5 +1,6 @@
 //! Handles admin requests for the schema history.
 
+use kingbus_api::refusal::ErrorCode;
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
@@ -28,7 +29,7 @@ impl Node {
     pub(super) fn set_schemas(&mut self, token: u64, new: Option<NewSchemas>) {
         if self.applied.cluster_version < Version::SECOND {
             let text = "a node of the cluster runs an older version, which keeps no schema: upgrade it first";
-            return self.refuse_request(token, text);
+            return self.refuse_request(token, ErrorCode::UpgradeRequired, text);
         }
         let (by, number) = (self.config.id.0, self.next_request());
         self.request_command(token, number, &Command::Schemas { by, number, new });

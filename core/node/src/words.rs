@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kingbus_api::refusal::{ErrorCode, Refusal, released_code};
 use kingbus_api::report::Report;
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_base::version::Version;
@@ -51,7 +52,7 @@ pub(super) enum ControlMessage {
     Measure,
     /// Reply to `Measure`, in milliseconds.
     Measured(u64),
-    /// The result of a forwarded request.
+    /// The result of a forwarded request. An error code may follow it; see [`encode_result`].
     ForwardResult {
         /// Copied from the request.
         number: u64,
@@ -142,6 +143,23 @@ pub fn for_corrupt_node(
     each.collect()
 }
 
+/// Encodes the result of a forwarded request. The error code is appended to the message, where
+/// releases that predate codes ignore it. It is omitted if the receiver recovers the same code from
+/// the text, so that a released message keeps its released bytes.
+fn encode_result(number: u64, refusal: Option<Refusal>) -> Vec<u8> {
+    let code = refusal
+        .as_ref()
+        .filter(|refusal| refusal.code != released_code(&refusal.text))
+        .map(|refusal| refusal.code);
+    let refused = refusal.map(|refusal| refusal.text);
+    let result = ControlMessage::ForwardResult { number, refused };
+    let encoded = match code {
+        Some(code) => postcard::to_stdvec(&(result, code)),
+        None => postcard::to_stdvec(&result),
+    };
+    encoded.expect("a result can be encoded")
+}
+
 /// Builds a message that carries `context` and is not passed to Raft.
 fn message(from: NodeId, to: NodeId, context: &Bytes) -> Message {
     Message {
@@ -157,6 +175,10 @@ impl Node {
     /// Sends a control message to these nodes.
     pub(super) fn say(&mut self, word: &ControlMessage, to: impl IntoIterator<Item = NodeId>) {
         let context = postcard::to_stdvec(word).expect("a word can be encoded");
+        self.send_encoded(context, to);
+    }
+
+    fn send_encoded(&mut self, context: Vec<u8>, to: impl IntoIterator<Item = NodeId>) {
         let context = Bytes::from(context);
         for to in to {
             let envelope = self.envelope(message(self.config.id, to, &context));
@@ -171,7 +193,9 @@ impl Node {
             return;
         }
         let is_member = self.members().get(envelope.from).is_some();
-        match postcard::from_bytes(&envelope.message.context) {
+        let decoded = postcard::take_from_bytes(&envelope.message.context);
+        let trailer = decoded.as_ref().map_or(&[][..], |(_, trailer)| *trailer);
+        match decoded.map(|(message, _)| message) {
             Ok(ControlMessage::Report(report, ping)) => {
                 self.hear_report(envelope.from, *report, &ping);
             }
@@ -210,7 +234,8 @@ impl Node {
             // result.
             Ok(ControlMessage::ForwardResult { number, refused }) => {
                 if let Some(token) = self.take_request(self.config.id.0, number) {
-                    self.answer(token, refused);
+                    let code = postcard::from_bytes(trailer).ok();
+                    self.answer(token, refused.map(|text| Refusal::received(code, text)));
                 }
             }
             Err(_) => {}
@@ -227,7 +252,11 @@ impl Node {
             return self.lead_request(token, request);
         }
         if self.requests.waiting() >= REQUESTS_MAX {
-            return self.refuse_request(token, "too many requests are waiting; try again later");
+            return self.refuse_request(
+                token,
+                ErrorCode::TooManyRequests,
+                "too many requests are waiting; try again later",
+            );
         }
         let number = self.next_request();
         self.await_request(number, token);
@@ -243,8 +272,9 @@ impl Node {
             return;
         }
         if forwarded.waiting.len() >= REQUESTS_MAX {
-            let refused = Some("the leader has too many requests; try again later".to_owned());
-            return self.say(&ControlMessage::ForwardResult { number, refused }, [from]);
+            let text = "the leader has too many requests; try again later";
+            let refusal = Refusal::new(ErrorCode::TooManyRequests, text);
+            return self.send_encoded(encode_result(number, Some(refusal)), [from]);
         }
         forwarded.last += 1;
         let token = FORWARDED_TOKEN_BASE | forwarded.last;
@@ -253,13 +283,13 @@ impl Node {
     }
 
     /// Answers an admin request, locally or through the node that forwarded it.
-    pub(super) fn answer(&mut self, token: u64, refused: Option<String>) {
+    pub(super) fn answer(&mut self, token: u64, refused: Option<Refusal>) {
         if let Some((node, number)) = self.forwarded.waiting.remove(&token) {
-            return self.say(&ControlMessage::ForwardResult { number, refused }, [node]);
+            return self.send_encoded(encode_result(number, refused), [node]);
         }
         self.out.push_back(Effect::Admin(match refused {
             None => AdminEffect::Done { token },
-            Some(text) => AdminEffect::Refused { token, text },
+            Some(refusal) => AdminEffect::Refused { token, refusal },
         }));
     }
 }

@@ -89,7 +89,7 @@ impl Both {
         let rest = loop {
             let read = match replay.choose(&self.inventory(), &self.oldest) {
                 Next::Node(rest) => break Ok(rest),
-                Next::Refuse(text) => Err(text),
+                Next::Refuse(_, text) => Err(text),
                 Next::File(file) => self
                     .bytes(&file.name)
                     .chunks(block)

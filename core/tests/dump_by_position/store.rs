@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::base::types::{
     Coordinate, DiskId, Epoch, Index, NodeId, ReplicaId, SegmentId, Span, TICK_MS, Term,
@@ -184,7 +185,10 @@ impl Store {
         while let Some(effect) = node.poll() {
             match effect {
                 Effect::Admin(AdminEffect::Found { token: 7, found }) => return Ok(*found),
-                Effect::Admin(AdminEffect::Refused { token: 7, text }) => return Err(text),
+                Effect::Admin(AdminEffect::Refused {
+                    token: 7,
+                    refusal: Refusal { text, .. },
+                }) => return Err(text),
                 Effect::Disk(DiskEffect::FindCheckpoint {
                     token,
                     has,

@@ -1,6 +1,7 @@
 //! Provides the node's replies to a session, modeled on the source in `operator-queries-9.7.txt`,
 //! with one replica.
 
+use kingbus_core::api::states::{DiskState, NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
 use kingbus_core::base::types::Coordinate;
 use kingbus_core::binlog::gtid::GtidSet;
@@ -42,7 +43,7 @@ pub(crate) fn status() -> Status {
     let executed: GtidSet = format!("{UUID}:1-5").parse().expect("a set");
     Status {
         node: 1,
-        role: "leader".to_owned(),
+        role: NodeRole::Leader,
         leader: Some(1),
         term: 3,
         commit: 40,
@@ -63,7 +64,7 @@ pub(crate) fn status() -> Status {
         last_commit_us: Some(1_795_199_500_000_000),
         quiet_ms: 20,
         source: SourceStatus {
-            state: "none".to_owned(),
+            state: SourceState::Unconfigured,
             host: None,
             port: None,
             user: None,
@@ -82,7 +83,7 @@ pub(crate) fn status() -> Status {
         replicas: Vec::new(),
         consumers: Vec::new(),
         disk: DiskStatus {
-            state: "ok".to_owned(),
+            state: DiskState::Ok,
             error: None,
             segment: 1,
             ..DiskStatus::default()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{NodeId, SegmentId, TICK_MS};
 use kingbus_core::base::version::Version;
@@ -134,7 +135,10 @@ impl Cluster {
         self.wait(1_000);
         match self.machines.get_mut(&id).expect("it runs").told.pop() {
             Some(AdminEffect::Done { .. }) => Ok(()),
-            Some(AdminEffect::Refused { text, .. }) => Err(text),
+            Some(AdminEffect::Refused {
+                refusal: Refusal { text, .. },
+                ..
+            }) => Err(text),
             other => panic!("{other:?}"),
         }
     }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::port::{DiskInput, Input};
@@ -201,7 +202,7 @@ impl World {
         status: &Status,
     ) -> Result<(), Violation> {
         let host = &mut self.hosts[node];
-        host.given_up = host.wiped && status.disk.state == "damaged";
+        host.given_up = host.wiped && status.disk.state == DiskState::Corrupt;
         match host.corrupt || host.given_up {
             true => a_damaged_node_says_so(status),
             false => check_intact_disk_accepted(status),

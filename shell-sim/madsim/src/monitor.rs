@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::node::port::{AdminInput, Input};
 use kingbus_sim::convergence::{NodeReport, lacks};
@@ -140,7 +141,7 @@ impl World {
         host.cluster_version = status.cluster_version;
         self.note(Note::Status {
             node: status.node,
-            leader: status.role == "leader",
+            leader: status.role == NodeRole::Leader,
             term: status.term,
             commit: status.commit,
             applied: status.applied,

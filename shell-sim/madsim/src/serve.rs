@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::BytesMut;
+use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::base::types::{ReplicaId, Slice};
 use kingbus_core::node::port::{Input, ReplicaEffect, ReplicaInput};
 use kingbus_sim::model_bugs::ModelBug;
@@ -137,9 +138,12 @@ impl Driver {
                 world.check_corrupt_node_is_idle(self.node, "sends to a replica")?;
                 (replica, self.events(world, &head, body))
             }
-            ReplicaEffect::Refuse { replica, text, .. } => {
-                (replica, self.refusal(world, replica, &text)?)
-            }
+            ReplicaEffect::Refuse {
+                replica,
+                reason,
+                text,
+                ..
+            } => (replica, self.refusal(world, replica, reason, &text)?),
             ReplicaEffect::Eof { replica } | ReplicaEffect::Close { replica } => {
                 (replica, Out::End)
             }
@@ -181,16 +185,22 @@ impl Driver {
 
     /// Returns the response for a refused replica, which is just the end of the stream if the
     /// replica has reconnected.
-    fn refusal(&self, world: &mut World, id: ReplicaId, text: &str) -> Result<Out, Violation> {
+    fn refusal(
+        &self,
+        world: &mut World,
+        id: ReplicaId,
+        reason: DumpError,
+        text: &str,
+    ) -> Result<Out, Violation> {
         let Some(conn) = world.hosts[self.node].conns.get(&id) else {
             return Ok(Out::End);
         };
-        if text.contains("same server_uuid") {
+        if reason == DumpError::Superseded {
             let (replica, node, why) = (conn.replica, self.number(), "came again");
             world.note(Note::ReplicaLost { replica, node, why });
             return Ok(Out::End);
         }
-        if text.starts_with("Replica has more GTIDs") {
+        if reason == DumpError::ErrantGtids {
             let number = conn.replica;
             let oracles = &world.oracles;
             oracles.refuses_errant_gtids(self.node, &conn.executed, text)?;

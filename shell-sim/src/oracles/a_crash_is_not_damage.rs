@@ -1,6 +1,7 @@
 //! Promise 8, conversely: checks that a node accepts a disk on which a crash only lost or tore
 //! unsynced writes. Otherwise the first power failure would take the node out.
 
+use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 
 use super::{Violation, number};
@@ -13,8 +14,8 @@ pub fn a_crash_is_not_damage<T>(node: usize, corruption: &str) -> Result<T, Viol
 
 /// Checks that a node with an intact disk does not report it as corrupt.
 pub fn check_intact_disk_accepted(status: &Status) -> Result<(), Violation> {
-    match status.disk.state.as_str() {
-        "damaged" => a_crash_is_not_damage(
+    match status.disk.state {
+        DiskState::Corrupt => a_crash_is_not_damage(
             status.node as usize - 1,
             status.disk.error.as_deref().unwrap_or_default(),
         ),

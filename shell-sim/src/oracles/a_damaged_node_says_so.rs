@@ -1,12 +1,13 @@
 //! Promise 8: checks that a node with a corrupt disk reports it and does not serve.
 
+use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 
 use super::Violation;
 
 /// Checks the status of a node with a corrupt disk.
 pub fn a_damaged_node_says_so(status: &Status) -> Result<(), Violation> {
-    if status.disk.state == "damaged" && !status.serving {
+    if status.disk.state == DiskState::Corrupt && !status.serving {
         return Ok(());
     }
     let node = status.node;

@@ -1,6 +1,7 @@
 //! Promise 6, from the operator's side: checks that a node that refuses its source reports why.
 
 use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
 
@@ -76,7 +77,7 @@ pub fn a_refused_source_is_reported(
     };
     let is_said =
         due.is_empty() || error.contains(NOT_NOW) || due.iter().any(|due| error.contains(due));
-    if status.source.state != "failed" || is_said {
+    if status.source.state != SourceState::Failed || is_said {
         return Ok(());
     }
     let node = status.node;

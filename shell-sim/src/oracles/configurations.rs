@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_core::api::states::MemberRole;
 use kingbus_core::base::types::{DiskId, Index, NodeId};
 use kingbus_core::log::members::{Members, Role};
 
@@ -180,7 +181,11 @@ pub fn text(members: &Members) -> String {
     let one = |member: &kingbus_core::log::members::Member| {
         let outgoing = if member.outgoing { "*" } else { "" };
         let future = if member.becomes_voter { "+" } else { "" };
-        format!("{}{outgoing} {}{future}", member.id, member.role.name())
+        format!(
+            "{}{outgoing} {}{future}",
+            member.id,
+            MemberRole::from(member.role)
+        )
     };
     members.iter().map(one).collect::<Vec<_>>().join(", ")
 }

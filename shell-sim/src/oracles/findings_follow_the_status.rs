@@ -2,6 +2,7 @@
 //! exactly for conditions seen in three consecutive checks (docs/internals/health.md).
 
 use kingbus_core::api::alert::Kind;
+use kingbus_core::api::states::{DiskState, NodeRole, SourceState};
 use kingbus_core::api::status::Status;
 
 use super::Violation;
@@ -86,29 +87,36 @@ fn conditions(status: &Status, is_unarchived: bool) -> Vec<(Kind, Condition)> {
         words.map_or(Condition::Right, |words| Condition::Wrong(words.to_owned()))
     };
     let when = |is: bool| with(is.then_some(""));
-    let takes_part = !matches!(&*status.role, "damaged" | "outside");
+    let takes_part = !matches!(status.role, NodeRole::Corrupt | NodeRole::Outside);
     let has_binlog = takes_part && status.leader.is_some() && source.version.is_some();
     // A new leader reports nothing about the source until it has applied an entry from its own
     // term.
-    let of_leader = |is: bool| match status.role == "leader" && status.applied == status.last {
-        true => when(is),
-        false => Condition::Unknown,
-    };
+    let of_leader =
+        |is: bool| match status.role == NodeRole::Leader && status.applied == status.last {
+            true => when(is),
+            false => Condition::Unknown,
+        };
     let corruption = |is_lost: bool| {
         let mut all = disk.corruption.iter().filter(|one| one.lost == is_lost);
-        match (all.next().filter(|_| disk.state != "damaged"), all.next()) {
+        match (
+            all.next().filter(|_| disk.state != DiskState::Corrupt),
+            all.next(),
+        ) {
             (Some(one), None) => with(Some(&format!("{:.100}", one.gtids.to_string()))),
             (first, _) => when(first.is_some()),
         }
     };
-    let is_lost = matches!(&*source.state, "failed" | "connecting");
+    let is_lost = matches!(source.state, SourceState::Failed | SourceState::Connecting);
     vec![
-        (Kind::DiskCorrupt, when(disk.state == "damaged")),
-        (Kind::DiskFull, when(disk.state == "full")),
-        (Kind::DiskNearlyFull, when(disk.state == "nearly full")),
+        (Kind::DiskCorrupt, when(disk.state == DiskState::Corrupt)),
+        (Kind::DiskFull, when(disk.state == DiskState::Full)),
+        (
+            Kind::DiskNearlyFull,
+            when(disk.state == DiskState::NearlyFull),
+        ),
         (Kind::DataCorrupt, corruption(false)),
         (Kind::DataLost, corruption(true)),
-        (Kind::NotAMember, when(status.role == "outside")),
+        (Kind::NotAMember, when(status.role == NodeRole::Outside)),
         (Kind::NoLeader, when(takes_part && status.leader.is_none())),
         (
             Kind::NotServing,
@@ -116,8 +124,14 @@ fn conditions(status: &Status, is_unarchived: bool) -> Vec<(Kind, Condition)> {
         ),
         (Kind::ClusterMismatch, with(status.stranger.as_deref())),
         (Kind::IdentityMismatch, with(status.impostor.as_deref())),
-        (Kind::NoSource, of_leader(source.state == "none")),
-        (Kind::SourcePaused, of_leader(source.state == "paused")),
+        (
+            Kind::NoSource,
+            of_leader(source.state == SourceState::Unconfigured),
+        ),
+        (
+            Kind::SourcePaused,
+            of_leader(source.state == SourceState::Paused),
+        ),
         (Kind::SourceRefused, of_leader(is_lost && source.refused)),
         (Kind::SourceLost, of_leader(is_lost && !source.refused)),
         (Kind::NotArchived, of_leader(is_unarchived)),

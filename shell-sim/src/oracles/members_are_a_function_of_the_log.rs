@@ -1,6 +1,7 @@
 //! Checks that cluster membership is determined by the log (Raft, section 6, and Ongaro's
 //! dissertation, chapter 4).
 
+use kingbus_core::api::states::MemberRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{DiskId, Index};
 use kingbus_core::base::version::Version;
@@ -39,12 +40,19 @@ pub(super) fn members_are_a_function_of_the_log(
     let said: Vec<_> = status
         .members
         .iter()
-        .map(|m| (m.node, m.role.as_str(), m.outgoing, m.becomes_voter))
+        .map(|m| (m.node, m.role, m.outgoing, m.becomes_voter))
         .collect();
     let due = members.after(node, status.applied);
     let due: Vec<_> = due
         .iter()
-        .map(|m| (m.id.0, m.role.name(), m.outgoing, m.becomes_voter))
+        .map(|m| {
+            (
+                m.id.0,
+                MemberRole::from(m.role),
+                m.outgoing,
+                m.becomes_voter,
+            )
+        })
         .collect();
     if said == due {
         return Ok(());

@@ -1,6 +1,7 @@
 //! Checks that a node answers each admin request exactly once and in time, and reports success only
 //! for changes that are in the log (docs/internals/requests.md).
 
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::base::types::{Index, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members, Role};
 use kingbus_core::log::state::catalog::Command;
@@ -69,7 +70,7 @@ impl Requests {
         &mut self,
         node: usize,
         token: u64,
-        refused: Option<&str>,
+        refused: Option<&Refusal>,
         oracles: &Oracles,
     ) -> Result<AdminInput, Violation> {
         let Some(at) = self.0.iter().position(|open| open.token == token) else {
@@ -77,7 +78,9 @@ impl Requests {
         };
         let open = self.0.remove(at);
         let is_true = match (&open.request, refused) {
-            (AdminInput::ChangeAccount { .. }, Some(text)) if text.starts_with("Operation") => {
+            (AdminInput::ChangeAccount { .. }, Some(refusal))
+                if refusal.code == ErrorCode::Rejected =>
+            {
                 open.is_logged(false, oracles)
             }
             (_, Some(_)) => true,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_core::api::retention::Limits;
+use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
 use kingbus_core::log::state::catalog::Command;
@@ -104,7 +105,7 @@ impl Commands {
             promotes: said.promotes,
         });
         if source.host == set.source
-            && (source.state == "paused") == (set.paused && set.source.is_some())
+            && (source.state == SourceState::Paused) == (set.paused && set.source.is_some())
             && status.retention_agreed.then_some(status.retention) == set.limits
             && policy.is_none_or(|policy| policy == set.policy)
             && said.eq(due)

@@ -31,11 +31,11 @@ impl ShellState {
         let told = self
             .members
             .iter()
-            .map(|member| (member.id.0, member.role.name(), &member.address));
+            .map(|member| (member.id.0, member.role.into(), &member.address));
         let members = status
             .members
             .iter()
-            .map(|member| (member.node, &*member.role, &member.address));
+            .map(|member| (member.node, member.role, &member.address));
         let (all, due) = (
             self.accounts.all(),
             accounts(changes, Index(status.applied)),

@@ -1,6 +1,7 @@
 //! Checks that a node's status is consistent with its inputs, with its behavior, and with itself
 //! (docs/internals/requests.md).
 
+use kingbus_core::api::states::{DiskState, NodeRole, SourceState};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 
@@ -50,7 +51,7 @@ fn log_is_true(status: &Status, all: &Oracles) -> bool {
     status.applied <= status.commit
         && status.commit <= status.last
         && status.leader.zip(elected).is_none_or(is_elected)
-        && (status.role == "outside" || leads == (status.role == "leader"))
+        && (status.role == NodeRole::Outside || leads == (status.role == NodeRole::Leader))
         && status.source.failover_state.is_some() == leads
         && status.members.iter().any(|member| member.lacks.is_some()) == leads
 }
@@ -61,18 +62,18 @@ fn source_is_true(status: &Status, seen: &Observed<'_>) -> bool {
     let is_so = match seen.link {
         Some(link) if link.begun => {
             let semi_sync = link.facts.as_ref().map(|facts| facts.semi_sync);
-            source.state == "streaming" && Some(source.semi_sync) == semi_sync
+            source.state == SourceState::Streaming && Some(source.semi_sync) == semi_sync
         }
-        Some(_) => source.state == "connecting",
+        Some(_) => source.state == SourceState::Connecting,
         None => {
             let tells_of_one = source.semi_sync || source.encrypted || source.waits.is_some();
-            source.state != "streaming" && !tells_of_one && source.behind_ms.is_none()
+            source.state != SourceState::Streaming && !tells_of_one && source.behind_ms.is_none()
         }
     };
-    let is_own = match &*source.state {
-        "followed by the leader" => !leads,
-        "failed" => leads && source.error.is_some(),
-        "connecting" | "streaming" => leads,
+    let is_own = match source.state {
+        SourceState::OnLeader => !leads,
+        SourceState::Failed => leads && source.error.is_some(),
+        SourceState::Connecting | SourceState::Streaming => leads,
         _ => true,
     };
     is_so && is_own && status.last_commit_us.map(|us| (us, status.quiet_ms)) == quiet
@@ -102,10 +103,10 @@ fn reports_are_true(status: &Status, all: &Oracles) -> bool {
 }
 
 fn node_is_true(status: &Status, seen: &Observed<'_>) -> bool {
-    let state = &*status.disk.state;
+    let state = status.disk.state;
     status.serving == seen.serves
         && status.alerts.is_sorted_by_key(|alert| alert.severity)
         && status.not_serving_because.is_none() == seen.serves
-        && (state == "damaged" || (state == "full") == seen.is_full)
-        && (state == "ok" || status.disk.error.is_some())
+        && (state == DiskState::Corrupt || (state == DiskState::Full) == seen.is_full)
+        && (state == DiskState::Ok || status.disk.error.is_some())
 }

@@ -5,6 +5,7 @@ use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use kingbus_core::api::states::{DiskState, NodeRole};
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::chunk::{Chunk, Part};
@@ -272,7 +273,7 @@ impl State {
                 format!("node {node} has purged what is not archived: {lost}"),
             );
         }
-        if status.disk.state != "ok" {
+        if status.disk.state != DiskState::Ok {
             let text = format!("node {node} has a sound disk, and says: {:?}", status.disk);
             return self.fail("no_damage_is_seen_where_there_is_none", text);
         }
@@ -285,7 +286,7 @@ impl State {
             self.fail("what_a_node_says_counts_for_it_alone", text);
         }
         self.terms[node - 1] = status.term;
-        if status.role == "leader" {
+        if status.role == NodeRole::Leader {
             let first = *self.leaders.entry(status.term).or_insert(status.node);
             if first != status.node {
                 let text = format!("nodes {first} and {node} lead in term {}", status.term);

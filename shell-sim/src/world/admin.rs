@@ -4,6 +4,7 @@
 
 use kingbus_core::api::retention::Limits;
 use kingbus_core::api::search::SearchKey;
+use kingbus_core::api::states::{NodeRole, SourceState};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, TICK_MS};
 use kingbus_core::binlog::scn::Scn;
@@ -56,7 +57,10 @@ impl World {
         self.admin.token += 1;
         let (token, is_healed) = (self.admin.token, self.healed_us.is_some());
         let repairs = is_healed || self.admin.rng.chance(ASKS_PPM);
-        let request = if repairs && status.role == "leader" && status.source.state == "paused" {
+        let request = if repairs
+            && status.role == NodeRole::Leader
+            && status.source.state == SourceState::Paused
+        {
             self.probes.hit("source_resumed");
             let follow = true;
             AdminInput::Follow { token, follow }

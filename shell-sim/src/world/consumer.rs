@@ -2,6 +2,7 @@
 //! killed.
 
 use bytes::Bytes;
+use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::ReplicaId;
@@ -153,9 +154,10 @@ impl World {
                 Some(body) => self.consumer_reads([head, body])?,
                 None => self.consumer_disconnects(),
             },
-            ReplicaEffect::Refuse { text, .. } if text.contains("no copy is left") => {
-                self.consumer_disconnects()
-            }
+            ReplicaEffect::Refuse {
+                reason: DumpError::DataLost,
+                ..
+            } => self.consumer_disconnects(),
             ReplicaEffect::Refuse { text, .. } => {
                 self.oracles.refuses(node, &request.executed, &text)?;
                 self.consumer.reloads = true;

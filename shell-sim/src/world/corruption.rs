@@ -1,6 +1,7 @@
 //! Checks how nodes react to corrupt disks, and simulates the operator who restarts them.
 
 use bytes::Bytes;
+use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Span;
 use kingbus_core::log::{RECORD_HEADER_LEN, RecordHeader, record_start};
@@ -238,7 +239,7 @@ impl World {
 
     /// Checks the disk state in a node's status.
     pub(super) fn says_corrupt(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
-        let says = status.disk.state == "damaged";
+        let says = status.disk.state == DiskState::Corrupt;
         if says && self.hosts[node].maintenance.may_give_up == Some(self.hosts[node].life) {
             self.gives_up(node, status.disk.error.as_deref().unwrap_or_default());
         }

@@ -3,6 +3,8 @@
 
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::dump_errors::DumpError;
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Coordinate, Index, ReplicaId};
 use kingbus_core::binlog::event::event_len;
@@ -297,7 +299,10 @@ impl World {
                 ];
                 (NodeReply::Found(found), vec![due])
             }
-            AdminEffect::Refused { text, .. } => (NodeReply::Refused(0, text), Vec::new()),
+            AdminEffect::Refused {
+                refusal: Refusal { text, .. },
+                ..
+            } => (NodeReply::Refused(0, text), Vec::new()),
             _ => (NodeReply::Done, Vec::new()),
         };
         visit.ends(told, due).map_err(clients_are_understood)
@@ -324,8 +329,8 @@ impl World {
                     drained = Some((head.len() + body.len()) as u64).filter(|_| !is_all);
                 }
             }
-            ReplicaEffect::Refuse { text, .. }
-                if has && visit.due.is_some() && !text.contains("no copy") =>
+            ReplicaEffect::Refuse { reason, text, .. }
+                if has && visit.due.is_some() && reason != DumpError::DataLost =>
             {
                 place_is_refused(&text)?
             }

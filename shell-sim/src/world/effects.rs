@@ -94,7 +94,7 @@ impl World {
         effect: AdminEffect,
     ) -> Result<(), Violation> {
         let answer = match &effect {
-            AdminEffect::Refused { token, text } => Some((*token, Some(&**text))),
+            AdminEffect::Refused { token, refusal } => Some((*token, Some(refusal))),
             AdminEffect::Done { token }
             | AdminEffect::Files { token, .. }
             | AdminEffect::Found { token, .. }
@@ -136,8 +136,8 @@ impl World {
             AdminEffect::Schemas { .. } => unreachable!("no operator here asks for this"),
             AdminEffect::Renumber { node: id } => self.renumber(node, id),
             AdminEffect::Done { token } => self.operator_answered(node, token, None),
-            AdminEffect::Refused { token, text } => {
-                self.operator_answered(node, token, Some(&text))
+            AdminEffect::Refused { token, refusal } => {
+                self.operator_answered(node, token, Some(&refusal))
             }
         }
     }
@@ -163,12 +163,13 @@ impl World {
             }
             ReplicaEffect::Refuse {
                 replica,
+                reason,
                 code,
                 state,
                 text,
             } => {
                 self.send_error(node, replica, (code, state, text.clone()));
-                self.refuse_replica(node, replica, &text)
+                self.refuse_replica(node, replica, reason, &text)
             }
             ReplicaEffect::Eof { replica } => self.end_replica(node, replica, "end of file"),
             ReplicaEffect::Close { replica } => {

@@ -1,6 +1,7 @@
 //! Runs and checks a node's maintenance jobs (scrub, repair and index rebuild), and simulates the
 //! operator who restores a backup when no copy is left.
 
+use kingbus_core::api::states::{MemberRole, NodeRole};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, NodeId};
 use kingbus_core::log::{Done, Job, StableLog};
@@ -140,7 +141,7 @@ impl World {
         self.hosts[node].maintenance.is_unrepairable = !self.can_be_repaired(node, status);
         let host = &mut self.hosts[node];
         let is_calm = self.healed_us.is_some() || self.schedule.faults.is_empty();
-        let is_free = is_calm && !host.disk.index_failed && status.role != "damaged";
+        let is_free = is_calm && !host.disk.index_failed && status.role != NodeRole::Corrupt;
         let process = &mut host.process;
         process
             .unsaved_notes
@@ -237,7 +238,7 @@ impl World {
             return Ok(());
         };
         self.probes.hit_if(corruption.lost, "no_copy_is_left");
-        let leads = status.role == "leader";
+        let leads = status.role == NodeRole::Leader;
         self.probes.hit_if(leads, "leads_with_damage");
         let entries = (corruption.first, corruption.last);
         let has_copy = |other: &usize| {
@@ -269,7 +270,7 @@ impl World {
 
     fn watch_leader(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let maintenance = &mut self.hosts[node].maintenance;
-        if status.role != "leader" || status.members.len() < 2 {
+        if status.role != NodeRole::Leader || status.members.len() < 2 {
             maintenance.heartbeat = None;
             return Ok(());
         }
@@ -282,9 +283,9 @@ impl World {
         };
         let (term, learners) = &maintenance.learners;
         let promoted =
-            those("voter").find(|voter| *term == status.term && learners.contains(voter));
+            those(MemberRole::Voter).find(|voter| *term == status.term && learners.contains(voter));
         if status.cluster_version > 1 && status.applied == status.last {
-            maintenance.learners = (status.term, those("learner").collect());
+            maintenance.learners = (status.term, those(MemberRole::Learner).collect());
         }
         if let Some((_, ticks)) = maintenance
             .heartbeat

@@ -1,6 +1,8 @@
 //! Simulates the operator who configures the source, and polls and checks every node's status.
 
 use kingbus_core::api::alert::{AlertStatus, Kind};
+use kingbus_core::api::refusal::Refusal;
+use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::node::port::{AdminInput, DiskInput, Input};
 
@@ -58,7 +60,7 @@ impl World {
         &mut self,
         node: usize,
         token: u64,
-        refused: Option<&str>,
+        refused: Option<&Refusal>,
     ) -> Result<(), Violation> {
         let done = refused.is_none();
         match RequestKind::of(token) {
@@ -181,7 +183,7 @@ impl World {
         self.steady.watch(self.now_us, &self.hosts[node].alerts)?;
         self.note(Note::Status {
             node: status.node,
-            leader: status.role == "leader",
+            leader: status.role == NodeRole::Leader,
             term: status.term,
             commit: status.commit,
             applied: status.applied,
@@ -234,7 +236,7 @@ impl World {
             .hit_if(status.alerts.iter().any(missed), "silent_node_found");
         let host = &mut self.hosts[node];
         // There are no health reports before version 2, and none are sent to a removed node.
-        let cluster_version = status.cluster_version >= 2 && status.role != "outside";
+        let cluster_version = status.cluster_version >= 2 && status.role != NodeRole::Outside;
         let is_known =
             |id: &u64| cluster_version && status.nodes.iter().any(|member| member.node == *id);
         host.known_us.retain(|id, _| is_known(id));
@@ -296,7 +298,7 @@ impl World {
         );
         probes.hit_if(old, "deposed_leader_does_not_know");
         probes.hit_if(behind >= FAR_BEHIND, "node_far_behind");
-        self.hosts[node].leads = status.role == "leader";
+        self.hosts[node].leads = status.role == NodeRole::Leader;
     }
 
     /// Describes the first thing that has not converged yet.

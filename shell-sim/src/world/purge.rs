@@ -1,5 +1,6 @@
 //! Sends the operator's purge requests and checks what nodes delete.
 
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::base::types::{Index, SegmentId};
 use kingbus_core::base::version::Version;
 use kingbus_core::log::state::base::Base;
@@ -33,12 +34,12 @@ impl World {
         self.input(node, life, Input::Admin(operator::purge(to, self.steps)))
     }
 
-    pub(super) fn purge_answered(&mut self, node: usize, refused: Option<&str>) {
+    pub(super) fn purge_answered(&mut self, node: usize, refused: Option<&Refusal>) {
         let probes = &mut self.probes;
         probes.hit_if(refused.is_none(), "purge_done");
         let leads = self.oracles.elections.leader() == Some(node);
         probes.hit_if(refused.is_none() && !leads, "request_passed_on");
-        let waits = refused.is_some_and(|text| text.contains("still needs"));
+        let waits = refused.is_some_and(|refusal| refusal.code == ErrorCode::PurgeBlocked);
         probes.hit_if(waits, "purge_waits_for_a_reader");
         self.note(Note::Purge {
             node: node as u64 + 1,

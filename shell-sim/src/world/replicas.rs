@@ -1,6 +1,7 @@
 //! Simulates the connections between nodes and replicas.
 
 use bytes::Bytes;
+use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, ReplicaId};
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
@@ -282,13 +283,14 @@ impl World {
         &mut self,
         node: usize,
         id: ReplicaId,
+        reason: DumpError,
         text: &str,
     ) -> Result<(), Violation> {
-        if text.contains("no copy is left") {
+        if reason == DumpError::DataLost {
             self.probes.hit("replica_told_of_a_loss");
             return self.end_replica(node, id, "lost");
         }
-        if text.contains("same server_uuid") {
+        if reason == DumpError::Superseded {
             self.probes.hit("replica_came_again");
             return self.end_replica(node, id, "came again");
         }
@@ -296,7 +298,7 @@ impl World {
             return Ok(());
         };
         let executed = &self.replicas[replica].have.executed;
-        if text.starts_with("Replica has more GTIDs") {
+        if reason == DumpError::ErrantGtids {
             self.oracles.refuses_errant_gtids(node, executed, text)?;
             self.probes
                 .hit("replica_refused_for_more_than_the_source_has");

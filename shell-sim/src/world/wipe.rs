@@ -1,5 +1,6 @@
 //! Simulates a node that loses its disk and restarts with an empty one under its old node ID.
 
+use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 use raft::eraftpb::{Message, MessageType};
 
@@ -50,7 +51,7 @@ impl World {
     /// an operator replaces it.
     pub(super) fn notices_wipe(&mut self, node: usize, status: &Status) {
         let host = &mut self.hosts[node];
-        host.given_up = host.wiped && status.disk.state == "damaged";
+        host.given_up = host.wiped && status.disk.state == DiskState::Corrupt;
         let given_up = host.given_up;
         self.probes.hit_if(given_up, "emptied_node_noticed");
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kingbus_core::api::search::SearchKey;
+use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::archive::{FORMAT, FileScanner, Manifest, RetainedStart};
 use kingbus_core::base::types::Index;
@@ -101,7 +102,8 @@ impl Archiver {
     async fn run(mut self) {
         os::set_background_priority();
         while let Some(status) = self.requests.next_status().await {
-            let trouble = match status.role == "leader" && self.archive.settings().is_some() {
+            let trouble = match status.role == NodeRole::Leader && self.archive.settings().is_some()
+            {
                 true => self.round(&status).await.err(),
                 false => None,
             };
@@ -182,7 +184,7 @@ impl Archiver {
                 let now = self.requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
                 let is_same = now.first == status.first
                     && self.archive.settings().as_ref() == Some(bucket.settings());
-                if now.role != "leader" || !is_same {
+                if now.role != NodeRole::Leader || !is_same {
                     // The state has changed. The next round handles it.
                     break;
                 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use kingbus_core::api::states::{DiskState, NodeRole};
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::node::port::ListedFile;
@@ -135,7 +136,7 @@ async fn report(archive: &Archive, requests: &NodeHandle, shared: &Shared) {
             waiting.bytes,
             &status.retention,
             status.quiet_ms,
-            status.disk.state == "ok",
+            status.disk.state == DiskState::Ok,
         );
         if waiting.files == 0 {
             rested = Instant::now();
@@ -148,7 +149,7 @@ async fn report(archive: &Archive, requests: &NodeHandle, shared: &Shared) {
             since_s.unwrap_or(rested.elapsed().as_secs()),
             Ordering::Relaxed,
         );
-        let is_slow = status.role == "leader" && rested.elapsed() >= WAITING_MAX;
+        let is_slow = status.role == NodeRole::Leader && rested.elapsed() >= WAITING_MAX;
         let slow = is_slow.then(|| "the upload has not caught up for half an hour".to_owned());
         let trouble = shared
             .error
@@ -163,7 +164,7 @@ async fn report(archive: &Archive, requests: &NodeHandle, shared: &Shared) {
                 warn!("the archive is behind: {text}");
                 warned = Instant::now();
             }
-            (Some(_), None) if status.role == "leader" => info!("binlog is archived again"),
+            (Some(_), None) if status.role == NodeRole::Leader => info!("binlog is archived again"),
             _ => {}
         }
         if told != trouble {

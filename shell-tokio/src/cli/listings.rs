@@ -71,7 +71,7 @@ impl ListingArgs {
                         node.to_string(),
                         report.client,
                         report.server_id.to_string(),
-                        report.state,
+                        report.state.to_string(),
                         format!("{:.1} s", report.behind_ms as f64 / 1e3),
                         report
                             .lacks

@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use kingbus_core::api::states::MemberRole;
 use kingbus_core::api::status::{MemberStatus, Status};
 use kingbus_core::base::version::Version;
 
@@ -163,7 +164,7 @@ fn find(members: &[MemberStatus], id: u64) -> Option<&MemberStatus> {
 }
 
 fn is_to_vote(member: &MemberStatus) -> bool {
-    member.role == "voter" || member.becomes_voter
+    member.role == MemberRole::Voter || member.becomes_voter
 }
 
 /// Adds a node and waits until it is a voter. Resumes an interrupted attempt.
@@ -179,7 +180,7 @@ fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
         note("only this command promotes the node: if it is interrupted, run it again");
     }
     when_caught_up(client, |members| match find(members, id) {
-        Some(member) if member.role == "voter" => Ok(Vec::new()),
+        Some(member) if member.role == MemberRole::Voter => Ok(Vec::new()),
         Some(member) if by_itself && !is_to_vote(member) => Err(format!(
             "node {id} was demoted meanwhile, and stays a learner"
         )),
@@ -198,7 +199,7 @@ fn replace(client: &Client, old: u64, new: u64, address: String) -> Result<(), S
     };
     add_missing(client, &before, new, add(new, address, false))?;
     when_caught_up(client, |members| {
-        let votes = find(members, new).is_some_and(|member| member.role == "voter");
+        let votes = find(members, new).is_some_and(|member| member.role == MemberRole::Voter);
         let promoted = (is_to_vote(leaves) && !votes).then_some(Change::Promote(new));
         Ok(promoted.into_iter().chain([Change::Remove(old)]).collect())
     })?;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use kingbus_core::api::alert::Severity;
+use kingbus_core::api::states::SourceState;
 
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
@@ -102,11 +103,14 @@ pub(super) fn wait_until_streaming(client: &Client) -> String {
         };
         let named_at = *named_at.get_or_insert(status.applied);
         let source = source_after(&status, named_at);
-        let state = source.map_or("not followed yet", |source| source.state.as_str());
+        let state = source.map(|source| source.state);
         match (state, source.and_then(|source| source.error.as_ref())) {
-            ("streaming", None) => return "the source streams\n".to_owned(),
-            ("failed", Some(error)) => return format!("but it is not followed: {error}\n"),
+            (Some(SourceState::Streaming), None) => return "the source streams\n".to_owned(),
+            (Some(SourceState::Failed), Some(error)) => {
+                return format!("but it is not followed: {error}\n");
+            }
             (state, _) if Instant::now() >= until => {
+                let state = state.map_or("not followed yet", SourceState::as_str);
                 return format!("the source is {state}: `kingbus status` says more\n");
             }
             (_, _) => sleep(STREAMING_POLL_INTERVAL),

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use kingbus_core::api::alert::{AlertStatus, Severity};
 use kingbus_core::api::report::Report;
+use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
 
 use crate::config::units::{bytes, limits, span};
@@ -79,7 +80,7 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
         "disk",
         match &status.disk.error {
             Some(error) => format!("{}: {error}", status.disk.state),
-            None => status.disk.state.clone(),
+            None => status.disk.state.to_string(),
         },
     );
     if status.disk.scrub.within_s > 0 {
@@ -116,10 +117,12 @@ fn nodes(status: &Status) -> String {
         let role = match report {
             _ if is_silent => format!("not heard of for {}", span(silent_ms / 1_000)),
             // The report predates the last election.
-            Some(report) if report.role == "leader" && status.leader != Some(member.node) => {
+            Some(report)
+                if report.role == NodeRole::Leader && status.leader != Some(member.node) =>
+            {
                 "?".to_owned()
             }
-            Some(report) => report.role.clone(),
+            Some(report) => report.role.to_string(),
             None => "?".to_owned(),
         };
         let change = match (member.outgoing, member.becomes_voter) {
@@ -131,7 +134,7 @@ fn nodes(status: &Status) -> String {
         [
             format!("{}{}", member.node, if is_own { "*" } else { "" }),
             member.address.clone(),
-            member.role.clone() + change,
+            member.role.to_string() + change,
             role,
             match report {
                 Some(report) if !is_silent => match report.behind_ms {
@@ -140,7 +143,7 @@ fn nodes(status: &Status) -> String {
                 },
                 Some(_) | None => "?".to_owned(),
             },
-            text(|report| report.disk.clone()),
+            text(|report| report.disk.to_string()),
             text(|report| bytes(report.kept_bytes)),
             text(|report| report.free_bytes.map_or_else(String::new, bytes)),
             text(|report| report.replicas.len().to_string()),

@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::{FailoverStatus, SourceStatus};
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
 use serde::{Deserialize, Serialize};
@@ -179,7 +180,7 @@ impl Port {
             let is_other = (&now.host, now.port) != (&before.host, before.port);
             match (failed(now), &now.host, now.port) {
                 (Some(text), ..) if is_news => return Err(text),
-                (_, Some(host), Some(port)) if is_other && now.state == "streaming" => {
+                (_, Some(host), Some(port)) if is_other && now.state == SourceState::Streaming => {
                     return Ok(format!("the source is {host}:{port} now\n"));
                 }
                 (..) => {}

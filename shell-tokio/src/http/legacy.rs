@@ -10,6 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
 use axum::{Json, Router};
+use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::{MemberStatus, Status};
 use kingbus_core::base::types::NodeId;
 use kingbus_core::binlog::gtid::GtidSet;
@@ -229,13 +230,13 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
         sleep(PAUSE).await;
         let status = status(&port).await?;
         let source = source_after(&status, named_at);
-        let state = source.map(|source| (source.state.as_str(), source.error.as_ref()));
-        match state.unwrap_or_default() {
-            ("streaming", None) => return success(0),
-            ("failed", Some(error)) => return Err(internal_error(error.clone())),
+        let state = source.map(|source| (source.state, source.error.as_ref()));
+        match state {
+            Some((SourceState::Streaming, None)) => return success(0),
+            Some((SourceState::Failed, Some(error))) => return Err(internal_error(error.clone())),
             // The node keeps retrying in the background.
-            (_, _) if Instant::now() >= until => return success(0),
-            (_, _) => {}
+            _ if Instant::now() >= until => return success(0),
+            _ => {}
         }
     }
 }
@@ -282,7 +283,7 @@ async fn syncer_status(State(port): State<Port>) -> Answer {
     shown["mysql_user"] = json!(source.user);
     shown["mysql_password"] = json!(MASKED);
     shown["semi_sync"] = json!(source.semi_sync);
-    shown["status"] = json!(running(source.state == "streaming"));
+    shown["status"] = json!(running(source.state == SourceState::Streaming));
     shown["error"] = json!(source.error);
     success(shown)
 }

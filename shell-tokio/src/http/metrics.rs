@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kingbus_core::api::report::NodeReport;
+use kingbus_core::api::states::{NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, Status};
 
 use crate::metrics::counters::{
@@ -16,7 +17,13 @@ use crate::metrics::history::source_lag;
 
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-const SOURCE_STATES: [&str; 5] = ["none", "connecting", "streaming", "failed", "paused"];
+const SOURCE_STATES: [SourceState; 5] = [
+    SourceState::Unconfigured,
+    SourceState::Connecting,
+    SourceState::Streaming,
+    SourceState::Failed,
+    SourceState::Paused,
+];
 
 /// Renders all metrics of a node.
 pub(super) fn text(status: &Status) -> String {
@@ -29,7 +36,7 @@ pub(super) fn text(status: &Status) -> String {
     page.one(
         "leader",
         "Whether this node leads",
-        u8::from(status.role == "leader"),
+        u8::from(status.role == NodeRole::Leader),
     );
     page.one(
         "serving",
@@ -92,16 +99,16 @@ fn alerts(page: &mut MetricsText, status: &Status) {
 }
 
 fn source(page: &mut MetricsText, status: &Status) {
-    if status.role != "leader" {
+    if status.role != NodeRole::Leader {
         return;
     }
-    let states = SOURCE_STATES.map(|state| [("state", state.to_owned())]);
+    let states = SOURCE_STATES.map(|state| (state, [("state", state.to_string())]));
     page.gauge(
         "source_state",
         "State of the connection to the source; 1 for the one it is in",
         states
             .iter()
-            .map(|labels| (&labels[..], u8::from(labels[0].1 == status.source.state))),
+            .map(|(state, labels)| (&labels[..], u8::from(*state == status.source.state))),
     );
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let Some(lag) = source_lag(status, now.unwrap_or_default()) else {

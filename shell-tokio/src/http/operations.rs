@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use kingbus_core::api::states::OperationState;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -24,7 +25,7 @@ pub struct Operation {
     /// Description of the operation.
     pub what: String,
     /// `running`, `done` or `failed`.
-    pub state: String,
+    pub state: OperationState,
     /// The result, or for a failed operation the reason and a suggested fix.
     pub text: Option<String>,
     /// Start time, in UTC.
@@ -59,7 +60,9 @@ impl Operations {
         let operation = {
             let (last, all) = &mut *self.lock();
             if all.len() >= REMEMBERED_MAX {
-                let over = all.iter().position(|one| one.state != "running");
+                let over = all
+                    .iter()
+                    .position(|one| one.state != OperationState::Running);
                 let over = over.ok_or("too many operations run; wait for them")?;
                 all.remove(over);
             }
@@ -67,7 +70,7 @@ impl Operations {
             let operation = Operation {
                 id: format!("{:08x}-{last}", self.mark),
                 what,
-                state: "running".to_owned(),
+                state: OperationState::Running,
                 text: None,
                 began: timestamp::now(),
                 ended: None,
@@ -92,12 +95,12 @@ impl Operations {
         match result {
             Ok(text) => {
                 info!("done: {}", one.what);
-                one.state = "done".to_owned();
+                one.state = OperationState::Done;
                 one.text = Some(text).filter(|text| !text.is_empty());
             }
             Err(text) => {
                 warn!("not done: {}: {text}", one.what);
-                one.state = "failed".to_owned();
+                one.state = OperationState::Failed;
                 one.text = Some(text);
             }
         }
@@ -158,12 +161,19 @@ mod tests {
             begun.expect("begun").id
         };
         let ids = [begin(Ok(String::new())), begin(Err("no leader".to_owned()))];
-        while all.all().iter().any(|one| one.state == "running") {
+        while all
+            .all()
+            .iter()
+            .any(|one| one.state == OperationState::Running)
+        {
             tokio::task::yield_now().await;
         }
         let ended = all.all();
         assert_eq!([&ended[0].id, &ended[1].id], [&ids[0], &ids[1]]);
-        assert_eq!((ended[0].state.as_str(), &ended[0].text), ("done", &None));
+        assert_eq!(
+            (ended[0].state, &ended[0].text),
+            (OperationState::Done, &None)
+        );
         assert_eq!(ended[1].text.as_deref(), Some("no leader"));
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_core::api::states::{DiskState, SourceState};
 use kingbus_core::api::status::{DiskStatus, Status};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -25,8 +26,7 @@ pub async fn write(requests: Arc<NodeHandle>) {
 }
 
 fn compare(last: Option<&Status>, now: &Status) {
-    let changed = |field: fn(&Status) -> &str| last.is_none_or(|last| field(last) != field(now));
-    if changed(|status| &status.role) || last.is_none_or(|last| last.leader != now.leader) {
+    if last.is_none_or(|last| (last.role, last.leader) != (now.role, now.leader)) {
         match now.leader {
             Some(leader) => {
                 info!(
@@ -67,16 +67,16 @@ fn compare(last: Option<&Status>, now: &Status) {
     }
     source(last, now);
     corruption(last.map(|last| &last.disk), &now.disk);
-    if changed(|status| &status.disk.state) {
-        match (now.disk.state.as_str(), &now.disk.error) {
-            ("damaged", text) => error!("disk: {}", text.as_deref().unwrap_or("damaged")),
-            (state @ ("full" | "nearly full"), text) => {
-                warn!("disk: {}", text.as_deref().unwrap_or(state));
+    if last.is_none_or(|last| last.disk.state != now.disk.state) {
+        match (now.disk.state, &now.disk.error) {
+            (DiskState::Corrupt, text) => error!("disk: {}", text.as_deref().unwrap_or("damaged")),
+            (state @ (DiskState::Full | DiskState::NearlyFull), text) => {
+                warn!("disk: {}", text.as_deref().unwrap_or(state.as_str()));
             }
             (_, _) if last.is_some() => info!("disk: there is space again"),
             (_, _) => {}
         }
-    } else if let ("ok", Some(text)) = (now.disk.state.as_str(), &now.disk.error)
+    } else if let (DiskState::Ok, Some(text)) = (now.disk.state, &now.disk.error)
         && last.is_some_and(|last| last.disk.error.is_none())
     {
         warn!("disk: {text}");
@@ -116,8 +116,8 @@ fn source(last: Option<&Status>, now: &Status) {
         warn!("source {error}");
     }
     if before.is_none_or(|before| before.state != source.state) {
-        match source.state.as_str() {
-            "streaming" => {
+        match source.state {
+            SourceState::Streaming => {
                 let version = source.version.as_deref().unwrap_or("?");
                 let semi_sync = if source.semi_sync {
                     ", semi-synchronous"
@@ -126,7 +126,7 @@ fn source(last: Option<&Status>, now: &Status) {
                 };
                 info!("source {place} is streaming (version {version}{semi_sync})");
             }
-            "none" => info!("no source is named"),
+            SourceState::Unconfigured => info!("no source is named"),
             _ => {}
         }
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::retention::Limits;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
@@ -279,7 +280,10 @@ impl NodeHandle {
             AdminEffect::Found { token, found } => (token, Answer::Found(found)),
             AdminEffect::Schemas { token, schemas } => (token, Answer::Schemas(schemas)),
             AdminEffect::Done { token } => (token, Answer::Done),
-            AdminEffect::Refused { token, text } => (token, Answer::Refused(text)),
+            AdminEffect::Refused {
+                token,
+                refusal: Refusal { text, .. },
+            } => (token, Answer::Refused(text)),
             AdminEffect::RequestRepairCopies { first, file, rows } => {
                 self.wanted.send_replace(Some((first, *file, rows)));
                 return;

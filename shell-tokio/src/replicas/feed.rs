@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use kingbus_core::api::dump::DumpRequest;
-use kingbus_core::api::dump_errors::FATAL_ERROR_READING_BINLOG;
+use kingbus_core::api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG};
 use kingbus_core::base::types::{Coordinate, ReplicaId};
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
@@ -12,12 +12,15 @@ use tokio::sync::{oneshot, watch};
 
 use super::Registry;
 use super::serve_archived::serve_archived;
-use crate::archive::{Archive, ArchiveError};
+use crate::archive::Archive;
 use crate::node::handle::NodeHandle;
 use crate::node::inbox::{Inbox, NodeGone};
 
 /// MySQL's ER_SERVER_SHUTDOWN, after which a replica reconnects.
 const TRY_AGAIN: (u16, &str) = (1053, "08S01");
+
+/// The error that stops a replica.
+const FATAL: (u16, &str) = (FATAL_ERROR_READING_BINLOG, "HY000");
 
 /// Starts dumps from the node and the archive. Cheap to clone.
 #[derive(Clone)]
@@ -98,8 +101,9 @@ impl Feeds {
                 return Ok(());
             };
             self.inbox.replica(ReplicaInput::Closed { replica }).await?;
-            let refuse = |(code, state), text| ReplicaEffect::Refuse {
+            let refuse = |reason, (code, state), text| ReplicaEffect::Refuse {
                 replica,
+                reason,
                 code,
                 state,
                 text,
@@ -109,10 +113,10 @@ impl Feeds {
             {
                 Ok(Some(rest)) => rest,
                 Ok(None) => break refusal,
-                Err(ArchiveError::Unavailable(text)) => break refuse(TRY_AGAIN, text),
-                Err(ArchiveError::Lost(text)) => {
-                    break refuse((FATAL_ERROR_READING_BINLOG, "HY000"), text);
+                Err((reason @ DumpError::ArchiveUnavailable, text)) => {
+                    break refuse(reason, TRY_AGAIN, text);
                 }
+                Err((reason, text)) => break refuse(reason, FATAL, text),
             };
         };
         self.registry.carry_out(refusal);

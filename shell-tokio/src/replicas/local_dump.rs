@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::base::types::{ReplicaId, Slice, Span};
 use kingbus_core::binlog::event::FileExtractor;
 use kingbus_core::node::port::ReplicaEffect;
@@ -75,7 +76,7 @@ impl Body {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// The node refused it with this message.
-    Refused(String),
+    Refused(DumpError, String),
     /// The node is no longer current, or has stopped.
     Closed,
     /// The stored events cannot be read.
@@ -85,7 +86,7 @@ pub enum Ended {
 impl std::fmt::Display for Ended {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Ended::Refused(text) => text,
+            Ended::Refused(_, text) => text,
             Ended::Closed => "this node does not serve any more: go on at another one",
             Ended::Unreadable => "the log cannot be read here: ask another node",
         })
@@ -151,7 +152,7 @@ impl LocalDump {
                 Ok(Piece::Events { head, body, is_all })
             }
             ReplicaEffect::Eof { .. } => Ok(Piece::End),
-            ReplicaEffect::Refuse { text, .. } => Err(Ended::Refused(text)),
+            ReplicaEffect::Refuse { reason, text, .. } => Err(Ended::Refused(reason, text)),
             ReplicaEffect::Close { .. } => Err(Ended::Closed),
         }
     }

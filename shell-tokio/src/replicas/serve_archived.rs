@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::archive::{Manifest, Next, Replay, RetainedStart};
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
@@ -20,12 +21,13 @@ pub async fn serve_archived(
     requests: &NodeHandle,
     (request, server_id): (DumpRequest, u32),
     to: &ArchiveSink,
-) -> Result<Option<DumpRequest>, ArchiveError> {
+) -> Result<Option<DumpRequest>, (DumpError, String)> {
+    let unavailable = |text| (DumpError::ArchiveUnavailable, text);
     let ask = || async {
         requests
             .status()
             .await
-            .ok_or_else(|| ArchiveError::Unavailable(NODE_UNRESPONSIVE.to_owned()))
+            .ok_or_else(|| unavailable(NODE_UNRESPONSIVE.to_owned()))
     };
     let (client, heartbeat) = (
         request.client.clone(),
@@ -42,16 +44,20 @@ pub async fn serve_archived(
             true => archive.list(&status).await,
             false => archive.current(&status).await,
         };
-        let Some(seen) = seen.map_err(ArchiveError::Unavailable)? else {
+        let Some(seen) = seen.map_err(unavailable)? else {
             return Ok(None);
         };
         match replay.choose(&seen.inventory, &RetainedStart::from(&*status)) {
             Next::Node(rest) => return Ok(Some(rest)),
-            Next::Refuse(text) if doubts => return Err(ArchiveError::Lost(text)),
-            Next::Refuse(_) => doubts = true,
+            Next::Refuse(reason, text) if doubts => return Err((reason, text)),
+            Next::Refuse(..) => doubts = true,
             Next::File(file) => {
                 info!("{client} reads {} from the archive", file.name);
-                send(&mut replay, (&seen.bucket, &file), heartbeat, to).await?;
+                let sent = send(&mut replay, (&seen.bucket, &file), heartbeat, to).await;
+                sent.map_err(|error| match error {
+                    ArchiveError::Unavailable(text) => unavailable(text),
+                    ArchiveError::Lost(text) => (DumpError::DataLost, text),
+                })?;
                 (status, doubts) = (ask().await?, false);
             }
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kingbus_core::api::dump::DumpRequest;
+use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::port::ListedFile;
 use kingbus_core::protocol::encryption::SslMode;
@@ -223,8 +224,8 @@ impl Port {
                     }
                 }
                 Ok(Piece::End) => break Ok(()),
-                Err(Ended::Refused(text)) => {
-                    let text = match text.starts_with("Could not find") {
+                Err(Ended::Refused(reason, _)) => {
+                    let text = match reason == DumpError::NoSuchFile {
                         true => "Could not find target log",
                         false => "Wrong offset or I/O error",
                     };

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use kingbus_core::api::alert::{Alert, AlertStatus, Kind};
 use kingbus_core::api::retention::Limits;
+use kingbus_core::api::states::{DiskState, NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, SourceStatus, Status};
 use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
@@ -415,7 +416,7 @@ fn corruption_found(node: u64, text: &str) -> AlertStatus {
 pub(crate) fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
     Status {
         node,
-        role: "damaged".to_owned(),
+        role: NodeRole::Corrupt,
         leader: None,
         term: 0,
         commit: 0,
@@ -437,7 +438,7 @@ pub(crate) fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> 
         last_commit_us: None,
         quiet_ms: 0,
         source: SourceStatus {
-            state: "none".to_owned(),
+            state: SourceState::Unconfigured,
             host: None,
             port: None,
             user: None,
@@ -458,7 +459,7 @@ pub(crate) fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> 
         cluster_version: Version::FIRST.0,
         supported_version: Version::LAST.0,
         disk: DiskStatus {
-            state: "damaged".to_owned(),
+            state: DiskState::Corrupt,
             error: Some(text.to_owned()),
             segment: corruption.segment.0,
             ..DiskStatus::default()

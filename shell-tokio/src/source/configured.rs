@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_core::api::states::{NodeRole, SourceState};
 use kingbus_core::api::status::Status;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use tokio::time::sleep;
@@ -78,10 +79,12 @@ impl ConfiguredSource {
         while let Some(status) = self.requests.next_status().await {
             let at_end = status.leader.is_some() && status.applied == status.last;
             looks = if at_end { looks + 1 } else { 0 };
-            if at_end && (status.role == "leader" || looks >= LOOKS_MIN) {
+            if at_end && (status.role == NodeRole::Leader || looks >= LOOKS_MIN) {
                 match judge(&self.source, changed, &status) {
                     // Only the leader's configuration initializes a store.
-                    Verdict::Take if status.source.state == "none" && status.role != "leader" => {}
+                    Verdict::Take
+                        if status.source.state == SourceState::Unconfigured
+                            && status.role != NodeRole::Leader => {}
                     Verdict::Take => {
                         let definition = self.source.definition(&self.keys);
                         match self.requests.set_source(Some(definition)).await {
@@ -146,7 +149,7 @@ fn judge(own: &Source, changed: Option<bool>, status: &Status) -> Verdict {
         (followed.host.as_deref(), followed.port) == (Some(&*own.host), Some(own.port));
     let is_empty = status.executed.is_empty() && status.binlog.file.is_empty();
     match changed {
-        _ if followed.state == "none" && is_empty => Verdict::Take,
+        _ if followed.state == SourceState::Unconfigured && is_empty => Verdict::Take,
         Some(true) if is_empty => Verdict::Take,
         Some(true) if is_followed && followed.refused => Verdict::Leave(Some(
             "the store refuses this source until it is named with `kingbus source set`",
@@ -168,7 +171,7 @@ mod tests {
     use super::*;
     use crate::serve::corrupt_status;
 
-    fn status(host: &str, state: &str, binlog: &str) -> Status {
+    fn status(host: &str, state: SourceState, binlog: &str) -> Status {
         let corruption = Corruption {
             segment: SegmentId(1),
             offset: 0,
@@ -178,7 +181,7 @@ mod tests {
         let mut status = corrupt_status(1, &corruption, "");
         status.source.host = Some(host.to_owned());
         status.source.port = Some(3306);
-        status.source.state = state.to_owned();
+        status.source.state = state;
         status.binlog.file = binlog.to_owned();
         status
     }
@@ -196,20 +199,23 @@ mod tests {
             tls: Default::default(),
         };
         let takes = |changed, status: &Status| judge(&own, changed, status) == Verdict::Take;
-        let followed = status("db1", "failed", "binlog.000001");
+        let followed = status("db1", SourceState::Failed, "binlog.000001");
         assert!(takes(Some(true), &followed));
         // Keep what `kingbus source set` configured, also when the previous section is unknown.
         assert!(!takes(Some(false), &followed) && !takes(None, &followed));
-        let other = status("db2", "streaming", "binlog.000001");
+        let other = status("db2", SourceState::Streaming, "binlog.000001");
         assert!(
             [Some(true), Some(false), None]
                 .iter()
                 .all(|changed| !takes(*changed, &other))
         );
         // A typo in the initial configuration.
-        assert!(takes(Some(true), &status("db2", "failed", "")));
-        assert!(takes(None, &status("", "none", "")));
-        assert!(!takes(Some(true), &status("", "none", "binlog.000001")));
+        assert!(takes(Some(true), &status("db2", SourceState::Failed, "")));
+        assert!(takes(None, &status("", SourceState::Unconfigured, "")));
+        assert!(!takes(
+            Some(true),
+            &status("", SourceState::Unconfigured, "binlog.000001")
+        ));
         let mut refused = followed;
         refused.source.refused = true;
         assert!(!takes(Some(true), &refused));

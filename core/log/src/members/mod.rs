@@ -8,6 +8,8 @@ mod entry;
 
 use std::fmt;
 
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::states::MemberRole;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, NodeId};
 use raft_proto::eraftpb::{
@@ -71,13 +73,12 @@ pub enum Role {
     Leaving,
 }
 
-impl Role {
-    /// Returns the role's display name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Role::Voter => "voter",
-            Role::Learner => "learner",
-            Role::Leaving => "leaving",
+impl From<Role> for MemberRole {
+    fn from(role: Role) -> MemberRole {
+        match role {
+            Role::Voter => MemberRole::Voter,
+            Role::Learner => MemberRole::Learner,
+            Role::Leaving => MemberRole::Leaving,
         }
     }
 }
@@ -179,6 +180,25 @@ pub enum MembersError {
     NoVoter,
     /// There would be too many voters or members.
     TooMany,
+}
+
+impl From<MembersError> for Refusal {
+    fn from(error: MembersError) -> Refusal {
+        let code = match error {
+            MembersError::Running => ErrorCode::InProgress,
+            MembersError::Voter(_) => ErrorCode::AlreadyVoter,
+            MembersError::Unknown(_) => ErrorCode::NotFound,
+            MembersError::Nothing
+            | MembersError::DuplicateNodeId(_)
+            | MembersError::Zero
+            | MembersError::Address(_) => ErrorCode::InvalidRequest,
+            MembersError::AlreadyMember(_)
+            | MembersError::Learner(_)
+            | MembersError::NoVoter
+            | MembersError::TooMany => ErrorCode::Rejected,
+        };
+        Refusal::new(code, error.to_string())
+    }
 }
 
 impl fmt::Display for MembersError {

@@ -2,11 +2,11 @@
 
 use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::report::Report;
+use kingbus_api::states::{NodeRole, SourceState};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 
 use crate::Node;
-use crate::admin::OUTSIDE;
 
 /// Conditions that clear sooner than this, such as an election or a reconnect to the source, raise
 /// no alert.
@@ -74,7 +74,7 @@ impl Node {
                 add(kind, format!("node {id}: {text}"));
             }
         }
-        let outside = self.role() == OUTSIDE;
+        let outside = self.role() == NodeRole::Outside;
         if corrupt.is_none() && outside {
             let text = format!("node {id} is not a member of the cluster");
             add(Kind::NotAMember, text);
@@ -154,9 +154,9 @@ impl Node {
             .strip_prefix(&place)
             .and_then(|rest| rest.strip_prefix(": "));
         let error = own.unwrap_or(error);
-        let kind = match status.state.as_str() {
-            "streaming" => return self.wrong_with_stream(&place),
-            "paused" => {
+        let kind = match status.state {
+            SourceState::Streaming => return self.wrong_with_stream(&place),
+            SourceState::Paused => {
                 let text = format!("the source {place} is not followed: an operator paused");
                 return vec![(Kind::SourcePaused, text)];
             }
@@ -212,7 +212,7 @@ impl Node {
             .and_then(|free| self.health.growth.seconds_until_grown(now, log_bytes, free));
         let leads = !corrupt && self.is_leader();
         Report {
-            role: self.role().to_owned(),
+            role: self.role(),
             serving: self.freshness.serves(),
             term: self.term(),
             applied: self.applied.index.0,

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 use kingbus_api::alert::{Alert, AlertStatus, Kind};
 use kingbus_api::report::{NodeReport, Report};
+use kingbus_api::states::{DiskState, NodeRole};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
@@ -26,7 +27,6 @@ use serde::Serialize;
 use self::growth::Growth;
 use self::pulse::{PeerTimings, Ping};
 use super::Node;
-use super::admin::OUTSIDE;
 use super::words::ControlMessage;
 
 /// Interval between health reports, and between evaluations of the alerts.
@@ -64,7 +64,7 @@ impl Node {
         let members = self.members().iter().map(|member| member.id);
         let members: Vec<NodeId> = members.collect();
         // A non-member receives no reports.
-        if self.role() == OUTSIDE {
+        if self.role() == NodeRole::Outside {
             return self.health.heard.clear();
         }
         self.health.timings.keep(&members);
@@ -84,7 +84,7 @@ impl Node {
     /// Handles a member's health report.
     pub(super) fn hear_report(&mut self, from: NodeId, report: Report, ping: &Ping) {
         if let Some(heard) = self.health.heard.get_mut(&from) {
-            let is_short = report.disk != "ok";
+            let is_short = report.disk != DiskState::Ok;
             *heard = (self.now, Some(report));
             self.note_space(from, is_short);
             self.receive_ping(from, ping);

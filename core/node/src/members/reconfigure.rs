@@ -5,10 +5,11 @@
 //! leader that will not remain a voter transfers leadership first, so that the node that completes
 //! the change is still there to notify the others.
 
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, Tick};
 use kingbus_base::version::Version;
-use kingbus_log::members::{MemberChange, Members, Reconfiguration, same_conf};
+use kingbus_log::members::{MemberChange, Members, MembersError, Reconfiguration, same_conf};
 use raft::StateRole;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType};
 use serde::Serialize;
@@ -75,20 +76,20 @@ impl Node {
                     deadline,
                 });
             }
-            Err(text) => self.refuse_request(token, &text),
+            Err(refusal) => self.answer(token, Some(refusal)),
         }
     }
 
     /// Proposes a membership change and returns the final membership.
-    pub(super) fn propose_change(&mut self, changes: &[MemberChange]) -> Result<Members, String> {
+    pub(super) fn propose_change(&mut self, changes: &[MemberChange]) -> Result<Members, Refusal> {
         if self.reconfiguring.asked.is_some() {
-            return Err(kingbus_log::members::MembersError::Running.to_string());
+            return Err(MembersError::Running.into());
         }
         if !self.leads_with_all_applied() {
             return Err(self.who_leads());
         }
         if self.applied.members.is_empty() || self.raft.raft.has_pending_conf() {
-            return Err(kingbus_log::members::MembersError::Running.to_string());
+            return Err(MembersError::Running.into());
         }
         let adds = |change: &MemberChange| change.new_address().is_some();
         let lost = self
@@ -96,21 +97,21 @@ impl Node {
             .iter()
             .find(|member| member.address.is_empty());
         if let (Some(lost), true) = (lost, changes.iter().any(adds)) {
-            return Err(format!(
-                "node {} has no address in the log, as it began without [cluster]: no other node could reach \
+            return Err(Refusal::new(
+                ErrorCode::Rejected,
+                format!(
+                    "node {} has no address in the log, as it began without [cluster]: no other node could reach \
                  it. Give its configuration a [cluster] with itself alone, and start it again",
-                lost.id
+                    lost.id
+                ),
             ));
         }
-        let mut entry = self
-            .members()
-            .change(changes)
-            .map_err(|error| error.to_string())?;
+        let mut entry = self.members().change(changes)?;
         let has_future = entry.members.future_voters().next().is_some();
         if has_future && self.applied.cluster_version < Version::SECOND {
             let text = "not all members run a program that promotes a learner by itself: add the node as a \
                         learner and promote it, or upgrade all nodes first";
-            return Err(text.to_owned());
+            return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
         }
         entry.members = self.with_disks(&entry.members);
         for change in changes {
@@ -122,7 +123,10 @@ impl Node {
         if self.propose_members(&entry) {
             Ok(entry.members.after_change())
         } else {
-            Err("the leadership is being handed over; try again".to_owned())
+            Err(Refusal::new(
+                ErrorCode::NoLeader,
+                "the leadership is being handed over; try again",
+            ))
         }
     }
 
@@ -141,7 +145,7 @@ impl Node {
 
     /// Checks that a quorum of both the old and the new voters is reachable. Otherwise the change
     /// could neither complete nor be rolled back.
-    fn keeps_quorums(&self, members: &Members) -> Result<(), String> {
+    fn keeps_quorums(&self, members: &Members) -> Result<(), Refusal> {
         // Nodes send no health reports in the first cluster version.
         if self.applied.cluster_version < Version::SECOND || injected(Bug::QuorumNotAsked) {
             return Ok(());
@@ -155,10 +159,13 @@ impl Node {
         silent.sort_unstable();
         silent.dedup();
         let silent: Vec<String> = silent.iter().map(NodeId::to_string).collect();
-        Err(format!(
-            "this would leave no majority of voters that answer: node {} is not heard of. Start it, or \
+        Err(Refusal::new(
+            ErrorCode::WouldLoseQuorum,
+            format!(
+                "this would leave no majority of voters that answer: node {} is not heard of. Start it, or \
              remove it first",
-            silent.join(", ")
+                silent.join(", ")
+            ),
         ))
     }
 
@@ -170,18 +177,24 @@ impl Node {
     }
 
     /// Checks that a learner has caught up. As a voter, a lagging node would delay every commit.
-    fn is_caught_up(&self, id: NodeId) -> Result<(), String> {
+    fn is_caught_up(&self, id: NodeId) -> Result<(), Refusal> {
         if let Some((_, text)) = self.stranger().filter(|(stranger, _)| *stranger == id) {
-            return Err(text);
+            return Err(Refusal::new(ErrorCode::Rejected, text));
         }
         if self.disk_of(id).is_none() || !self.is_in_the_present(id) {
-            return Err(format!(
-                "node {id} was not heard of yet, or is only beginning; promote it when it has caught up"
+            return Err(Refusal::new(
+                ErrorCode::NotCaughtUp,
+                format!(
+                    "node {id} was not heard of yet, or is only beginning; promote it when it has caught up"
+                ),
             ));
         }
         if self.report_of(id).is_some() && !self.is_heard(id) {
-            return Err(format!(
-                "node {id} is not heard of any more; start it, and promote it when it has caught up"
+            return Err(Refusal::new(
+                ErrorCode::NotCaughtUp,
+                format!(
+                    "node {id} is not heard of any more; start it, and promote it when it has caught up"
+                ),
             ));
         }
         let progress = self.raft.raft.prs().get(id.0);
@@ -191,23 +204,29 @@ impl Node {
         if lacks <= PROMOTION_LAG_ENTRIES_MAX && self.log().recent_bytes(lacks) <= bytes_max {
             return self.has_checked(id);
         }
-        Err(format!(
-            "node {id} lacks {lacks} entries of the log; promote it when it has caught up (at most \
+        Err(Refusal::new(
+            ErrorCode::NotCaughtUp,
+            format!(
+                "node {id} lacks {lacks} entries of the log; promote it when it has caught up (at most \
              {PROMOTION_LAG_ENTRIES_MAX} entries and {bytes_max} bytes behind)"
+            ),
         ))
     }
 
     /// Checks that a learner has verified its data, since a new disk may not retain what is written
     /// to it. Nodes send no health reports in the first cluster version.
-    fn has_checked(&self, id: NodeId) -> Result<(), String> {
+    fn has_checked(&self, id: NodeId) -> Result<(), Refusal> {
         let is_checked = self.report_of(id).is_some_and(|report| report.checked);
         match is_checked
             || self.applied.cluster_version < Version::SECOND
             || injected(Bug::PromotedUnchecked)
         {
             true => Ok(()),
-            false => Err(format!(
-                "node {id} is checking what it was given; promote it when it has caught up"
+            false => Err(Refusal::new(
+                ErrorCode::NotCaughtUp,
+                format!(
+                    "node {id} is checking what it was given; promote it when it has caught up"
+                ),
             )),
         }
     }
@@ -387,7 +406,7 @@ impl Node {
         } else if asked.deadline < self.now {
             self.reconfiguring.asked = None;
             self.refuse_request(
-                token,
+                token, ErrorCode::Timeout,
                 "a majority did not confirm it in time; it may still take effect: look at the members",
             );
         }

@@ -13,6 +13,7 @@
 
 use std::collections::BTreeSet;
 
+use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_log::members::{MemberChange, Role};
@@ -35,7 +36,7 @@ impl Node {
         if self.applied.index > Index(0) {
             let text = "this node has a log. If its disk cannot be trusted and the other nodes are a \
                         majority, stop it, move its data folder aside, and start it again first";
-            return self.refuse_request(token, text);
+            return self.refuse_request(token, ErrorCode::Rejected, text);
         }
         self.is_asked_to_rejoin = true;
         self.answer_done(token);

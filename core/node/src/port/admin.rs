@@ -1,5 +1,6 @@
 //! Defines the admin requests and their responses.
 
+use kingbus_api::refusal::Refusal;
 use kingbus_api::retention::Limits;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
@@ -34,7 +35,7 @@ pub enum AdminInput {
         /// True to resume, false to pause.
         follow: bool,
     },
-    /// Change an account. A `Refused` response whose text starts with `Operation` means that the
+    /// Change an account. A `Refused` response with the code `Rejected` means that the
     /// request was valid but the account's state does not allow it.
     ChangeAccount { token: u64, change: AccountChange },
     /// List the binlog files.
@@ -141,11 +142,7 @@ pub enum AdminEffect {
     /// Response to any other request: it was committed by a quorum.
     Done { token: u64 },
     /// Response to any other request: it failed.
-    Refused {
-        token: u64,
-        /// The reason and the recommended action.
-        text: String,
-    },
+    Refused { token: u64, refusal: Refusal },
     /// Fetch these entries from the archive, because no member could supply them. Reply with
     /// `RepairCopies`, even if there is no archive.
     RequestRepairCopies {

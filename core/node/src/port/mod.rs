@@ -7,6 +7,7 @@ mod admin;
 
 use bytes::Bytes;
 use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
 use kingbus_api::facts::{SourceFacts, SourceVariables};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, Epoch, NodeId, ReplicaId, Slice, Span};
@@ -195,6 +196,7 @@ pub enum ReplicaEffect {
     /// Send this error, then close.
     Refuse {
         replica: ReplicaId,
+        reason: DumpError,
         /// MySQL error number.
         code: u16,
         /// SQLSTATE value.

@@ -2,6 +2,7 @@
 //! only what is on its own disk and acknowledges only slightly ahead of that, so a single full or
 //! stuck disk would soon block the whole cluster.
 
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, Tick};
 use serde::Serialize;
@@ -19,14 +20,22 @@ pub(crate) struct TransferLeadership {
 impl Node {
     pub(crate) fn transfer_leadership_asked(&mut self, token: u64) {
         if self.handover.is_some() {
-            return self.refuse_request(token, "this node is handing over already");
+            return self.refuse_request(
+                token,
+                ErrorCode::InProgress,
+                "this node is handing over already",
+            );
         }
         if !self.is_leader() {
-            return self.refuse_request(token, &self.who_leads());
+            return self.answer(token, Some(self.who_leads()));
         }
         let own = self.config.id;
         if self.members().voters().all(|voter| voter == own) {
-            return self.refuse_request(token, "this node is the only voter; nobody else can lead");
+            return self.refuse_request(
+                token,
+                ErrorCode::Rejected,
+                "this node is the only voter; nobody else can lead",
+            );
         }
         let deadline = self.now.after_ms(LEADER_TRANSFER_MS_MAX);
         self.handover = Some(TransferLeadership { token, deadline });
@@ -44,6 +53,7 @@ impl Node {
             self.handover = None;
             self.refuse_request(
                 token,
+                ErrorCode::Timeout,
                 "no other voter took the lead in time; look at the status of the others",
             );
         }
@@ -56,13 +66,13 @@ impl Node {
         }
     }
 
-    /// Returns the error text that redirects a request to the leader.
-    pub(crate) fn who_leads(&self) -> String {
+    /// Returns the error that redirects a request to the leader.
+    pub(crate) fn who_leads(&self) -> Refusal {
         match self.raft.raft.leader_id {
             leader if leader != 0 && leader != self.config.id.0 => {
-                format!("node {leader} leads; ask it")
+                Refusal::new(ErrorCode::NotLeader, format!("node {leader} leads; ask it"))
             }
-            _ => "no leader is ready now; try again".to_owned(),
+            _ => Refusal::new(ErrorCode::NoLeader, "no leader is ready now; try again"),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::{ReplicaId, Span};
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Row};
 use serde::Serialize;
@@ -122,7 +123,9 @@ impl Node {
         for (_, (asker, _)) in waiting.collect::<Vec<_>>() {
             match asker {
                 Requester::Replica(replica) => self.send_away(replica, failed),
-                Requester::Search(search) => self.end_search_with(search, Err(why.to_owned())),
+                Requester::Search(search) => {
+                    self.end_search_with(search, Err(Refusal::new(ErrorCode::Unavailable, why)))
+                }
                 Requester::Retention => self.age_unreadable(why),
                 Requester::Raft(_) | Requester::Purge | Requester::Listing(_) => {}
             }

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Span, Tick};
@@ -102,10 +103,14 @@ impl Search {
 impl Node {
     pub(crate) fn find(&mut self, token: u64, search_key: SearchKey) {
         if let Some(text) = self.lacks_index() {
-            return self.refuse_request(token, &text);
+            return self.refuse_request(token, ErrorCode::Unavailable, &text);
         }
         if self.searches.count() >= REQUESTS_MAX {
-            return self.refuse_request(token, "too many searches are running; try again later");
+            return self.refuse_request(
+                token,
+                ErrorCode::TooManyRequests,
+                "too many searches are running; try again later",
+            );
         }
         self.begin_search(token, search_key, self.now.after_ms(REQUEST_MS_MAX));
     }
@@ -124,8 +129,8 @@ impl Node {
         };
         match search_key {
             SearchKey::Gtid(gtid) => {
-                if let Some(text) = self.lacks(&gtid) {
-                    return self.refuse_request(token, &text);
+                if let Some(refusal) = self.lacks(&gtid) {
+                    return self.answer(token, Some(refusal));
                 }
                 let has = self.applied.executed.minus(&GtidSet::of(gtid));
                 self.searches.0.insert(token, search);
@@ -139,15 +144,15 @@ impl Node {
             // With nothing stored yet, the starting point and thus the transaction numbering can
             // still change.
             SearchKey::Time(_) if self.applied.file.is_none() => {
-                self.refuse_request(token, SearchKey::NOTHING_SINCE);
+                self.refuse_request(token, ErrorCode::NotReceived, SearchKey::NOTHING_SINCE);
             }
             SearchKey::Time(_) => {
                 self.searches.0.insert(token, search);
                 self.halve(token, low, high);
             }
             SearchKey::Scn(scn) => {
-                if let Some(text) = self.lacks_number(scn) {
-                    return self.refuse_request(token, &text);
+                if let Some(refusal) = self.lacks_number(scn) {
+                    return self.answer(token, Some(refusal));
                 }
                 self.searches.0.insert(token, search);
                 self.halve_numbers(token, low, high, None);
@@ -156,19 +161,19 @@ impl Node {
     }
 
     /// Returns the reason if no stored transaction has this SCN.
-    fn lacks_number(&self, scn: Scn) -> Option<String> {
+    fn lacks_number(&self, scn: Scn) -> Option<Refusal> {
         let applied = &self.applied;
         if scn.number() <= applied.purged_transactions() {
             let first = applied.first_scn();
-            return Some(format!(
-                "transaction {scn} is purged, or was never stored: the first is {first}"
-            ));
+            let text =
+                format!("transaction {scn} is purged, or was never stored: the first is {first}");
+            return Some(Refusal::new(ErrorCode::Purged, text));
         }
         let text = format!(
             "there is no transaction {scn} yet: the last is {}",
             applied.scn()
         );
-        (scn.number() > applied.transactions()).then_some(text)
+        (scn.number() > applied.transactions()).then(|| Refusal::new(ErrorCode::NotReceived, text))
     }
 
     /// Continues the binary search by SCN between `low` and `high`.
@@ -198,16 +203,16 @@ impl Node {
     }
 
     /// Returns the reason if no stored transaction has this GTID.
-    fn lacks(&self, gtid: &Gtid) -> Option<String> {
+    fn lacks(&self, gtid: &Gtid) -> Option<Refusal> {
         let applied = &self.applied;
         if applied.purged.contains(gtid) {
             let first = applied.first_file.as_deref().unwrap_or("its next file");
-            return Some(format!(
-                "{gtid} is purged, or was never stored: the store begins with {first}"
-            ));
+            let text =
+                format!("{gtid} is purged, or was never stored: the store begins with {first}");
+            return Some(Refusal::new(ErrorCode::Purged, text));
         }
         let text = format!("{gtid} is not in the store: no source has sent it so far");
-        (!applied.executed.contains(gtid)).then_some(text)
+        (!applied.executed.contains(gtid)).then(|| Refusal::new(ErrorCode::NotReceived, text))
     }
 
     /// Continues the binary search by time between `low` and `high`.
@@ -231,11 +236,13 @@ impl Node {
     fn search_rows_from(&mut self, token: u64, step: Step, from: Index) {
         let end = self.applied.visible().next();
         if from >= end {
-            let text = match self.searches.0[&token].search_key {
-                SearchKey::Time(_) => SearchKey::NOTHING_SINCE,
-                SearchKey::Gtid(_) | SearchKey::Scn(_) => "it was purged just now: try again",
+            let (code, text) = match self.searches.0[&token].search_key {
+                SearchKey::Time(_) => (ErrorCode::NotReceived, SearchKey::NOTHING_SINCE),
+                SearchKey::Gtid(_) | SearchKey::Scn(_) => {
+                    (ErrorCode::Purged, "it was purged just now: try again")
+                }
             };
-            return self.end_search_with(token, Err(text.to_owned()));
+            return self.end_search_with(token, Err(Refusal::new(code, text)));
         }
         self.search_rows(token, step, from, end);
     }
@@ -469,7 +476,7 @@ impl Node {
     pub(super) fn end_search_with(
         &mut self,
         token: u64,
-        found: Result<Box<FoundTransaction>, String>,
+        found: Result<Box<FoundTransaction>, Refusal>,
     ) {
         let search = self.searches.0.remove(&token).expect("it is running");
         self.reads.forget_search(token);
@@ -481,7 +488,7 @@ impl Node {
             Ok(found) => self
                 .out
                 .push_back(Effect::Admin(AdminEffect::Found { token, found })),
-            Err(text) => self.refuse_request(token, &text),
+            Err(refusal) => self.answer(token, Some(refusal)),
         }
     }
 
@@ -493,7 +500,7 @@ impl Node {
         let late: Vec<u64> = late.map(|(token, _)| *token).collect();
         for token in late {
             let text = "the disk did not answer in time: look at the status";
-            self.end_search_with(token, Err(text.to_owned()));
+            self.end_search_with(token, Err(Refusal::new(ErrorCode::Timeout, text)));
         }
     }
 }

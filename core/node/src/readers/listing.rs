@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
@@ -41,10 +42,14 @@ impl Listings {
 impl Node {
     pub(crate) fn list_files(&mut self, token: u64, from: Index) {
         if let Some(text) = self.lacks_index() {
-            return self.refuse_request(token, &text);
+            return self.refuse_request(token, ErrorCode::Unavailable, &text);
         }
         if self.listings.count() >= REQUESTS_MAX {
-            return self.refuse_request(token, "too many lists are being made; try again later");
+            return self.refuse_request(
+                token,
+                ErrorCode::TooManyRequests,
+                "too many lists are being made; try again later",
+            );
         }
         self.listings.0.insert(token, Listing::default());
         let from = from.max(self.applied.first());

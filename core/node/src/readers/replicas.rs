@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_api::dump::DumpRequest;
-use kingbus_api::dump_errors::{FATAL_ERROR_READING_BINLOG, purged_text};
+use kingbus_api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG, purged_text};
 use kingbus_api::report::ReplicaReport;
 use kingbus_api::status::ReplicaStatus;
 use kingbus_base::injected::{Bug, injected};
@@ -82,7 +82,8 @@ impl Node {
         }
         let missing = self.applied.purged.minus(&request.executed);
         if request.place.is_none() && !missing.is_empty() && !injected(Bug::PurgedNotMissed) {
-            return self.refuse(replica, purged_text(&request.executed, &missing));
+            let text = purged_text(&request.executed, &missing);
+            return self.refuse(replica, DumpError::Purged, text);
         }
         self.end_same_replica(&request);
         let cursor = Cursor::new(request, &self.view());
@@ -107,6 +108,7 @@ impl Node {
             self.reads.forget(old);
             self.refuse(
                 old,
+                DumpError::Superseded,
                 "A replica with the same server_uuid/server_id as this replica has connected to the \
                  source"
                     .to_owned(),
@@ -119,17 +121,18 @@ impl Node {
     pub(super) fn send_away(&mut self, replica: ReplicaId, span: Span) {
         self.replicas.cursors.remove(&replica);
         match self.maintenance.flaws.refusal(span) {
-            Some(text) => self.refuse(replica, text),
+            Some(text) => self.refuse(replica, DumpError::DataLost, text),
             None => self
                 .out
                 .push_back(Effect::Replica(ReplicaEffect::Close { replica })),
         }
     }
 
-    fn refuse(&mut self, replica: ReplicaId, text: String) {
+    fn refuse(&mut self, replica: ReplicaId, reason: DumpError, text: String) {
         let (code, state) = (FATAL_ERROR_READING_BINLOG, "HY000");
         self.out.push_back(Effect::Replica(ReplicaEffect::Refuse {
             replica,
+            reason,
             code,
             state,
             text,
@@ -223,7 +226,7 @@ impl Node {
                         body.and_then(|body| self.maintenance.flaws.refusal(body.span))
                     {
                         cursor.ended = !injected(Bug::RefusedDumpGoesOn);
-                        return self.refuse(replica, text);
+                        return self.refuse(replica, DumpError::DataLost, text);
                     }
                     let send = ReplicaEffect::Send {
                         replica,
@@ -237,7 +240,7 @@ impl Node {
                     let has = &cursor.request.executed;
                     self.ask_for(replica, |token| question.effect(token, has));
                 }
-                CursorEffect::Refuse(text) => self.refuse(replica, text),
+                CursorEffect::Refuse(reason, text) => self.refuse(replica, reason, text),
                 CursorEffect::Close => self
                     .out
                     .push_back(Effect::Replica(ReplicaEffect::Close { replica })),
@@ -256,7 +259,7 @@ impl Node {
             client: cursor.request.client.clone(),
             server_id: cursor.request.server_id,
             uuid: cursor.request.uuid.map(|uuid| uuid.to_string()),
-            state: cursor.state(&view).to_owned(),
+            state: cursor.state(&view),
             behind_ms: (self.now.0 - cursor.caught_up_at.0) * TICK_MS,
             sent: cursor.announced.as_ref().map(|file| Coordinate {
                 file: file.name.clone(),
@@ -287,7 +290,7 @@ impl Node {
             client: cursor.request.client.clone(),
             server_id: cursor.request.server_id,
             uuid: cursor.request.uuid.map(|uuid| uuid.to_string()),
-            state: cursor.state(&view).to_owned(),
+            state: cursor.state(&view),
             ahead: cursor.request.executed.minus(&self.applied.executed),
             sent_index: cursor.next.0 - 1,
             acknowledged: cursor.acknowledged.clone(),

@@ -6,6 +6,7 @@
 //! commit timestamp plus the time elapsed since.
 
 use bytes::Bytes;
+use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{TICK_MS, Tick};
 use kingbus_binlog::event::Header;
@@ -152,7 +153,7 @@ impl Node {
                 ages.high -= 1;
                 self.ask_age(ages);
             }
-            Stage::AgeSearch(ages) => self.refuse_wish(ages.wish, why),
+            Stage::AgeSearch(ages) => self.refuse_wish(ages.wish, ErrorCode::Rejected, why),
             other => self.retention.stage = other,
         }
     }

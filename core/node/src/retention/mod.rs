@@ -14,6 +14,7 @@ pub(super) mod space;
 
 use std::collections::BTreeMap;
 
+use kingbus_api::refusal::ErrorCode;
 use kingbus_api::retention::Limits;
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
 use kingbus_base::injected::{Bug, injected};
@@ -126,7 +127,10 @@ impl Node {
         if !self.leads_with_all_applied() || self.disk.corrupt.is_some() {
             self.retention.needs.clear();
             self.retention.led_since = self.now;
-            self.end_search("this node does not lead any more; ask the leader");
+            self.end_search(
+                ErrorCode::NotLeader,
+                "this node does not lead any more; ask the leader",
+            );
             self.retention.blocked.clear();
             return;
         }
@@ -205,10 +209,10 @@ impl Node {
 
     fn begin_purge(&mut self, request: u64, wish: PurgeRequest) {
         if !self.leads_with_all_applied() {
-            return self.refuse_request(request, &self.who_leads());
+            return self.answer(request, Some(self.who_leads()));
         }
         if let Some(text) = self.lacks_index() {
-            return self.refuse_request(request, &text);
+            return self.refuse_request(request, ErrorCode::Unavailable, &text);
         }
         self.end_purge();
         match self.retention.stage {
@@ -217,7 +221,11 @@ impl Node {
             | Stage::AgeSearch(_)
             | Stage::State { .. }
             | Stage::Proposed { .. } => {
-                self.refuse_request(request, "another purge is under way; try again");
+                self.refuse_request(
+                    request,
+                    ErrorCode::InProgress,
+                    "another purge is under way; try again",
+                );
             }
         }
     }
@@ -232,21 +240,23 @@ impl Node {
     }
 
     /// Aborts the search, if any, and fails its request with `why`.
-    fn end_search(&mut self, why: &str) {
+    fn end_search(&mut self, code: ErrorCode, why: &str) {
         match std::mem::take(&mut self.retention.stage) {
-            Stage::Files { wish, .. } | Stage::State { wish, .. } => self.refuse_wish(wish, why),
+            Stage::Files { wish, .. } | Stage::State { wish, .. } => {
+                self.refuse_wish(wish, code, why)
+            }
             Stage::AgeSearch(ages) => {
                 self.reads.forget_retention();
-                self.refuse_wish(ages.wish, why);
+                self.refuse_wish(ages.wish, code, why);
             }
             Stage::Idle | Stage::Proposed { .. } => {}
         }
     }
 
-    fn refuse_wish(&mut self, wish: PurgeRequest, why: &str) {
+    fn refuse_wish(&mut self, wish: PurgeRequest, code: ErrorCode, why: &str) {
         match wish {
             PurgeRequest::File { request, .. } | PurgeRequest::Time { request, .. } => {
-                self.refuse_request(request, why);
+                self.refuse_request(request, code, why);
             }
             PurgeRequest::Limit(limit) => {
                 self.retention.blocked.insert(limit, why.to_owned());
@@ -298,7 +308,7 @@ impl Node {
                         Some(last) => self.ask_files(last.first.next(), wish),
                         None => {
                             let text = format!("the store has no binlog file {name}");
-                            self.refuse_request(*request, &text);
+                            self.refuse_request(*request, ErrorCode::NotFound, &text);
                         }
                     },
                 }
@@ -366,7 +376,7 @@ impl Node {
                 "a node or a replica still needs what is before {name}, or a consumer or the archive does: \
                  see the status of the nodes; wait for it, or stop it"
             );
-            return self.refuse_wish(wish, &text);
+            return self.refuse_wish(wish, ErrorCode::PurgeBlocked, &text);
         }
         self.ask_state_before(wish, file);
     }
@@ -394,7 +404,7 @@ impl Node {
         if state.applied.members.is_empty() || state.applied.members.is_joint() {
             let why =
                 "the members were being changed when that file began; take the one before or after";
-            return self.refuse_wish(wish, why);
+            return self.refuse_wish(wish, ErrorCode::Rejected, why);
         }
         self.propose_purge(wish, Box::new(Base::new(*state, &file)));
     }
@@ -415,11 +425,16 @@ impl Node {
         if command.encode().len() > CHUNK_BYTES_MAX {
             return self.refuse_wish(
                 wish,
+                ErrorCode::Rejected,
                 "the state before that file has GTID sets in too many pieces for an entry",
             );
         }
         if !self.propose_command(&command) {
-            return self.refuse_wish(wish, "the leadership is being handed over; try again");
+            return self.refuse_wish(
+                wish,
+                ErrorCode::NoLeader,
+                "the leadership is being handed over; try again",
+            );
         }
         match wish {
             PurgeRequest::File { request, .. } | PurgeRequest::Time { request, .. } => {

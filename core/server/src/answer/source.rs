@@ -1,6 +1,7 @@
 //! Implements SHOW REPLICA STATUS, which presents kingbus as a replica of its source to monitoring
 //! tools.
 
+use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
 
 use super::columns::{Row, Shape, long, short, text};
@@ -120,19 +121,26 @@ impl SessionState {
 
     fn source_row(&self, status: &Status, unix_time: u64) -> Row {
         let source = &status.source;
-        let (state, receives) = match source.state.as_str() {
-            "streaming" => ("Waiting for source to send event", "Yes"),
-            "connecting" => ("Connecting to source", "Connecting"),
-            "failed" => (
+        let (state, receives) = match source.state {
+            SourceState::Streaming => ("Waiting for source to send event", "Yes"),
+            SourceState::Connecting => ("Connecting to source", "Connecting"),
+            SourceState::Failed => (
                 "Waiting to reconnect after a failed source event read",
                 "Connecting",
             ),
-            "paused" => ("", "No"),
+            SourceState::Paused => ("", "No"),
             // This node replicates from the leader, which has the details.
             _ if status.leader.is_some() => ("The leader of the cluster follows the source", "Yes"),
             _ => ("Waiting for a leader of the cluster", "Connecting"),
         };
-        let stores = receives != "No";
+        let stores = source.state != SourceState::Paused;
+        let is_receiving = match source.state {
+            SourceState::Streaming => true,
+            SourceState::Connecting | SourceState::Failed | SourceState::Paused => false,
+            SourceState::Unconfigured | SourceState::OnLeader | SourceState::Unknown => {
+                status.leader.is_some()
+            }
+        };
         let position = status.binlog.position;
         let value = |value: &Value| match value {
             Value::Is(text) => Some((*text).to_owned()),
@@ -154,7 +162,7 @@ impl SessionState {
                 Some(number.to_string())
             }
             Value::ErrorText => Some(source.error.clone().unwrap_or_default()),
-            Value::Behind if receives == "Yes" => Some(lag_s(status, unix_time).to_string()),
+            Value::Behind if is_receiving => Some(lag_s(status, unix_time).to_string()),
             Value::Behind => None,
             Value::Executed => Some(lines(&status.executed)),
             Value::OfSource(name) => Some(self.source.get(*name).cloned().unwrap_or_default()),

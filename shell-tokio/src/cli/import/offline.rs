@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::api::facts::SourceFacts;
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::retention::Limits;
+use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::archive::Import;
 use kingbus_core::base::sealed::Sealed;
@@ -98,7 +100,7 @@ impl OfflineNode {
     pub(super) async fn begin(&mut self, mut facts: SourceFacts) -> Result<Option<String>, String> {
         self.until(|this| {
             let status = this.status();
-            status.role == "leader"
+            status.role == NodeRole::Leader
                 && status.applied == status.last
                 && status.cluster_version == status.supported_version
         })
@@ -218,7 +220,10 @@ impl OfflineNode {
                     }
                 }
                 Effect::Admin(AdminEffect::Status { status, .. }) => self.status = Some(status),
-                Effect::Admin(AdminEffect::Refused { text, .. }) => self.failure = Some(text),
+                Effect::Admin(AdminEffect::Refused {
+                    refusal: Refusal { text, .. },
+                    ..
+                }) => self.failure = Some(text),
                 Effect::Source(SourceEffect::Connect { epoch, .. }) => self.epoch = Some(epoch),
                 Effect::Source(SourceEffect::Dump {
                     epoch,

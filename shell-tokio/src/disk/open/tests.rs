@@ -4,6 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
+use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::{Member, Members};
@@ -85,7 +86,7 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         }
         loop {
             let status = requests.status().await.expect("a status");
-            if status.role == "leader" && status.applied == status.last {
+            if status.role == NodeRole::Leader && status.applied == status.last {
                 break status;
             }
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;

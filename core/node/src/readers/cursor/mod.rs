@@ -16,6 +16,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors::DumpError;
+use kingbus_api::states::ReplicaState;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, Index, Slice, Span, TICK_MS, Tick};
 use kingbus_base::version::Version;
@@ -78,7 +80,7 @@ pub(crate) enum CursorEffect {
     /// Read from the disk.
     Read(ReadRequest),
     /// End the dump with this error.
-    Refuse(String),
+    Refuse(DumpError, String),
     /// End the dump so that the client can try another node.
     Close,
     /// A non-blocking dump has reached the end.
@@ -243,14 +245,14 @@ impl Cursor {
         undrained.map_or(self.reads(), |entry| entry.min(self.reads()))
     }
 
-    pub(crate) fn state(&self, view: &View<'_>) -> &'static str {
+    pub(crate) fn state(&self, view: &View<'_>) -> ReplicaState {
         if matches!(self.asked, Some(ReadRequest::Ahead(..))) || !matches!(self.start, Start::Found)
         {
-            "locating"
+            ReplicaState::Locating
         } else if self.at_end(view) {
-            "waiting"
+            ReplicaState::Waiting
         } else {
-            "streaming"
+            ReplicaState::Streaming
         }
     }
 

@@ -4,7 +4,9 @@
 //! The events are then scanned from there, because the position must be at an event boundary.
 
 use bytes::Bytes;
-use kingbus_api::dump_errors::{NO_SUCH_FILE, POSITION_PAST_END, hole_text, inside_of_event_text};
+use kingbus_api::dump_errors::{
+    DumpError, NO_SUCH_FILE, POSITION_PAST_END, hole_text, inside_of_event_text,
+};
 use kingbus_base::types::{Coordinate, Index, Span, Tick};
 use kingbus_binlog::event::event_len;
 use kingbus_log::chunk::Part;
@@ -89,7 +91,7 @@ impl Cursor {
             }
             Start::Ahead { .. } => self.ahead_step(view, acts),
             Start::NoSuchFile { place } => {
-                self.position_not_found(place, NO_SUCH_FILE, view, acts);
+                self.position_not_found(place, (DumpError::NoSuchFile, NO_SUCH_FILE), view, acts);
                 Step::Progressed
             }
             Start::Later { place, again } if again > view.now => {
@@ -119,7 +121,7 @@ impl Cursor {
             .is_some_and(|(has, asked)| asked > self.asked_at && !has.contains_set(&gtids));
         if source_lacks {
             self.ended = true;
-            acts.push(CursorEffect::Refuse(format!(
+            acts.push(CursorEffect::Refuse(DumpError::ErrantGtids, format!(
                 "Replica has more GTIDs than the source has, using the source's SERVER_UUID: {gtids}. The \
                  source will give these numbers to other transactions. Commit empty transactions with these \
                  GTIDs on the source, or give the replica a new copy of the data"
@@ -200,9 +202,8 @@ impl Cursor {
                 Err(ScanResult::InsideOfEvent(begins)) => {
                     self.ended = true;
                     let Coordinate { file, position } = inside.place;
-                    acts.push(CursorEffect::Refuse(inside_of_event_text(
-                        &file, position, begins,
-                    )));
+                    let text = inside_of_event_text(&file, position, begins);
+                    acts.push(CursorEffect::Refuse(DumpError::InvalidPosition, text));
                     return Step::Wait;
                 }
                 Err(ScanResult::Hole(begins)) => {
@@ -210,7 +211,8 @@ impl Cursor {
                     return Step::Wait;
                 }
                 Err(ScanResult::Beyond) => {
-                    self.position_not_found(inside.place, POSITION_PAST_END, view, acts);
+                    let error = (DumpError::InvalidPosition, POSITION_PAST_END);
+                    self.position_not_found(inside.place, error, view, acts);
                     return Step::Progressed;
                 }
             },
@@ -337,7 +339,10 @@ impl Cursor {
     /// `begins`.
     pub(super) fn refuse_hole(&mut self, file: &str, begins: u64, acts: &mut Vec<CursorEffect>) {
         self.ended = true;
-        acts.push(CursorEffect::Refuse(hole_text(file, begins)));
+        acts.push(CursorEffect::Refuse(
+            DumpError::InvalidPosition,
+            hole_text(file, begins),
+        ));
     }
 
     /// Receives the body of an entry for the event scan.
@@ -352,7 +357,7 @@ impl Cursor {
     fn position_not_found(
         &mut self,
         place: Coordinate,
-        text: &str,
+        (reason, text): (DumpError, &str),
         view: &View<'_>,
         acts: &mut Vec<CursorEffect>,
     ) {
@@ -361,7 +366,7 @@ impl Cursor {
         let is_past = number(&place.file).is_some_and(|named| Some(named) < first);
         if self.request.non_block || is_past || until <= view.now {
             self.ended = true;
-            acts.push(CursorEffect::Refuse(text.to_owned()));
+            acts.push(CursorEffect::Refuse(reason, text.to_owned()));
         } else {
             self.next = view.applied.first();
             let again = view.now.after_ms(POSITION_RETRY_MS);

@@ -141,7 +141,7 @@ impl LogWriter {
         match effect {
             Effect::Disk(effect) => self.disk(effect, kept),
             Effect::Source(effect) => self.source(effect),
-            Effect::Admin(AdminEffect::Refused { text, .. }) => panic!("refused: {text}"),
+            Effect::Admin(AdminEffect::Refused { refusal, .. }) => panic!("refused: {refusal}"),
             Effect::Admin(
                 AdminEffect::Done { .. }
                 | AdminEffect::Status { .. }

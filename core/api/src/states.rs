@@ -1,0 +1,91 @@
+//! Defines the roles and states that appear in the status and in health reports.
+
+use crate::string_enum::string_enum;
+
+string_enum! {
+    /// The role that a node currently has in its cluster.
+    NodeRole {
+        /// The Raft leader, which replicates from the source.
+        Leader = "leader",
+        /// A voter that is not the leader.
+        Follower = "follower",
+        /// A voter that is running an election.
+        Candidate = "candidate",
+        /// Receives the log but does not vote.
+        Learner = "learner",
+        /// Not yet or no longer a member.
+        Outside = "outside",
+        /// Out of the cluster until its disk is repaired.
+        Corrupt = "damaged",
+    }
+}
+
+string_enum! {
+    /// The role that the membership assigns to a node.
+    MemberRole {
+        /// Counts toward quorum.
+        Voter = "voter",
+        /// Receives the log but does not count toward quorum.
+        Learner = "learner",
+        /// Is removed when the change in progress completes.
+        Leaving = "leaving",
+    }
+}
+
+string_enum! {
+    /// The state of replication from the source, as seen by one node.
+    SourceState {
+        /// No source is configured.
+        Unconfigured = "none",
+        /// Connecting, or waiting for the first event.
+        Connecting = "connecting",
+        /// Receiving binlog.
+        Streaming = "streaming",
+        /// The last attempt failed. It is retried automatically unless the source is refused.
+        Failed = "failed",
+        /// Paused by an operator.
+        Paused = "paused",
+        /// This node is not the leader, so it has no connection to the source.
+        OnLeader = "followed by the leader",
+    }
+}
+
+string_enum! {
+    /// The state of a node's disk.
+    #[derive(Default)]
+    DiskState {
+        /// Healthy.
+        #[default]
+        Ok = "ok",
+        /// Only a few segments of space are left.
+        NearlyFull = "nearly full",
+        /// Writes fail for lack of space, and are retried.
+        Full = "full",
+        /// The log cannot be trusted, so the node neither votes nor serves.
+        Corrupt = "damaged",
+    }
+}
+
+string_enum! {
+    /// The state of a client's binlog dump.
+    ReplicaState {
+        /// Searching for the start position.
+        Locating = "locating",
+        /// Sending binlog.
+        Streaming = "streaming",
+        /// Caught up, and waiting for new binlog from the source.
+        Waiting = "waiting",
+    }
+}
+
+string_enum! {
+    /// The state of a long-running operation.
+    OperationState {
+        /// In progress.
+        Running = "running",
+        /// Completed successfully.
+        Done = "done",
+        /// Ended with an error.
+        Failed = "failed",
+    }
+}
