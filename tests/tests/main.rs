@@ -19,6 +19,7 @@ mod file_position;
 mod harness;
 mod init;
 mod invalid_input;
+mod layers;
 mod leader_transfer;
 mod links;
 mod members;
