@@ -2,6 +2,8 @@
 //! own text, so that each stored format has one decoder. Debezium's follow its defaults, with
 //! `decimal.handling.mode=string` because a line has no schema to carry the scale.
 
+use time::{Date, Month};
+
 use super::geometry;
 use super::line::Format;
 use super::table::{Column, Kind};
@@ -93,15 +95,19 @@ fn maxwell(out: &mut Vec<u8>, from: usize, column: &Column, bytes: &[u8]) -> Opt
 /// day is zero.
 fn since_1970(out: &mut Vec<u8>, from: usize, unit_us: i64) {
     let ([year, month, day, hour, minute, second], micros) = take_numbers(out, from);
-    if month == 0 || day == 0 {
+    let Some(first) = start_of_month(year, month).filter(|_| day > 0) else {
         return out.extend_from_slice(b"null");
-    }
-    // Years begin in March, so that the leap day is their last.
-    let (year, month) = (year - i64::from(month <= 2), (month + 9) % 12);
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    let days = 365 * year + leap_days + (153 * month + 2) / 5 + day - 719_469;
-    let us = days * DAY_US + ((hour * 60 + minute) * 60 + second) * 1_000_000 + micros;
-    put_signed(out, us.div_euclid(unit_us));
+    };
+    // With ALLOW_INVALID_DATES a column can hold 31 February, which then counts into March.
+    let seconds = first + (((day - 1) * 24 + hour) * 60 + minute) * 60 + second;
+    put_signed(out, (seconds * 1_000_000 + micros).div_euclid(unit_us));
+}
+
+/// Returns the start of a month in seconds since 1970.
+fn start_of_month(year: i64, month: i64) -> Option<i64> {
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let date = Date::from_calendar_date(year.try_into().ok()?, month, 1).ok()?;
+    Some(date.midnight().as_utc().unix_timestamp())
 }
 
 /// Removes a date or time from the end of `out`, and returns its components and its fraction in

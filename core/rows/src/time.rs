@@ -1,12 +1,12 @@
 //! Decodes dates and times, and formats them as a MySQL server in UTC does.
 
 use kingbus_base::reader::Reader;
+use time::UtcDateTime;
 
 use super::text::put_digits;
 
-const SECONDS_OF_DAY: u64 = 86_400;
-
-/// The components of a date and time.
+/// The components of a date and time. MySQL stores zero dates and days that no month has, so these
+/// are not validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DateTimeParts {
     pub(super) year: u64,
@@ -19,26 +19,22 @@ pub(super) struct DateTimeParts {
 }
 
 impl DateTimeParts {
-    /// Converts seconds since 1970; 0 is the zero date.
+    /// Converts seconds since 1970; 0 is the zero date. Times after the year 9999 become its last
+    /// second.
     pub(super) fn of_unix(seconds: u64, micros: u64) -> DateTimeParts {
         if seconds == 0 && micros == 0 {
             return DateTimeParts::default();
         }
-        let (days, rest) = (seconds / SECONDS_OF_DAY, seconds % SECONDS_OF_DAY);
-        // Years begin in March, eras of 400 years in the year 0.
-        let days = days + 719_468;
-        let (era, day) = (days / 146_097, days % 146_097);
-        let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let january = u64::from(month >= 10);
+        let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
+        let at = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
+        let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.as_hms());
         DateTimeParts {
-            year: year + era * 400 + january,
-            month: month + 3 - 12 * january,
-            day: day - (153 * month + 2) / 5 + 1,
-            hour: rest / 3_600,
-            minute: rest / 60 % 60,
-            second: rest % 60,
+            year: year.unsigned_abs().into(),
+            month: u8::from(month).into(),
+            day: day.into(),
+            hour: hour.into(),
+            minute: minute.into(),
+            second: second.into(),
             micros,
         }
     }

@@ -1,73 +1,39 @@
 //! Formats and parses UTC datetimes.
 
-const DAY_S: u64 = 86_400;
+use time::{Date, Month, UtcDateTime};
 
-/// Formats seconds since 1970 as `2026-12-22 04:18:58`.
+/// Formats seconds since 1970 as `2026-12-22 04:18:58`. Times after the year 9999 are shown as its
+/// last second.
 pub fn text(unix_time: u64) -> String {
-    let (days, second) = (unix_time / DAY_S, unix_time % DAY_S);
-    let (year, month, day) = date(days);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+    let seconds = i64::try_from(unix_time).unwrap_or(i64::MAX);
+    let at = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
+    let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.as_hms());
+    let month = u8::from(month);
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
 }
 
-/// Parses the format of [`text`] into seconds since 1970. The time of day, or only its seconds, may
-/// be omitted.
+/// Parses the format of [`text`] into seconds since 1970. As in MySQL, leading zeros may be omitted,
+/// and so may the time of day or only its seconds.
 pub(super) fn parse(text: &str) -> Option<u64> {
-    let (date, time) = text
-        .trim()
-        .split_once([' ', 'T'])
-        .unwrap_or((text.trim(), ""));
-    let number = |part: Option<&str>| part.map_or(Some(0), |part| part.parse::<u64>().ok());
+    let text = text.trim();
+    let (date, clock) = text.split_once([' ', 'T']).unwrap_or((text, ""));
+    let number = |part: Option<&str>| part.map_or(Some(0), |part| part.parse::<u8>().ok());
     let mut parts = date.split('-');
-    let (year, month, day) = (
-        number(parts.next())?,
-        number(parts.next())?,
-        number(parts.next())?,
-    );
-    let mut parts = time.split(':').filter(|part| !part.is_empty());
+    let year = parts.next()?.parse().ok()?;
+    let month = Month::try_from(number(parts.next())?).ok()?;
+    let date = Date::from_calendar_date(year, month, number(parts.next())?).ok()?;
+    let mut parts = clock.split(':').filter(|part| !part.is_empty());
     let (hour, minute) = (number(parts.next())?, number(parts.next())?);
-    let second = number(
-        parts
-            .next()
-            .map(|part| part.split('.').next().unwrap_or(part)),
-    )?;
-    let is_valid = (1970..=9999).contains(&year)
-        && (1..=12).contains(&month)
-        && (1..=31).contains(&day)
-        && hour < 24
-        && minute < 60
-        && second < 60;
-    if !is_valid {
-        return None;
-    }
-    Some(days(year, month, day) * DAY_S + hour * 3600 + minute * 60 + second)
-}
-
-/// Days from 1970-01-01 to a date of the Gregorian calendar. Years are counted from March, so that a leap day
-/// ends one.
-fn days(year: u64, month: u64, day: u64) -> u64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    let of_year = (153 * month + 2) / 5 + day - 1;
-    year * 365 + year / 4 - year / 100 + year / 400 + of_year - 719_468
-}
-
-fn date(since_1970: u64) -> (u64, u64, u64) {
-    // Start from an underestimate of the year and count up.
-    let mut year = 1970 + since_1970 / 366;
-    while days(year + 1, 1, 1) <= since_1970 {
-        year += 1;
-    }
-    let mut month = 1;
-    while month < 12 && days(year, month + 1, 1) <= since_1970 {
-        month += 1;
-    }
-    (year, month, since_1970 - days(year, month, 1) + 1)
+    let second = number(parts.next().and_then(|part| part.split('.').next()))?;
+    let at = date.with_hms(hour, minute, second).ok()?.as_utc();
+    at.unix_timestamp().try_into().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const DAY_S: u64 = 86_400;
 
     #[test]
     fn times_are_those_of_the_calendar() {
@@ -86,6 +52,7 @@ mod tests {
     #[test]
     fn shorter_times_are_understood_and_other_texts_are_not() {
         assert_eq!(parse("1970-01-02"), Some(DAY_S));
+        assert_eq!(parse("1970-1-2 0:0:1"), Some(DAY_S + 1));
         assert_eq!(parse(" 1970-01-02T01:00 "), Some(DAY_S + 3600));
         assert_eq!(parse("1970-01-01 00:00:07.5"), Some(7));
         for wrong in [
@@ -93,6 +60,9 @@ mod tests {
             "yesterday",
             "1970-13-01",
             "1969-12-31",
+            "2026-02-31",
+            "2100-02-29",
+            "10000-01-01",
             "1970-01-01 25:00:00",
         ] {
             assert_eq!(parse(wrong), None, "{wrong}");

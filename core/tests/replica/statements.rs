@@ -231,6 +231,7 @@ fn operators_change_something_and_replicas_do_not() {
     }
     for (sql, error) in [
         ("PURGE BINARY LOGS BEFORE 'yesterday'", "ERR 1525"),
+        ("PURGE BINARY LOGS BEFORE '2026-02-31'", "ERR 1525"),
         (
             "CHANGE REPLICATION SOURCE TO SOURCE_LOG_FILE='binlog.000001'",
             "ERR 1235",
