@@ -20,9 +20,9 @@ pub(super) fn read(section: HooksSection) -> Result<Hooks, (&'static str, &'stat
         url,
         promote,
     } = section;
-    if url.as_ref().is_some_and(|url| !url.starts_with("http://")) {
-        let text = "must begin with http://; for others let `command` run curl";
-        return Err(("hooks.url", text));
+    let is_http = |url: &String| url.starts_with("http://") || url.starts_with("https://");
+    if !url.iter().all(is_http) {
+        return Err(("hooks.url", "must begin with http:// or https://"));
     }
     let promote = promote.unwrap_or(false);
     if promote && command.is_none() && url.is_none() {
@@ -41,6 +41,13 @@ pub(super) fn read(section: HooksSection) -> Result<Hooks, (&'static str, &'stat
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn url_is_http_or_https() {
+        let is_accepted = |text| read(toml::from_str(text).expect("TOML")).is_ok();
+        assert!(is_accepted("url = 'http://a/'") && is_accepted("url = 'https://a/'"));
+        assert!(!is_accepted("url = 'ftp://a/'"));
+    }
 
     #[test]
     fn hooks_promote_only_if_there_are_some() {

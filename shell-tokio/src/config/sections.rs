@@ -98,9 +98,9 @@ pub(super) struct HooksSection {
     /// `KINGBUS_FROM` and `KINGBUS_TO` (`HOST:PORT`). If the `before` run fails, the source is not
     /// changed.
     pub(super) command: Option<String>,
-    /// An `http://` URL that receives the same events as a JSON `POST`: `{"event": "before",
-    /// "from": "db1:3306", "to": "db2:3306"}`. If it answers `before` with an error, the source is
-    /// not changed.
+    /// An `http://` or `https://` URL that receives the same events as a JSON `POST`: `{"event":
+    /// "before", "from": "db1:3306", "to": "db2:3306"}`. If it answers `before` with an error, the
+    /// source is not changed. Its certificate is verified against the system's CA certificates.
     pub(super) url: Option<String>,
     /// Whether the hooks make the new source writable, on the `promote` event. Otherwise kingbus
     /// does so with SQL.

@@ -5,6 +5,7 @@
 //! simulation, and the same seed gives the same run. The index is the exception: it uses real
 //! files, but what is read from them depends only on the node.
 
+pub(crate) mod http_error;
 pub(crate) mod listen;
 pub(crate) mod open_files;
 pub(crate) mod srv;

@@ -15,12 +15,11 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use ureq::Agent;
 
 use crate::config::{Config, Hooks};
 use crate::os::{self, srv};
 use crate::secret::Secret;
-use crate::source::{self, Identity};
+use crate::source::{self, Identity, webhook};
 
 /// Timeout of a hook.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -229,20 +228,11 @@ async fn hook(
             return Err(format!("`{command}` ended with {}: {said}", ended.status));
         }
     }
-    if let Some(url) = hooks.url.clone() {
-        let body = json!({ "event": event, "from": from, "to": to }).to_string();
-        let posted = os::blocking(move || post(&url, &body)).await;
-        return posted.unwrap_or_else(|| Err("the request for the webhook failed".to_owned()));
+    if let Some(url) = &hooks.url {
+        let body = json!({ "event": event, "from": from, "to": to });
+        return webhook::post(url, &body, HOOK_TIMEOUT).await;
     }
     Ok(())
-}
-
-fn post(url: &str, body: &str) -> Result<(), String> {
-    let config = Agent::config_builder().timeout_global(Some(HOOK_TIMEOUT));
-    let agent: Agent = config.build().into();
-    let request = agent.post(url).header("Content-Type", "application/json");
-    let sent = request.send(body);
-    sent.map(drop).map_err(|error| format!("{url}: {error}"))
 }
 
 #[cfg(test)]

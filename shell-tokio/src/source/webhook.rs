@@ -1,0 +1,111 @@
+//! Posts failover events to the operator's webhook, over HTTP or HTTPS.
+
+use std::time::Duration;
+
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, ClientBuilder};
+use serde_json::Value;
+
+use crate::os::{self, http_error};
+
+/// Posts `body` to `url`. An HTTPS server is verified against the system's CA certificates. A
+/// status of 400 or above is an error.
+pub(super) async fn post(url: &str, body: &Value, timeout: Duration) -> Result<(), String> {
+    let posted = send(Client::builder().timeout(timeout), url, body).await;
+    posted.map_err(|text| format!("{url}: {text}"))
+}
+
+async fn send(builder: ClientBuilder, url: &str, body: &Value) -> Result<(), String> {
+    // The URL often contains a token, so it is not passed on after a redirect.
+    let builder = builder.referer(false);
+    let builder = match url.starts_with("https://") {
+        true => builder.https_only(true),
+        // Plain HTTP has to work on a host that has no CA certificates.
+        false => builder.tls_certs_only([]),
+    };
+    // Building the client reads the system's CA certificates.
+    let client = os::blocking(|| builder.build()).await;
+    let client = client.ok_or("the request for the webhook failed")?;
+    let client = client.map_err(|error| http_error::describe(&error))?;
+    let request = client.post(url).header(CONTENT_TYPE, "application/json");
+    let response = request.body(body.to_string()).send().await;
+    let response = response.map_err(|error| http_error::describe(&error))?;
+    match response.status().as_u16() {
+        status @ 400.. => Err(format!("http status: {status}")),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(all(test, not(feature = "simulated")))]
+mod tests {
+    use axum::http::StatusCode;
+    use axum::{Json, Router, routing};
+    use reqwest::Certificate;
+    use serde_json::json;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::http::auth::tests::terms_of;
+    use crate::http::connections::Connections;
+    use crate::secret::Secret;
+    use crate::tls;
+
+    /// Starts a server with a self-signed certificate for `name`. It vetoes the `before` event and
+    /// never answers at `/hang`. Returns its address and certificate.
+    async fn server(name: &str) -> (String, Certificate) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let params = rcgen::CertificateParams::new([name.to_owned()]).expect("a name");
+        let pem = params.self_signed(&key).expect("complete").pem();
+        let tls = tls::acceptor(&pem, &Secret::new(key.serialize_pem()), None).expect("usable");
+        let hook = |Json(body): Json<Value>| async move {
+            match body["event"] == "before" {
+                true => StatusCode::CONFLICT,
+                false => StatusCode::NO_CONTENT,
+            }
+        };
+        let routes = Router::new()
+            .route("/", routing::post(hook))
+            .route("/hang", routing::post(std::future::pending::<()>));
+        tokio::spawn(Connections::new(terms_of(tls)).serve(listener, routes));
+        (address, Certificate::from_pem(pem.as_bytes()).expect("PEM"))
+    }
+
+    /// Posts an event, trusting `ca` in addition to the system's CAs.
+    async fn posted(url: &str, event: &str, ca: &Certificate) -> Result<(), String> {
+        let builder = Client::builder().no_proxy().tls_certs_merge([ca.clone()]);
+        send(builder, url, &json!({ "event": event })).await
+    }
+
+    #[tokio::test]
+    async fn webhook_accepts_or_vetoes_over_http_and_https() {
+        let (address, ca) = server("127.0.0.1").await;
+        for url in ["http", "https"].map(|scheme| format!("{scheme}://{address}/")) {
+            assert_eq!(posted(&url, "after", &ca).await, Ok(()));
+            let vetoed = posted(&url, "before", &ca).await;
+            assert_eq!(vetoed, Err("http status: 409".to_owned()));
+        }
+    }
+
+    #[tokio::test]
+    async fn certificate_must_be_trusted_and_name_the_host() {
+        let (address, _) = server("127.0.0.1").await;
+        let (misnamed, ca) = server("hooks.example").await;
+        for address in [address, misnamed] {
+            let refused = posted(&format!("https://{address}/"), "after", &ca).await;
+            let refused = refused.expect_err("a wrong certificate");
+            assert!(refused.contains("invalid peer certificate"), "{refused}");
+        }
+    }
+
+    #[tokio::test]
+    async fn unanswered_request_times_out() {
+        let (address, _) = server("127.0.0.1").await;
+        let builder = Client::builder()
+            .no_proxy()
+            .timeout(Duration::from_millis(100));
+        let ended = send(builder, &format!("http://{address}/hang"), &json!({})).await;
+        assert_eq!(ended, Err("operation timed out".to_owned()));
+    }
+}
