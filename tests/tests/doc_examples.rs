@@ -201,7 +201,7 @@ fn commands_and_keys_are_found() {
 
 #[test]
 fn metrics_of_alerts_and_dashboards_are_there() {
-    let made = std::fs::read_to_string(root().join("shell-tokio/src/admin/metrics.rs"));
+    let made = std::fs::read_to_string(root().join("shell-tokio/src/metrics/released.txt"));
     let made = made.expect("text");
     let mut missing = Vec::new();
     for (path, text) in ["yml", "json"]
@@ -212,7 +212,7 @@ fn metrics_of_alerts_and_dashboards_are_there() {
             let is_end = |c: char| !c.is_ascii_lowercase() && c != '_';
             let name = rest.split(is_end).next().unwrap_or_default();
             let name = name.trim_end_matches("_bucket");
-            if !made.contains(&format!("\"{name}\"")) {
+            if !made.contains(&format!("# TYPE kingbus_{name} ")) {
                 missing.push(format!("{}: kingbus_{name}", path.display()));
             }
         }

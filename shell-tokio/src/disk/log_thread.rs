@@ -148,7 +148,7 @@ impl LogThread {
             os::sync_data(&file)
                 .await
                 .map_err(|error| self.broken("made durable", segment, &error))?;
-            histogram::SYNC.observe(begun.elapsed());
+            histogram::SYNC.observe(begun.elapsed().as_secs_f64());
         }
         self.answer(DiskInput::Written { seq });
         self.write_ahead().await

@@ -1,6 +1,5 @@
 //! Serves `GET /metrics`, which renders the status in the Prometheus text format 0.0.4.
 
-use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,7 +11,8 @@ use crate::metrics::counters::{
     ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVE_WAITING, ARCHIVE_WAITING_S, ARCHIVED_BYTES,
     CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS, REFUSED, SENT_BYTES,
 };
-use crate::metrics::histogram::{BUCKETS_US, COMMIT, Histogram, SYNC};
+use crate::metrics::exposition::Exposition;
+use crate::metrics::histogram::{COMMIT, SYNC};
 use crate::metrics::history::source_lag;
 
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -27,11 +27,14 @@ const SOURCE_STATES: [SourceState; 5] = [
 
 /// Renders all metrics of a node.
 pub(super) fn text(status: &Status) -> String {
-    let mut page = MetricsText::default();
+    let mut page = Exposition::default();
     page.gauge(
         "build_info",
         "Version of the program; always 1",
-        [(&[("version", env!("CARGO_PKG_VERSION").to_owned())][..], 1)],
+        [(
+            &[("version", env!("CARGO_PKG_VERSION").to_owned())][..],
+            1_u8,
+        )],
     );
     page.one(
         "leader",
@@ -70,16 +73,12 @@ pub(super) fn text(status: &Status) -> String {
     archive(&mut page);
     corruption(&mut page, &status.disk);
     members(&mut page, status);
-    page.times("fdatasync_seconds", "Time to make the log durable", &SYNC);
-    page.times(
-        "commit_seconds",
-        "Time from binlog of the source until a majority has it, which is acknowledged then; of the leader",
-        &COMMIT,
-    );
-    page.0
+    page.histogram(&SYNC);
+    page.histogram(&COMMIT);
+    page.text()
 }
 
-fn alerts(page: &mut MetricsText, status: &Status) {
+fn alerts(page: &mut Exposition, status: &Status) {
     let labels = status.alerts.iter().map(|alert| {
         let severity = format!("{:?}", alert.severity).to_lowercase();
         let node = alert.node.map_or_else(String::new, |node| node.to_string());
@@ -94,11 +93,11 @@ fn alerts(page: &mut MetricsText, status: &Status) {
     page.gauge(
         "finding",
         "What is wrong with the cluster, as this node knows it; see docs/findings.md",
-        labels.iter().map(|labels| (&labels[..], 1)),
+        labels.iter().map(|labels| (&labels[..], 1_u8)),
     );
 }
 
-fn source(page: &mut MetricsText, status: &Status) {
+fn source(page: &mut Exposition, status: &Status) {
     if status.role != NodeRole::Leader {
         return;
     }
@@ -140,7 +139,7 @@ fn source(page: &mut MetricsText, status: &Status) {
     );
 }
 
-fn corruption(page: &mut MetricsText, disk: &DiskStatus) {
+fn corruption(page: &mut Exposition, disk: &DiskStatus) {
     let entries: u64 = disk
         .corruption
         .iter()
@@ -168,7 +167,7 @@ fn corruption(page: &mut MetricsText, disk: &DiskStatus) {
     );
 }
 
-fn log(page: &mut MetricsText, own: &NodeReport) {
+fn log(page: &mut Exposition, own: &NodeReport) {
     let Some(report) = &own.report else { return };
     page.counter(
         "log_bytes_total",
@@ -194,7 +193,7 @@ fn log(page: &mut MetricsText, own: &NodeReport) {
     }
 }
 
-fn replicas(page: &mut MetricsText, own: &NodeReport) {
+fn replicas(page: &mut Exposition, own: &NodeReport) {
     let all = own.report.iter().flat_map(|report| &report.replicas);
     let all = all.map(|replica| {
         let labels = [
@@ -217,7 +216,7 @@ fn replicas(page: &mut MetricsText, own: &NodeReport) {
     );
 }
 
-fn consumers(page: &mut MetricsText, status: &Status) {
+fn consumers(page: &mut Exposition, status: &Status) {
     let all = status.consumers.iter();
     let all: Vec<_> = all
         .map(|one| ([("consumer", one.name.clone())], one.behind))
@@ -235,7 +234,7 @@ fn consumers(page: &mut MetricsText, status: &Status) {
     );
 }
 
-fn archive(page: &mut MetricsText) {
+fn archive(page: &mut Exposition) {
     page.one(
         "archive_files_waiting",
         "Closed binlog files that are not archived yet",
@@ -263,7 +262,7 @@ fn archive(page: &mut MetricsText) {
     );
 }
 
-fn clients(page: &mut MetricsText) {
+fn clients(page: &mut Exposition) {
     page.one(
         "connections",
         "Connections at the port for replicas",
@@ -291,15 +290,14 @@ fn clients(page: &mut MetricsText) {
     );
     let reasons = REASONS.map(|reason| [("reason", reason.to_owned())]);
     let refused = reasons.iter().zip(&REFUSED);
-    page.metric(
+    page.counters(
         "refused_total",
         "Clients that were refused at the port for replicas",
-        "counter",
         refused.map(|(labels, count)| (&labels[..], count.load(Ordering::Relaxed))),
     );
 }
 
-fn members(page: &mut MetricsText, status: &Status) {
+fn members(page: &mut Exposition, status: &Status) {
     let nodes: Vec<_> = status
         .nodes
         .iter()
@@ -334,78 +332,57 @@ fn members(page: &mut MetricsText, status: &Status) {
     );
 }
 
-/// Accumulates the metrics text.
-#[derive(Default)]
-struct MetricsText(String);
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
 
-impl MetricsText {
-    fn one(&mut self, name: &str, help: &str, value: impl Display) {
-        self.metric(name, help, "gauge", [(&[][..], value)]);
+    use super::*;
+
+    /// Returns the status of a leader that has a value for every optional metric.
+    fn status() -> Status {
+        let replica = json!({
+            "client": "repl@10.0.0.9", "server_id": 9, "state": "streaming", "behind_ms": 1500,
+        });
+        let report = json!({
+            "role": "leader", "serving": true, "term": 2, "applied": 7, "log_bytes": 5_000_000_000_u64,
+            "transactions": 40, "behind_ms": 0, "disk": "ok", "kept_bytes": 300, "free_bytes": 900,
+            "full_in_s": 60, "program": "", "replicas": [replica], "findings": [],
+        });
+        let alert = json!({
+            "name": "disk-full", "urgency": "critical", "node": 1, "for_s": 1,
+            "means": "", "todo": "", "text": "a \"b\"\nc\\",
+        });
+        let status = json!({
+            "node": 1, "role": "leader", "term": 2, "commit": 7, "applied": 7, "last": 8, "serving": true,
+            "executed": "", "purged": "", "first": 1, "binlog": { "file": "b.000001", "position": 4 },
+            "last_commit_us": 1, "replicas": [], "findings": [alert],
+            "source": { "state": "streaming", "semi_sync": true, "waits": true, "behind_ms": 0 },
+            "members": [{ "node": 1, "address": "", "role": "voter", "outgoing": false, "lacks": 0 }],
+            "consumers": [{ "name": "etl", "scn": 1, "behind": 3, "silent_s": 4 }],
+            "disk": { "state": "ok", "segment": 1 },
+            "nodes": [{ "node": 1, "address": "", "silent_ms": 0, "report": report }],
+        });
+        serde_json::from_value(status).expect("a status")
     }
 
-    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.metric(name, help, "counter", [(&[][..], value)]);
-    }
-
-    fn gauge<'a, V: Display>(
-        &mut self,
-        name: &str,
-        help: &str,
-        values: impl IntoIterator<Item = (&'a [(&'a str, String)], V)>,
-    ) {
-        self.metric(name, help, "gauge", values);
-    }
-
-    fn times(&mut self, name: &str, help: &str, times: &Histogram) {
-        let (counts, sum_us) = times.read();
-        self.head(name, help, "histogram");
-        let ends = BUCKETS_US.iter().map(|us| (*us as f64 / 1e6).to_string());
-        for (end, count) in ends.chain(["+Inf".to_owned()]).zip(counts) {
-            self.line(&format!("{name}_bucket"), &[("le", end)], count);
+    /// Dashboards and alerting rules depend on the names, types, labels and buckets.
+    #[test]
+    fn released_series_are_all_exported() {
+        let text = text(&status()).replace(env!("CARGO_PKG_VERSION"), "VERSION");
+        let series = text.lines().map(|line| match line.starts_with('#') {
+            true => line,
+            false => line.rsplit_once(' ').expect("a value").0,
+        });
+        let series: Vec<&str> = series.collect();
+        for released in include_str!("../metrics/released.txt").lines() {
+            assert!(series.contains(&released), "{released} is not in\n{text}");
         }
-        self.line(&format!("{name}_sum"), &[], sum_us as f64 / 1e6);
-        self.line(&format!("{name}_count"), &[], counts[BUCKETS_US.len()]);
     }
 
-    fn metric<'a, V: Display>(
-        &mut self,
-        name: &str,
-        help: &str,
-        kind: &str,
-        values: impl IntoIterator<Item = (&'a [(&'a str, String)], V)>,
-    ) {
-        self.head(name, help, kind);
-        for (labels, value) in values {
-            self.line(name, labels, value);
-        }
+    #[test]
+    fn values_are_plain_decimals() {
+        let text = text(&status());
+        assert!(text.contains("\nkingbus_log_bytes_total 5000000000\n"));
+        assert!(text.contains("server_id=\"9\"} 1.5\n"));
     }
-
-    fn head(&mut self, name: &str, help: &str, kind: &str) {
-        self.push(format_args!(
-            "# HELP kingbus_{name} {help}\n# TYPE kingbus_{name} {kind}\n"
-        ));
-    }
-
-    fn line(&mut self, name: &str, labels: &[(&str, String)], value: impl Display) {
-        self.push(format_args!("kingbus_{name}"));
-        for (number, (label, text)) in labels.iter().enumerate() {
-            let before = if number == 0 { '{' } else { ',' };
-            self.push(format_args!("{before}{label}=\"{}\"", escaped(text)));
-        }
-        let end = if labels.is_empty() { "" } else { "}" };
-        self.push(format_args!("{end} {value}\n"));
-    }
-
-    fn push(&mut self, text: std::fmt::Arguments<'_>) {
-        self.0
-            .write_fmt(text)
-            .expect("text can be written to a string");
-    }
-}
-
-/// Escapes a label value.
-fn escaped(text: &str) -> String {
-    text.replace('\\', "\\\\")
-        .replace('"', "\\\"")
-        .replace('\n', "\\n")
 }

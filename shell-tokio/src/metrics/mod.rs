@@ -1,6 +1,7 @@
 //! Counts and times what the process does, for Prometheus and the web UI.
 
 pub mod counters;
+pub mod exposition;
 pub mod gauge;
 pub mod histogram;
 pub mod history;
