@@ -24,7 +24,7 @@ pub struct Greeting {
     pub connection_id: u32,
     /// The challenge, from [`kingbus_protocol::auth::nonce`].
     pub scramble: Nonce,
-    /// Random bytes for this connection's use of the RSA key.
+    /// Random bytes from which the salts of passwords set on this connection are derived.
     pub seed: [u8; 32],
     /// Allowed compression algorithms.
     pub compression: Algorithms,

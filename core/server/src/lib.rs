@@ -33,7 +33,8 @@ pub use command::Registration;
 pub use event_rows::EventRows;
 pub use frame::{DIRECT_BYTES_MIN, Framed, PACKETS_BUFFER_MIN};
 pub use handshake::{Greeting, Tls};
-pub use login::{Account, ServerKey};
+pub use kingbus_protocol::auth::ServerKey;
+pub use login::Account;
 pub use node_request::{
     Client, ClientDump, Clients, EventRow, FileSize, NewSource, NodeReply, NodeRequest, Secret,
 };

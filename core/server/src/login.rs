@@ -4,9 +4,7 @@ use std::hint;
 use std::sync::Arc;
 
 use kingbus_protocol::accounts::{self, Privileges, Requires};
-use kingbus_protocol::auth::{self, Password, Plugin, Verifier, crypt};
-use rsa::RsaPrivateKey;
-use rsa::pkcs8::{EncodePublicKey, LineEnding};
+use kingbus_protocol::auth::{self, Password, Plugin, ServerKey, Verifier, crypt};
 
 use super::accounts::StoredAccounts;
 use super::handshake::{Greeting, Response};
@@ -82,29 +80,6 @@ enum Principal {
     Nobody,
 }
 
-/// The RSA key with which clients encrypt their password when fast authentication fails.
-pub struct ServerKey {
-    private: RsaPrivateKey,
-    public_pem: String,
-}
-
-impl ServerKey {
-    /// Fails if the public key cannot be encoded.
-    pub fn new(private: RsaPrivateKey) -> Result<ServerKey, rsa::pkcs8::spki::Error> {
-        let public_pem = private.to_public_key().to_public_key_pem(LineEnding::LF)?;
-        Ok(ServerKey {
-            private,
-            public_pem,
-        })
-    }
-}
-
-impl std::fmt::Debug for ServerKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("(secret)")
-    }
-}
-
 /// Some clients send an empty password with its final NUL.
 const NO_PASSWORD: &[u8] = &[0];
 
@@ -117,7 +92,6 @@ pub(super) struct Login {
     account: Arc<Account>,
     key: Option<Arc<ServerKey>>,
     scramble: auth::Nonce,
-    seed: [u8; 32],
     who: Principal,
     /// The account requirement (TLS, certificate) that the connection satisfies.
     secured: Requires,
@@ -162,7 +136,6 @@ impl Login {
             account,
             key,
             scramble: greeting.scramble,
-            seed: greeting.seed,
             secured,
             state: State::Answer(Plugin::CachingSha2),
         };
@@ -209,14 +182,13 @@ impl Login {
                 self.verdict(right, false, true)
             }
             (State::KeyRequestOrPassword, Some(key)) if payload == auth::PUBLIC_KEY_REQUEST => {
-                let packet = auth::public_key(&key.public_pem);
+                let packet = auth::public_key(key.public_pem());
                 self.state = State::EncryptedPassword;
                 Step::Ask(packet)
             }
             (State::KeyRequestOrPassword | State::EncryptedPassword, Some(key)) => {
-                let password =
-                    auth::decrypt_password(&key.private, &self.scramble, payload, self.seed);
-                let right = password.is_ok_and(|p| self.is_password(&p));
+                let password = key.decrypt_password(&self.scramble, payload);
+                let right = password.is_some_and(|p| self.is_password(&p));
                 self.verdict(right, false, true)
             }
             (State::KeyRequestOrPassword | State::EncryptedPassword, None) => {

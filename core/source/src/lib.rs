@@ -12,7 +12,7 @@ use std::fmt;
 use bytes::Bytes;
 use kingbus_api::facts::SourceFacts;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_protocol::auth::Password;
+use kingbus_protocol::auth::{Password, RsaEncrypt};
 use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::{PublicKey, SslMode};
 use serde::{Deserialize, Serialize};
@@ -56,8 +56,8 @@ pub struct Settings {
     pub ssl_mode: SslMode,
     /// The key that encrypts the password on a connection without TLS.
     pub public_key: PublicKey,
-    /// Random bytes for this connection only, for the encryption of the password.
-    pub random: [u8; 32],
+    /// Encrypts the password with that key.
+    pub rsa_encrypt: RsaEncrypt,
 }
 
 impl fmt::Debug for Settings {

@@ -164,7 +164,7 @@ impl Login {
 }
 
 fn encrypted_password(key: &[u8], nonce: &Nonce, settings: &Settings) -> Result<Next, String> {
-    auth::encrypt_password(key, nonce, &settings.password, settings.random)
+    auth::encrypt_password(key, nonce, &settings.password, settings.rsa_encrypt)
         .map(Next::Send)
         .map_err(|error| format!("the password cannot be sent to the source: {error}"))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kingbus_core::protocol::auth::{Password, Plugin, encrypt_password, scramble};
 use kingbus_core::server::{Greeting, Input, StoredAccounts, Tls};
 
-use super::client::{Client, PYMYSQL, SCRAMBLE, greeting, packet, response, server_key};
+use super::client::{Client, FAKE_RSA, PYMYSQL, SCRAMBLE, greeting, packet, response, server_key};
 use super::logins::said;
 
 const SSL: u32 = 1 << 11;
@@ -71,7 +71,7 @@ fn log_in(stored: &Arc<StoredAccounts>, tls: bool, user: &str, password: &str) -
         client.packet(3, &[2]);
         let (_, key) = client.take_packets().remove(0);
         let password = Password::new(password);
-        let sent = encrypt_password(&key[1..], &SCRAMBLE, &password, [1; 32]).expect("a key");
+        let sent = encrypt_password(&key[1..], &SCRAMBLE, &password, FAKE_RSA).expect("a key");
         client.packet(5, &sent);
         last = said(&mut client);
     }

@@ -1,18 +1,17 @@
 //! A test client without a socket: feeds bytes to a session and collects its output.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::protocol::accounts::Accounts;
-use kingbus_core::protocol::auth::{Password, Plugin, scramble};
+use kingbus_core::protocol::auth::{Password, Plugin, RsaEncrypt, scramble};
 use kingbus_core::protocol::compression::Algorithms;
 use kingbus_core::protocol::packet::{HEADER_LEN, parse_header};
 use kingbus_core::server::{
     Account, Greeting, Identity, Input, NodeReply, NodeRequest, Output, ServerKey, Session,
     StoredAccounts, Tls,
 };
-use rsa::RsaPrivateKey;
 
 use super::node;
 
@@ -62,14 +61,13 @@ pub(crate) fn greeting() -> Greeting {
     }
 }
 
-/// Returns an RSA key shared by all tests.
+/// A stand-in for RSA, which is the shell's: it prepends the public key.
+pub(crate) const FAKE_RSA: RsaEncrypt = |pem, plain| Ok([pem.as_bytes(), plain].concat());
+
+/// Returns a key that reverses [`FAKE_RSA`].
 pub(crate) fn server_key() -> Arc<ServerKey> {
-    static KEY: OnceLock<Arc<ServerKey>> = OnceLock::new();
-    let key = || {
-        let private = RsaPrivateKey::new(&mut rsa::rand_core::OsRng, 2048).expect("a key");
-        Arc::new(ServerKey::new(private).expect("with a public part"))
-    };
-    KEY.get_or_init(key).clone()
+    let decrypt = |block: &[u8]| block.strip_prefix(b"PEM").map(<[u8]>::to_vec);
+    Arc::new(ServerKey::new("PEM".to_owned(), decrypt))
 }
 
 impl Client {

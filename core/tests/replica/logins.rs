@@ -5,7 +5,9 @@ use std::sync::Arc;
 use kingbus_core::protocol::auth::{Nonce, Password, Plugin, encrypt_password, scramble};
 use kingbus_core::server::Account;
 
-use super::client::{Client, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, response, server_key};
+use super::client::{
+    Client, FAKE_RSA, PYMYSQL, REPLICA_9_7, SCRAMBLE, greeting, response, server_key,
+};
 use super::describe::{Agreed, describe};
 
 const DENIED: &str =
@@ -160,7 +162,7 @@ fn password_may_come_encrypted() {
         client.packet(3, &[2]);
         let (_, key) = client.take_packets().remove(0);
         let nonce: Nonce = SCRAMBLE;
-        let encrypted = encrypt_password(&key[1..], &nonce, &Password::new(password), [1; 32]);
+        let encrypted = encrypt_password(&key[1..], &nonce, &Password::new(password), FAKE_RSA);
         client.packet(5, &encrypted.expect("a usable key"));
         assert_eq!(
             said(&mut client)[0].starts_with("OK "),

@@ -41,7 +41,7 @@ pub(crate) fn settings() -> Settings {
         compression: CompressionSettings::default(),
         ssl_mode: SslMode::Disabled,
         public_key: PublicKey::Fetched,
-        random: [7; 32],
+        rsa_encrypt: |pem, plain| Ok([pem.as_bytes(), plain].concat()),
     }
 }
 

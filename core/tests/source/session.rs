@@ -1,7 +1,7 @@
 //! Tests login, setup and failures of a source session.
 
 use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::protocol::auth::{self, Password, Plugin, Verifier};
+use kingbus_core::protocol::auth::{self, Password, Plugin, ServerKey, Verifier};
 use kingbus_core::protocol::compression::{CompressionSettings, Method};
 use kingbus_core::protocol::encryption::{PublicKey, SslMode};
 use kingbus_core::protocol::packet::write_packet;
@@ -74,27 +74,32 @@ fn a_session_that_only_asks_for_the_facts_ends_in_good_order() {
     assert_eq!((wire.silent(), wire.failed), (true, None));
 }
 
+/// Returns the counterpart of the stand-in for RSA in [`settings`], which prepends the public key.
+fn source_key() -> ServerKey {
+    let decrypt = |block: &[u8]| block.strip_prefix(b"PEM").map(<[u8]>::to_vec);
+    ServerKey::new("PEM".to_owned(), decrypt)
+}
+
 #[test]
 fn the_password_goes_encrypted_where_the_source_asks_for_it() {
-    let key = auth::make_key([5; 32]);
-    let pem = auth::public_key_pem(&key);
+    let key = source_key();
     let mut wire = Wire::new(settings());
     wire.says(0, &greeting("9.7.4-2", Plugin::CachingSha2));
     wire.next();
     wire.says(2, auth::FULL_AUTH_NEEDED);
     assert_eq!(wire.next(), (3, auth::PUBLIC_KEY_REQUEST.into()));
-    wire.says(4, &auth::public_key(&pem));
+    wire.says(4, &auth::public_key(key.public_pem()));
     let (seq, sent) = wire.next();
-    assert_eq!((seq, sent.len()), (5, 256));
-    let password = auth::decrypt_password(&key, &NONCE, &sent, [1; 32]);
-    assert_eq!(password, Ok(Password::new("repl")));
+    assert_eq!(seq, 5);
+    let password = key.decrypt_password(&NONCE, &sent);
+    assert_eq!(password, Some(Password::new("repl")));
     wire.says(6, OK);
     assert!(wire.next().1.starts_with(b"\x03SELECT"));
 }
 
 #[test]
 fn key_is_fetched_only_where_that_is_said() {
-    let key = auth::make_key([5; 32]);
+    let key = source_key();
     let asked = |public_key| {
         let settings = Settings {
             public_key,
@@ -106,10 +111,10 @@ fn key_is_fetched_only_where_that_is_said() {
         wire.says(2, auth::FULL_AUTH_NEEDED);
         wire
     };
-    let mut given = asked(PublicKey::Given(auth::public_key_pem(&key)));
+    let mut given = asked(PublicKey::Given(key.public_pem().to_owned()));
     let (_, sent) = given.next();
-    let password = auth::decrypt_password(&key, &NONCE, &sent, [1; 32]);
-    assert_eq!(password, Ok(Password::new("repl")));
+    let password = key.decrypt_password(&NONCE, &sent);
+    assert_eq!(password, Some(Password::new("repl")));
     let error = asked(PublicKey::None).failed.expect("it ends");
     assert!(error.contains("--public-key"), "{error}");
 }

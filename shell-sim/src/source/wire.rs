@@ -210,6 +210,6 @@ fn settings(method: Option<Method>) -> Settings {
         compression: CompressionSettings::of_settings(algorithm, Some(1)).expect("MySQL has these"),
         ssl_mode: SslMode::Preferred,
         public_key: PublicKey::None,
-        random: [0; 32],
+        rsa_encrypt: |_, _| unreachable!("the simulated source never asks for RSA"),
     }
 }

@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use kingbus_core::base::types::ReplicaId;
 use kingbus_core::node::port::{ReplicaEffect, Serving};
-use kingbus_core::protocol::auth::make_key;
 use kingbus_core::server::{Greeting, Identity, ServerKey};
 use tokio::sync::{OnceCell, Semaphore, oneshot, watch};
 use tokio::task::JoinSet;
@@ -256,8 +255,8 @@ impl Port {
         }
         let seed = self.keys.rsa_seed();
         let make = || async move {
-            let made = os::blocking(move || ServerKey::new(make_key(seed))).await;
-            Arc::new(made.expect("it ends").expect("a key has a public part"))
+            let made = os::blocking(move || crate::secret::rsa::server_key(seed)).await;
+            Arc::new(made.expect("key derivation does not panic"))
         };
         Some(self.password_key.get_or_init(make).await.clone())
     }

@@ -2,6 +2,7 @@
 //! encrypted passwords.
 
 pub(crate) mod archive_key;
+pub(crate) mod rsa;
 
 use std::iter;
 

@@ -7,6 +7,7 @@ pub mod configured;
 mod failover_actions;
 mod queries;
 pub mod schema_tracker;
+mod webhook;
 
 use std::collections::VecDeque;
 use std::io;
@@ -321,7 +322,7 @@ impl Connection {
     /// Records the commit latency of all chunks up to `seq`.
     fn committed(&mut self, seq: u64) {
         while let Some((_, at)) = self.given.pop_front_if(|(given, _)| *given <= seq) {
-            histogram::COMMIT.observe(at.elapsed());
+            histogram::COMMIT.observe(at.elapsed().as_secs_f64());
         }
     }
 
@@ -460,7 +461,7 @@ fn settings(identity: &Identity, definition: &SourceDefinition, password: Passwo
         compression: definition.compression.clone(),
         ssl_mode: definition.encryption.mode,
         public_key: definition.encryption.public_key.clone(),
-        random: os::random(),
+        rsa_encrypt: crate::secret::rsa::encrypt,
     }
 }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_core::protocol::auth;
 use kingbus_core::protocol::encryption::{Encryption, PublicKey, SslMode};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -14,7 +13,7 @@ use tokio_rustls::TlsConnector;
 
 use super::{Stream, certificates, private_key, provider, reason, roots_of};
 use crate::os::TcpStream;
-use crate::secret::{Keys, Secret};
+use crate::secret::{Keys, Secret, rsa};
 
 /// TLS handshake timeout.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -52,7 +51,7 @@ impl Given {
                 return Err(("get_public_key", text.to_owned()));
             }
             (Some(text), false) => {
-                auth::check_public_key(text).map_err(|text| ("public_key", text))?;
+                rsa::check_public_key(text).map_err(|text| ("public_key", text))?;
                 PublicKey::Given(text.clone())
             }
             (None, true) => PublicKey::Fetched,

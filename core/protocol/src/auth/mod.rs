@@ -1,16 +1,13 @@
 //! Implements the client and server sides of `caching_sha2_password` and `mysql_native_password`.
 //!
-//! The code is pure: the caller supplies the server's RSA key and a seed for randomness. The
-//! scrambles follow MySQL's manual ("Connection Phase"). Full authentication encrypts the
-//! NUL-terminated password, XORed with the nonce, using RSA with OAEP and SHA-1.
+//! The scrambles follow MySQL's manual ("Connection Phase"). Full authentication encrypts the
+//! NUL-terminated password, XORed with the nonce, using RSA with OAEP and SHA-1. RSA needs
+//! randomness, so the shell supplies it: see [`RsaEncrypt`] and [`ServerKey`].
 
 pub mod crypt;
 
 use mysql_common::auth::plugins::caching_sha2_password::scramble_sha256;
 use mysql_common::auth::plugins::mysql_native_password::scramble_native;
-use rsa::pkcs8::{DecodePublicKey, EncodePublicKey, LineEnding};
-use rsa::rand_core::{CryptoRng, Error as RandomError, RngCore, impls};
-use rsa::{Oaep, RsaPrivateKey, RsaPublicKey};
 use serde::{Deserialize, Serialize};
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
@@ -33,8 +30,6 @@ const MORE_DATA: u8 = 1;
 const SWITCH: u8 = 0xfe;
 /// Longest accepted public key; a 4096-bit key has about 800 bytes.
 const PEM_BYTES_MAX: usize = 8 * 1024;
-/// Size of generated keys, the same as MySQL's.
-const KEY_BITS: usize = 2048;
 
 /// An authentication plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,8 +85,6 @@ pub enum AuthError {
     PublicKey,
     /// The password does not fit into one RSA block of the server's key.
     PasswordTooLong,
-    /// The client's data cannot be decrypted with the server's key.
-    Undecipherable,
 }
 
 impl std::fmt::Display for AuthError {
@@ -99,7 +92,6 @@ impl std::fmt::Display for AuthError {
         f.write_str(match self {
             AuthError::PublicKey => "the server's RSA public key cannot be read",
             AuthError::PasswordTooLong => "the password is too long for the server's RSA key",
-            AuthError::Undecipherable => "the encrypted password cannot be decrypted",
         })
     }
 }
@@ -114,12 +106,15 @@ pub fn scramble(plugin: Plugin, nonce: &Nonce, password: &Password) -> Vec<u8> {
     }
 }
 
-/// Client: encrypts the password with the server's key (PEM). `seed` must not be reused.
+/// Encrypts one block for the given public key (PEM), using RSA with OAEP and SHA-1.
+pub type RsaEncrypt = fn(pem: &str, plain: &[u8]) -> Result<Vec<u8>, AuthError>;
+
+/// Client: encrypts the password with the server's key (PEM).
 pub fn encrypt_password(
     pem: &[u8],
     nonce: &Nonce,
     password: &Password,
-    seed: [u8; 32],
+    encrypt: RsaEncrypt,
 ) -> Result<Vec<u8>, AuthError> {
     let text = pem
         .get(..PEM_BYTES_MAX.min(pem.len()))
@@ -127,38 +122,9 @@ pub fn encrypt_password(
     let text = text
         .ok_or(AuthError::PublicKey)?
         .trim_matches(['\0', '\n', '\r', ' ']);
-    let key = RsaPublicKey::from_public_key_pem(text).map_err(|_| AuthError::PublicKey)?;
-    let mut plain = password.0.clone();
-    plain.push(0);
+    let mut plain = Zeroizing::new([password.as_bytes(), &[0]].concat());
     xor_with(&mut plain, nonce);
-    key.encrypt(&mut Seeded::new(seed), Oaep::new::<Sha1>(), &plain)
-        .map_err(|error| match error {
-            rsa::Error::MessageTooLong => AuthError::PasswordTooLong,
-            _ => AuthError::PublicKey,
-        })
-}
-
-/// Client: checks that this is a public key (PEM) that can encrypt a password.
-pub fn check_public_key(pem: &str) -> Result<(), String> {
-    match encrypt_password(pem.as_bytes(), &[1; NONCE_LEN], &Password::new(""), [0; 32]) {
-        Ok(_) => Ok(()),
-        Err(_) => Err(
-            "holds no RSA public key, as public_key.pem of the source's data folder does"
-                .to_owned(),
-        ),
-    }
-}
-
-/// Server: generates a key for full authentication, as MySQL does at its first start. Takes a
-/// fraction of a second. The seed must be secret and not used for anything else.
-pub fn make_key(seed: [u8; 32]) -> RsaPrivateKey {
-    RsaPrivateKey::new(&mut Seeded::new(seed), KEY_BITS).expect("2048 bits are enough for a key")
-}
-
-/// Server: returns the public key as PEM.
-pub fn public_key_pem(key: &RsaPrivateKey) -> String {
-    let pem = key.to_public_key().to_public_key_pem(LineEnding::LF);
-    pem.expect("a public key is always encodable")
+    encrypt(text, &plain)
 }
 
 /// Server: converts random bytes into a nonce that clients accept (7 bits, no NUL).
@@ -251,21 +217,42 @@ impl std::fmt::Debug for Verifier {
     }
 }
 
-/// Server: decrypts the password that the client sent. `seed` blinds the private key operation
-/// against timing attacks and must not be reused.
-pub fn decrypt_password(
-    key: &RsaPrivateKey,
-    nonce: &Nonce,
-    encrypted: &[u8],
-    seed: [u8; 32],
-) -> Result<Password, AuthError> {
-    let mut plain = key
-        .decrypt_blinded(&mut Seeded::new(seed), Oaep::new::<Sha1>(), encrypted)
-        .map_err(|_| AuthError::Undecipherable)?;
-    xor_with(&mut plain, nonce);
-    match plain.pop() {
-        Some(0) => Ok(Password::new(plain)),
-        _ => Err(AuthError::Undecipherable),
+/// Decrypts one RSA block. Returns `None` if it was not encrypted for this key.
+type RsaDecrypt = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
+
+/// Server: the RSA key with which clients encrypt their password when fast authentication fails.
+pub struct ServerKey {
+    public_pem: String,
+    decrypt: RsaDecrypt,
+}
+
+impl ServerKey {
+    /// Takes the public key and the private key operation: RSA with OAEP and SHA-1.
+    pub fn new(
+        public_pem: String,
+        decrypt: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync + 'static,
+    ) -> ServerKey {
+        ServerKey {
+            public_pem,
+            decrypt: Box::new(decrypt),
+        }
+    }
+
+    pub fn public_pem(&self) -> &str {
+        &self.public_pem
+    }
+
+    /// Decrypts the password that a client sent. Returns `None` for anything else.
+    pub fn decrypt_password(&self, nonce: &Nonce, encrypted: &[u8]) -> Option<Password> {
+        let mut plain = Zeroizing::new((self.decrypt)(encrypted)?);
+        xor_with(&mut plain, nonce);
+        (plain.pop()? == 0).then_some(Password(plain))
+    }
+}
+
+impl std::fmt::Debug for ServerKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("(secret)")
     }
 }
 
@@ -288,56 +275,11 @@ fn same(a: &[u8], b: &[u8]) -> bool {
             == 0
 }
 
-/// A deterministic random generator: SHA-256 of the seed and a counter.
-struct Seeded {
-    seed: [u8; 32],
-    block: u64,
-}
-
-impl Seeded {
-    fn new(seed: [u8; 32]) -> Seeded {
-        Seeded { seed, block: 0 }
-    }
-}
-
-impl RngCore for Seeded {
-    fn next_u32(&mut self) -> u32 {
-        impls::next_u32_via_fill(self)
-    }
-
-    fn next_u64(&mut self) -> u64 {
-        impls::next_u64_via_fill(self)
-    }
-
-    fn fill_bytes(&mut self, out: &mut [u8]) {
-        for part in out.chunks_mut(32) {
-            let block = Sha256::new()
-                .chain_update(self.seed)
-                .chain_update(self.block.to_le_bytes());
-            part.copy_from_slice(&block.finalize()[..part.len()]);
-            self.block += 1;
-        }
-    }
-
-    fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), RandomError> {
-        self.fill_bytes(out);
-        Ok(())
-    }
-}
-
-impl CryptoRng for Seeded {}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const NONCE: Nonce = *b"NR3HP:qIYa_9=db?Sd{`";
-
-    fn key() -> (RsaPrivateKey, String) {
-        let key = make_key([5; 32]);
-        let pem = public_key_pem(&key);
-        (key, pem)
-    }
 
     #[test]
     fn scrambles_are_those_of_mysql() {
@@ -397,48 +339,15 @@ mod tests {
     }
 
     #[test]
-    fn full_exchange_brings_the_password_over() {
-        let (key, pem) = key();
-        for text in [
-            "repl",
-            "",
-            "a password longer than the nonce is, with ümläuts",
-        ] {
-            let password = Password::new(text);
-            let sent = encrypt_password(pem.as_bytes(), &NONCE, &password, [1; 32]).unwrap();
-            assert_eq!(sent.len(), 256);
-            assert_ne!(
-                sent,
-                encrypt_password(pem.as_bytes(), &NONCE, &password, [2; 32]).unwrap()
-            );
-            assert_eq!(decrypt_password(&key, &NONCE, &sent, [3; 32]), Ok(password));
-        }
-        let too_long = Password::new(vec![b'x'; 300]);
-        let refused = encrypt_password(pem.as_bytes(), &NONCE, &too_long, [1; 32]);
-        assert_eq!(refused, Err(AuthError::PasswordTooLong));
-    }
-
-    #[test]
-    fn corrupt_keys_and_passwords_are_errors() {
-        let (key, pem) = key();
-        let password = Password::new("repl");
-        let cut = &pem.as_bytes()[..pem.len() / 2];
-        for bad in [
-            cut,
-            b"",
-            b"-----BEGIN PUBLIC KEY-----",
-            &[0xff; 400],
-            &[b'A'; 20_000],
-        ] {
-            let refused = encrypt_password(bad, &NONCE, &password, [1; 32]);
-            assert_eq!(refused, Err(AuthError::PublicKey));
-        }
-        let mut sent = encrypt_password(pem.as_bytes(), &NONCE, &password, [1; 32]).unwrap();
-        sent[100] ^= 1;
-        for bad in [&sent[..], &sent[..255], &[], &[0xff; 256]] {
-            let refused = decrypt_password(&key, &NONCE, bad, [3; 32]);
-            assert_eq!(refused, Err(AuthError::Undecipherable));
-        }
+    fn password_is_terminated_and_masked_with_the_nonce_before_encryption() {
+        let identity: RsaEncrypt = |_, plain| Ok(plain.to_vec());
+        let key = ServerKey::new(String::new(), |block| Some(block.to_vec()));
+        let password = Password::new("NR");
+        let sent = encrypt_password(b"", &NONCE, &password, identity).unwrap();
+        assert_eq!(sent, b"\0\x003");
+        assert_eq!(key.decrypt_password(&NONCE, &sent), Some(password));
+        assert_eq!(key.decrypt_password(&NONCE, &sent[..2]), None);
+        assert_eq!(key.decrypt_password(&NONCE, &[]), None);
     }
 
     #[test]

@@ -15,12 +15,13 @@ use kingbus_protocol::auth;
 use kingbus_protocol::compression::Method;
 use kingbus_protocol::packet::{self, Inbound, PacketError};
 
+use super::ServerKey;
 use super::answer::SessionState;
 use super::command::Registration;
 use super::compressed::CompressedStream;
 use super::frame::Framer;
 use super::handshake::{self, Greeting, Response, Tls, capability};
-use super::login::{Account, Login, ServerKey, Step};
+use super::login::{Account, Login, Step};
 use super::node_request::{NodeReply, NodeRequest};
 use super::prepared::Prepared;
 use super::result::{STATUS_AUTOCOMMIT, SqlError, Writer};
