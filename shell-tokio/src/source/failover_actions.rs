@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::config::{Config, Hooks};
-use crate::os::{self, srv};
+use crate::os::srv;
 use crate::secret::Secret;
 use crate::source::{self, Identity, webhook};
 

@@ -33,7 +33,7 @@ use crate::metrics::counters::SOURCES;
 use crate::metrics::gauge::CountGuard;
 use crate::metrics::histogram;
 use crate::node::inbox::{Inbox, NodeGone};
-use crate::os::{self, TcpStream};
+use crate::os::TcpStream;
 use crate::secret::Keys;
 use crate::tls::{self, Stream};
 
