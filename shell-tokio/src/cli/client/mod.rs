@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Error, Response};
+use reqwest::{Certificate, Error, Request, Response};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, Error as TlsError};
 use serde::de::DeserializeOwned;
@@ -87,8 +87,9 @@ pub(crate) enum Method {
 }
 
 impl Client {
-    /// Creates a client that connects to `at` and addresses the node as `address`. If `ca` (PEM) is
-    /// given, the node's certificate must be issued by one of its CAs.
+    /// Creates a client that connects to `at` and addresses the node as `address`, which is either
+    /// the same or a host name. If `ca` (PEM) is given, the node's certificate must be issued by one
+    /// of its CAs.
     pub(crate) fn new(
         address: String,
         at: String,
@@ -266,8 +267,11 @@ impl Client {
         if let Some(token) = token {
             request = request.header(AUTHORIZATION, token);
         }
-        // `send` starts the timer, so it has to be called inside the runtime.
-        self.runtime.block_on(async { request.send().await })
+        let mut request = request.build()?;
+        use_resolved_port(&mut request);
+        // `execute` starts the timer, so it has to be called inside the runtime.
+        self.runtime
+            .block_on(async { self.http.execute(request).await })
     }
 
     /// Explains why a request failed and how to fix it.
@@ -302,6 +306,21 @@ impl Client {
         };
         format!("{address} is not known to be the node, and was sent nothing: {text}")
     }
+}
+
+/// Moves the port of a host name from the URL to the `Host` header. In the URL it would override
+/// the port of [`FixedResolver`]. IP addresses are not resolved, so they keep theirs.
+fn use_resolved_port(request: &mut Request) {
+    if request.url().domain().is_none() {
+        return;
+    }
+    if let Ok(host) = HeaderValue::from_str(request.url().authority()) {
+        request.headers_mut().insert(HOST, host);
+    }
+    request
+        .url_mut()
+        .set_port(None)
+        .expect("the URL has a host");
 }
 
 /// Extracts the underlying TLS error, if any.
