@@ -69,6 +69,16 @@ impl Refusal {
         Refusal { code, text }
     }
 
+    /// Shorthand for [`ErrorCode::Unavailable`].
+    pub fn unavailable(text: impl Into<String>) -> Refusal {
+        Refusal::new(ErrorCode::Unavailable, text)
+    }
+
+    /// Shorthand for [`ErrorCode::Rejected`].
+    pub fn rejected(text: impl Into<String>) -> Refusal {
+        Refusal::new(ErrorCode::Rejected, text)
+    }
+
     /// Builds the refusal that a peer sent. Releases that predate error codes send only the text.
     pub fn received(code: Option<ErrorCode>, text: String) -> Refusal {
         Refusal::new(code.unwrap_or_else(|| released_code(&text)), text)

@@ -10,7 +10,7 @@ use kingbus_protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, parse_header};
 
 use super::assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 use super::reply::{ServerError, is_eof};
-use super::{Failure, HistoryMismatch, Retry};
+use super::{Failure, HistoryMismatch, Misconfiguration, Retry};
 
 const COM_BINLOG_DUMP_GTID: u8 = 0x1e;
 /// Requests HEARTBEAT_V2, which has 64-bit positions. Older sources ignore the flag.
@@ -361,5 +361,8 @@ fn refused(error: &ServerError, asked_last: bool) -> Failure {
         ),
         _ => format!("the source ended the stream of events: {error}"),
     };
-    text.into()
+    match has("Binary log is not open") {
+        true => Failure::from(text).caused_by(Misconfiguration::BinlogOff),
+        false => text.into(),
+    }
 }

@@ -140,6 +140,26 @@ pub struct Failure {
     pub alert: Option<HistoryMismatch>,
     /// When to retry.
     pub retry: Retry,
+    /// The misconfiguration of the source that caused it, if known. Only connection tests use this
+    /// and the node never does, so recordings omit it.
+    #[serde(skip)]
+    pub cause: Option<Misconfiguration>,
+}
+
+/// A problem that the source's administrator has to fix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Misconfiguration {
+    /// The login was refused. The account may not exist.
+    LoginRefused,
+    /// The account may not register as a replica.
+    RegistrationRefused {
+        /// The account that the source matched, such as `'kb'@'10.%'`, if its error names one.
+        account: Option<String>,
+    },
+    /// `gtid_mode` is not `ON`.
+    GtidsOff,
+    /// Binary logging is disabled.
+    BinlogOff,
 }
 
 /// When to retry a source.
@@ -156,6 +176,12 @@ pub enum Retry {
 }
 
 impl Failure {
+    /// Records the misconfiguration that caused this failure.
+    fn caused_by(self, cause: Misconfiguration) -> Failure {
+        let cause = Some(cause);
+        Failure { cause, ..self }
+    }
+
     /// Prefixes the message with the source's address.
     pub fn at(self, address: &str) -> Failure {
         Failure {
@@ -171,6 +197,7 @@ impl From<String> for Failure {
             text,
             alert: None,
             retry: Retry::Soon,
+            cause: None,
         }
     }
 }

@@ -10,7 +10,7 @@ use kingbus_protocol::encryption::{PublicKey, SslMode};
 use mysql_common::constants::CapabilityFlags;
 
 use super::reply::ServerError;
-use super::{Failure, Retry, Settings};
+use super::{Failure, Misconfiguration, Retry, Settings};
 
 const PROTOCOL: u8 = 10;
 const OK: u8 = 0x00;
@@ -129,7 +129,7 @@ impl Login {
         })
     }
 
-    fn switch(&mut self, settings: &Settings, request: &[u8]) -> Result<Vec<u8>, String> {
+    fn switch(&mut self, settings: &Settings, request: &[u8]) -> Result<Vec<u8>, Failure> {
         self.switched = true;
         let mut reader = Reader::new(request);
         let name = reader.nul_str().ok_or(MALFORMED)?;
@@ -312,14 +312,18 @@ fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Formats the error for an unsupported plugin. For an unknown account, a source may name any of
 /// its plugins.
-fn unknown_plugin(name: &[u8], settings: &Settings) -> String {
-    format!(
+fn unknown_plugin(name: &[u8], settings: &Settings) -> Failure {
+    let failure = Failure::from(format!(
         "the account '{}' is not there, or uses the authentication plugin '{}', which kingbus does not \
          know: make it, or give it caching_sha2_password with ALTER USER .. IDENTIFIED WITH \
          caching_sha2_password BY '..'",
         settings.user,
         String::from_utf8_lossy(name)
-    )
+    ));
+    match name {
+        b"sha256_password" => failure.caused_by(Misconfiguration::LoginRefused),
+        _ => failure,
+    }
 }
 
 /// Explains a rejected login and its remedy. Account errors are retried rarely, because a source
@@ -361,6 +365,7 @@ fn refused(error: &ServerError, settings: &Settings, encrypted: bool) -> Failure
     };
     Failure {
         retry,
+        cause: Some(Misconfiguration::LoginRefused),
         ..format!("the source refused the login of '{user}': {error}; {remedy}").into()
     }
 }

@@ -44,6 +44,14 @@ impl ServerError {
             message: text(message),
         })
     }
+
+    /// Extracts the account from a message such as `Access denied for user 'kb'@'%' (using password:
+    /// YES)`.
+    pub(super) fn denied_account(&self) -> Option<&str> {
+        let (_, rest) = self.message.split_once("denied for user ")?;
+        let (account, _) = rest.split_once(" (")?;
+        Some(account)
+    }
 }
 
 impl fmt::Display for ServerError {
@@ -162,6 +170,13 @@ fn parse_row(payload: &[u8], columns: u64) -> Option<Vec<Value>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn denied_account_is_the_one_that_the_source_matched() {
+        let payload = b"\xff\x15\x04#28000Access denied for user 'kb'@'10.%' (using password: YES)";
+        let error = ServerError::parse(payload).expect("an error");
+        assert_eq!(error.denied_account(), Some("'kb'@'10.%'"));
+    }
 
     fn read(payloads: &[&[u8]]) -> Option<Result<Answer, Malformed>> {
         let mut reader = AnswerReader::default();

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use kingbus_api::facts::{MIRRORED_VARIABLES, SourceFacts, SourceVariables};
 use kingbus_binlog::gtid::GtidSet;
 
-use super::Settings;
 use super::release::Release;
 use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
+use super::{Failure, Misconfiguration, Settings};
 
 const COM_QUERY: u8 = 0x03;
 const COM_REGISTER_SLAVE: u8 = 0x15;
@@ -79,7 +79,7 @@ impl Setup {
     }
 
     /// Handles a payload from the server.
-    pub(super) fn payload(&mut self, settings: &Settings, bytes: &[u8]) -> Result<Next, String> {
+    pub(super) fn payload(&mut self, settings: &Settings, bytes: &[u8]) -> Result<Next, Failure> {
         let Some(answer) = self.reader.feed(bytes) else {
             return Ok(Next::Wait);
         };
@@ -142,9 +142,9 @@ impl Setup {
     }
 
     /// Returns the next step; None at the end.
-    fn next(&mut self, settings: &Settings, answer: Answer) -> Result<Option<Step>, String> {
+    fn next(&mut self, settings: &Settings, answer: Answer) -> Result<Option<Step>, Failure> {
         if let Some(lacks) = &self.lacks {
-            return Err(unsupported_source(lacks, &answer));
+            return Err(unsupported_source(lacks, &answer).into());
         }
         let error = match (self.step, answer) {
             (Step::Facts, Answer::Rows(rows)) if !rows.is_empty() => {
@@ -181,10 +181,9 @@ impl Setup {
             }
             (_, Answer::Refused(error)) => error,
             (_, Answer::Done | Answer::Rows(_)) => {
-                return Err(format!(
-                    "the source answers {} with something else",
-                    self.what()
-                ));
+                return Err(
+                    format!("the source answers {} with something else", self.what()).into(),
+                );
             }
         };
         match self.step {
@@ -232,7 +231,7 @@ fn register(settings: &Settings) -> Vec<u8> {
     out
 }
 
-fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
+fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, Failure> {
     let [
         version,
         server_id,
@@ -244,7 +243,7 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
         purged,
     ] = row
     else {
-        return Err("the source's answer to the question for its version is malformed".to_owned());
+        return Err("the source's answer to the question for its version is malformed".into());
     };
     let text = |name: &str, value: &Value| match value {
         Some(bytes) => String::from_utf8(bytes.clone()).map_err(|_| unexpected_value(name, bytes)),
@@ -258,17 +257,18 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
     let owned = text("gtid_owned", owned)?;
     let gtid_mode = text("gtid_mode", gtid_mode)?;
     if gtid_mode != "ON" {
-        return Err(format!(
+        let text = format!(
             "the source has gtid_mode={gtid_mode}, and only transactions with GTIDs can be \
              followed: set gtid_mode=ON there (with enforce_gtid_consistency=ON)"
-        ));
+        );
+        return Err(Failure::from(text).caused_by(Misconfiguration::GtidsOff));
     }
     let server_id = text("server_id", server_id)?;
     let uuid = text("server_uuid", uuid)?;
     let checksum = text("binlog_checksum", checksum)?;
     let version = text("version", version)?;
     if version.len() > VERSION_BYTES_MAX {
-        return Err(unexpected_value("version", version.as_bytes()));
+        return Err(unexpected_value("version", version.as_bytes()).into());
     }
     let facts = SourceFacts {
         version,
@@ -286,7 +286,7 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
         purged: set("gtid_purged", purged)?,
         binlog_checksum: match checksum.as_str() {
             "CRC32" | "NONE" => checksum,
-            _ => return Err(unexpected_value("binlog_checksum", checksum.as_bytes())),
+            _ => return Err(unexpected_value("binlog_checksum", checksum.as_bytes()).into()),
         },
         semi_sync: false,
         variables: SourceVariables::default(),
@@ -296,13 +296,15 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, String> {
         return Err(format!(
             "the source has our server_id, {}: set another one in [identity]",
             settings.server_id
-        ));
+        )
+        .into());
     }
     if facts.server_uuid == settings.uuid {
         return Err(format!(
             "the source has our server_uuid, {}: set another one in [identity]",
             settings.uuid
-        ));
+        )
+        .into());
     }
     Ok(facts)
 }
@@ -343,12 +345,16 @@ fn unsupported_source(lacks: &ServerError, kind: &Answer) -> String {
     format!("the source ('{kind}') is not MySQL 5.6 or later ({lacks}); MariaDB cannot be followed")
 }
 
-fn refused(step: Step, what: &str, error: &ServerError) -> String {
+fn refused(step: Step, what: &str, error: &ServerError) -> Failure {
     match step {
-        Step::Register => format!(
-            "the source refused {what}: {error}; GRANT REPLICATION SLAVE ON *.* to the account"
-        ),
-        _ => format!("the source refused {what}: {error}"),
+        Step::Register => {
+            let text = format!(
+                "the source refused {what}: {error}; GRANT REPLICATION SLAVE ON *.* to the account"
+            );
+            let account = error.denied_account().map(str::to_owned);
+            Failure::from(text).caused_by(Misconfiguration::RegistrationRefused { account })
+        }
+        _ => format!("the source refused {what}: {error}").into(),
     }
 }
 

@@ -14,6 +14,7 @@ mod repair_copies;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
 use kingbus_core::archive::{Inventory, Lookup, RetainedStart};
@@ -151,7 +152,7 @@ impl Archive {
         requests: &NodeHandle,
         status: &Status,
         scn: Scn,
-    ) -> Result<Result<GtidSet, ResumeError>, String> {
+    ) -> Result<Result<GtidSet, ResumeError>, Refusal> {
         if let Some(known) = resume::behind(status, scn).transpose() {
             return Ok(known);
         }
@@ -164,9 +165,10 @@ impl Archive {
         &self,
         requests: &NodeHandle,
         search_key: SearchKey,
-    ) -> Result<FoundTransaction, String> {
+    ) -> Result<FoundTransaction, Refusal> {
         let here = requests.find(search_key).await;
-        let status = requests.status().await.ok_or(NODE_UNRESPONSIVE)?;
+        let status = requests.status().await;
+        let status = status.ok_or_else(|| Refusal::unavailable(NODE_UNRESPONSIVE))?;
         let may_be_older = match (&here, search_key) {
             (Ok(found), _) => found.is_first && !status.purged.is_empty(),
             (Err(_), SearchKey::Gtid(gtid)) => status.purged.contains(&gtid),
@@ -178,7 +180,7 @@ impl Archive {
         }
         let Some(Listing {
             bucket, inventory, ..
-        }) = self.current(&status).await?
+        }) = self.current(&status).await.map_err(Refusal::unavailable)?
         else {
             return here;
         };
@@ -189,21 +191,21 @@ impl Archive {
         };
         let (mut lookup, mut download) = (
             Lookup::new(search_key, file.clone()),
-            Download::new(&bucket, file)?,
+            Download::new(&bucket, file).map_err(Refusal::unavailable)?,
         );
-        while let Some(block) = download.next().await? {
+        while let Some(block) = download.next().await.map_err(Refusal::unavailable)? {
             if let Some(mut found) = lookup
                 .take(&block)
-                .map_err(|text| format!("{}: {text}", file.name))?
+                .map_err(|text| Refusal::unavailable(format!("{}: {text}", file.name)))?
             {
                 found.is_first &= !has_earlier;
                 return Ok(found);
             }
         }
-        Err(format!(
+        Err(Refusal::unavailable(format!(
             "{} in the archive should have it, and does not: run `kingbus verify`",
             file.name
-        ))
+        )))
     }
 }
 

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use kingbus_core::api::search::SearchKey;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::archive::{Bound, Excerpt};
 use kingbus_core::base::types::Coordinate;
 use kingbus_core::source::number;
@@ -43,11 +43,11 @@ impl DumpArgs {
                 .as_ref()
                 .map(|said| bound(&client, said.trim(), whole))
                 .transpose();
-            found.map_err(|text| format!("{option}: {text}"))
+            found.map_err(|refusal| Refusal::new(refusal.code, format!("{option}: {refusal}")))
         };
         let from = bound("--from", &self.from, 0)?;
         let until = match bound("--until", &self.until, u64::MAX) {
-            Err(text) if text.ends_with(SearchKey::NOTHING_SINCE) => None,
+            Err(refusal) if refusal.code == ErrorCode::NotReceived => None,
             found => found?.map(|(until, _)| until),
         };
         let (from, is_first) = from.unzip();
@@ -94,15 +94,16 @@ impl DumpArgs {
 
 /// Parses a bound, and also returns whether it is a time before the first transaction. `whole` is
 /// the position to use for a file name without one.
-fn bound(client: &Client, said: &str, whole: u64) -> Result<(Bound, bool), String> {
+fn bound(client: &Client, said: &str, whole: u64) -> Result<(Bound, bool), Refusal> {
     let place = |file: &str, position| {
         Bound::Place(Coordinate {
             file: file.to_owned(),
             position,
         })
     };
+    let invalid = |text| Refusal::new(ErrorCode::InvalidRequest, text);
     if let Ok(us) = timestamp::parse(said) {
-        let found: Place = client.get(&place_path(&timestamp::text(us))?)?;
+        let found: Place = client.get(&place_path(&timestamp::text(us)).map_err(invalid)?)?;
         return Ok((place(&found.file, found.position), found.is_first));
     }
     let (file, position) = said
@@ -111,10 +112,10 @@ fn bound(client: &Client, said: &str, whole: u64) -> Result<(Bound, bool), Strin
     match (said.parse(), position) {
         (Ok(gtids), _) => Ok((Bound::Gtids(gtids), false)),
         (_, Ok(position)) if number(file).is_some() => Ok((place(file, position), false)),
-        _ => Err(format!(
+        _ => Err(invalid(format!(
             "`{said}` is no GTID set, no time such as 2026-12-22T10:00:00Z, and no place such as \
              binlog.000042:157"
-        )),
+        ))),
     }
 }
 

@@ -2,6 +2,7 @@
 //! connected clients.
 
 use clap::Args;
+use kingbus_core::api::states::OperationState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Coordinate;
 use serde::de::DeserializeOwned;
@@ -103,10 +104,10 @@ pub fn wait_for_operation(client: &Client, begun: &serde_json::Value) -> Result<
         std::thread::sleep(std::time::Duration::from_millis(200));
         let now = client.ask(Method::Get, &path)?;
         let text = now["text"].as_str().unwrap_or_default().to_owned();
-        match now["state"].as_str() {
-            Some("running") => {}
-            Some("done") => return Ok(text),
-            Some(_) | None => return Err(text),
+        match now["state"].as_str().map(OperationState::from_name) {
+            Some(OperationState::Running) => {}
+            Some(OperationState::Done) => return Ok(text),
+            Some(OperationState::Failed | OperationState::Unknown) | None => return Err(text),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::states::MemberRole;
 use kingbus_core::api::status::{MemberStatus, Status};
 use kingbus_core::base::version::Version;
@@ -149,9 +150,9 @@ fn add(node: u64, address: String, voter: bool) -> Change {
     }
 }
 
-fn change(client: &Client, changes: Vec<Change>) -> Result<(), String> {
+fn change(client: &Client, changes: Vec<Change>) -> Result<(), Refusal> {
     let body = serde_json::to_value(changes).expect("changes are always encodable");
-    client.ask(Method::Post(body), "/members").map(drop)
+    client.call(Method::Post(body), "/members").map(drop)
 }
 
 fn members(client: &Client) -> Result<Vec<MemberStatus>, String> {
@@ -259,16 +260,16 @@ fn when_caught_up(
         }
         match change(client, changes) {
             Ok(()) => return Ok(()),
-            Err(text)
-                if overtaken < CONFLICT_RETRIES_MAX
-                    && (text.contains("is running") || text.contains("is a voter already")) =>
-            {
+            Err(Refusal {
+                code: ErrorCode::InProgress | ErrorCode::AlreadyVoter,
+                ..
+            }) if overtaken < CONFLICT_RETRIES_MAX => {
                 overtaken += 1;
             }
             // The node has not caught up, or has not been seen yet.
-            Err(text)
-                if text.contains("promote it when it has caught up")
-                    || (text.contains("is not heard of")
+            Err(Refusal { code, text })
+                if code == ErrorCode::NotCaughtUp
+                    || (code == ErrorCode::WouldLoseQuorum
                         && begun.elapsed() < FIRST_REPORT_TIMEOUT) =>
             {
                 if text != told {
@@ -277,7 +278,7 @@ fn when_caught_up(
                 }
                 told = text;
             }
-            Err(text) => return Err(text),
+            Err(refusal) => return Err(refusal.text),
         }
         sleep(PAUSE);
     }

@@ -11,7 +11,7 @@ use kingbus_core::node::port::ListedFile;
 use serde::{Deserialize, Serialize};
 
 use super::connections::ConnectionSlot;
-use super::{Port, error};
+use super::{Port, error, refused};
 use crate::os::timestamp;
 
 /// A stored binlog file.
@@ -73,14 +73,14 @@ pub struct Place {
 pub(super) async fn binlogs(State(port): State<Port>) -> Response {
     let listed = match port.node().await {
         Ok(requests) => requests.files().await,
-        Err(text) => Err(text),
+        Err(refusal) => Err(refusal),
     };
     match listed {
         Ok(all) => {
             let all: Vec<Binlog> = all.into_iter().map(Binlog::from).collect();
             Json(all).into_response()
         }
-        Err(text) => error(StatusCode::SERVICE_UNAVAILABLE, &text),
+        Err(refusal) => refused(StatusCode::SERVICE_UNAVAILABLE, refusal),
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn transaction(
     };
     let requests = match port.node().await {
         Ok(requests) => requests,
-        Err(text) => return error(StatusCode::SERVICE_UNAVAILABLE, &text),
+        Err(refusal) => return refused(StatusCode::SERVICE_UNAVAILABLE, refusal),
     };
     // Archived files have no index and are scanned from the start.
     stay.remove_deadline();
@@ -114,7 +114,7 @@ pub(super) async fn transaction(
             is_first: found.is_first,
         })
         .into_response(),
-        Err(text) => error(StatusCode::NOT_FOUND, &text),
+        Err(refusal) => refused(StatusCode::NOT_FOUND, refusal),
     }
 }
 

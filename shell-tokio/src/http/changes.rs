@@ -16,6 +16,7 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
@@ -28,7 +29,7 @@ use tokio::time::{Instant, sleep};
 
 use super::connections::ConnectionSlot;
 use super::streaming::StreamingBody;
-use super::{Port, error};
+use super::{Port, error, refused};
 use crate::archive::Archive;
 use crate::metrics::gauge::CountGuard;
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
@@ -80,8 +81,8 @@ pub struct WantedChanges {
     format: Option<String>,
 }
 
-/// The HTTP status and message of a rejected stream request.
-type Refusal = (StatusCode, String);
+/// The HTTP status and error of a rejected stream request.
+type Rejection = (StatusCode, Refusal);
 
 pub(super) async fn changes(
     State(port): State<Port>,
@@ -105,7 +106,7 @@ pub(super) async fn changes(
     stay.remove_deadline();
     let stream = begin(&port, &asked, wanted)
         .await
-        .map_err(|(code, text)| error(code, &text))?;
+        .map_err(|(status, refusal)| refused(status, refusal))?;
     let (to, lines) = mpsc::channel(BUFFERS_MAX);
     tokio::spawn(stream.run(to));
     let kind = if is_event_stream {
@@ -129,25 +130,31 @@ struct Stream {
     _counted: CountGuard<'static>,
 }
 
-fn unavailable(text: impl Into<String>) -> Refusal {
-    (StatusCode::SERVICE_UNAVAILABLE, text.into())
+fn unavailable(text: impl Into<String>) -> Rejection {
+    node_refused(Refusal::unavailable(text))
+}
+
+fn node_refused(refusal: Refusal) -> Rejection {
+    (StatusCode::SERVICE_UNAVAILABLE, refusal)
 }
 
 async fn begin(
     port: &Port,
     asked: &WantedChanges,
     mut wanted: StreamOptions,
-) -> Result<Stream, Refusal> {
+) -> Result<Stream, Rejection> {
     if let Some(name) = wanted.filter.outside_of(&wanted.rights) {
         let text =
             format!("this token may not read {name}: see admin.readers of the configuration");
-        return Err((StatusCode::FORBIDDEN, text));
+        return Err((
+            StatusCode::FORBIDDEN,
+            Refusal::new(ErrorCode::Forbidden, text),
+        ));
     }
     let counted = CountGuard::new(&READERS);
     if READERS.load(std::sync::atomic::Ordering::Relaxed) > READERS_MAX {
-        return Err(unavailable(format!(
-            "{READERS_MAX} programs read changes already: ask another node"
-        )));
+        let text = format!("{READERS_MAX} programs read changes already: ask another node");
+        return Err(node_refused(Refusal::new(ErrorCode::TooManyRequests, text)));
     }
     let requests = port.node().await.map_err(unavailable)?;
     let began = Instant::now();
@@ -177,7 +184,7 @@ async fn start(
     archive: &Archive,
     requests: &NodeHandle,
     asked: &WantedChanges,
-) -> Result<GtidSet, Refusal> {
+) -> Result<GtidSet, Rejection> {
     let mut status = requests
         .status()
         .await
@@ -189,9 +196,12 @@ async fn start(
     {
         return Err(unavailable(format!("{text}: ask another node")));
     }
-    let after = asked
-        .place(&status)
-        .map_err(|text| (StatusCode::BAD_REQUEST, text))?;
+    let after = asked.place(&status).map_err(|text| {
+        (
+            StatusCode::BAD_REQUEST,
+            Refusal::new(ErrorCode::InvalidRequest, text),
+        )
+    })?;
     // Try the node first, so that a reader that needs no archived binlog does not depend on the
     // archive.
     match served(archive, requests, &status, &after).await {
@@ -210,7 +220,7 @@ async fn served(
     requests: &NodeHandle,
     status: &Status,
     after: &str,
-) -> Result<GtidSet, Refusal> {
+) -> Result<GtidSet, Rejection> {
     let executed = executed(archive, requests, status, after).await?;
     let missing = status.purged.minus(&executed);
     if missing.is_empty() {
@@ -224,7 +234,7 @@ async fn served(
         "what follows is purged: the first transaction that is there has scn {first}, in {file}. \
          Missing: {missing}"
     );
-    Err((StatusCode::GONE, text))
+    Err((StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)))
 }
 
 impl WantedChanges {
@@ -272,7 +282,7 @@ async fn executed(
     requests: &NodeHandle,
     status: &Status,
     after: &str,
-) -> Result<GtidSet, Refusal> {
+) -> Result<GtidSet, Rejection> {
     match after {
         "earliest" => return Ok(status.purged.clone()),
         "latest" => return Ok(status.executed.clone()),
@@ -287,13 +297,16 @@ async fn executed(
     let us = timestamp::parse(after).map_err(|error| {
         let text =
             format!("after: neither an scn, `earliest`, `latest`, nor a GTID set; and {error}");
-        (StatusCode::BAD_REQUEST, text)
+        (
+            StatusCode::BAD_REQUEST,
+            Refusal::new(ErrorCode::InvalidRequest, text),
+        )
     })?;
     match archive.find(requests, SearchKey::Time(us)).await {
         Ok(found) if found.is_first => Ok(GtidSet::new()),
         Ok(found) => Ok(found.before),
-        Err(text) if text == SearchKey::NOTHING_SINCE => Ok(status.executed.clone()),
-        Err(text) => Err(unavailable(text)),
+        Err(refusal) if refusal.code == ErrorCode::NotReceived => Ok(status.executed.clone()),
+        Err(refusal) => Err(node_refused(refusal)),
     }
 }
 
@@ -378,11 +391,18 @@ async fn after_scn(
     requests: &NodeHandle,
     status: &Status,
     scn: Scn,
-) -> Result<GtidSet, Refusal> {
+) -> Result<GtidSet, Rejection> {
     let refusal = |why| match why {
-        ResumeError::Ahead(text) | ResumeError::Diverged(text) => (StatusCode::CONFLICT, text),
-        ResumeError::Purged(text) => (StatusCode::GONE, text),
+        ResumeError::Ahead(text) => (
+            StatusCode::CONFLICT,
+            Refusal::new(ErrorCode::NotReceived, text),
+        ),
+        ResumeError::Diverged(text) => (
+            StatusCode::CONFLICT,
+            Refusal::new(ErrorCode::Diverged, text),
+        ),
+        ResumeError::Purged(text) => (StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)),
     };
     let executed = archive.executed_through(requests, status, scn).await;
-    executed.map_err(unavailable)?.map_err(refusal)
+    executed.map_err(node_refused)?.map_err(refusal)
 }

@@ -6,6 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
@@ -68,12 +69,11 @@ pub(super) async fn put(
 }
 
 /// Returns the first log entry needed by a consumer that has all transactions up to `scn`.
-async fn entry_of(requests: &NodeHandle, status: &Status, scn: Scn) -> Result<Index, String> {
+async fn entry_of(requests: &NodeHandle, status: &Status, scn: Scn) -> Result<Index, Refusal> {
     let (first, last) = (status.first_scn, status.scn);
     if scn.number() > last.number() || scn.generation() > last.generation() {
-        return Err(format!(
-            "there is no transaction with scn {scn} yet: the last has {last}"
-        ));
+        let text = format!("there is no transaction with scn {scn} yet: the last has {last}");
+        return Err(Refusal::new(ErrorCode::NotReceived, text));
     }
     if scn.number() == last.number() {
         return Ok(Index(status.applied));

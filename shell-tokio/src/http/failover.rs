@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::{FailoverStatus, SourceStatus};
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
@@ -153,7 +154,7 @@ pub(super) async fn switch(State(port): State<Port>, body: Bytes) -> Response {
         let before = this
             .status()
             .await
-            .map_err(|_| "the node is being stopped")?;
+            .map_err(|_| Refusal::unavailable("the node is being stopped"))?;
         requests.switch_source(to).await?;
         this.switched(leaders_source(&before)).await
     })
@@ -162,7 +163,7 @@ pub(super) async fn switch(State(port): State<Port>, body: Bytes) -> Response {
 impl Port {
     /// Waits until the cluster replicates from a different source. Fails with the reason if the
     /// switchover was abandoned.
-    async fn switched(&self, before: &SourceStatus) -> Result<String, String> {
+    async fn switched(&self, before: &SourceStatus) -> Result<String, Refusal> {
         let failed = |source: &SourceStatus| source.failover_state.as_ref()?.failed.clone();
         let begun = Instant::now();
         while begun.elapsed() < SWITCH_TIMEOUT {
@@ -179,16 +180,14 @@ impl Port {
             let is_news = failed(now) != failed(before) || begun.elapsed() > REPORT_DELAY_MAX;
             let is_other = (&now.host, now.port) != (&before.host, before.port);
             match (failed(now), &now.host, now.port) {
-                (Some(text), ..) if is_news => return Err(text),
+                (Some(text), ..) if is_news => return Err(Refusal::rejected(text)),
                 (_, Some(host), Some(port)) if is_other && now.state == SourceState::Streaming => {
                     return Ok(format!("the source is {host}:{port} now\n"));
                 }
                 (..) => {}
             }
         }
-        Err(
-            "no other source took over in time: kingbus source candidates says how they are"
-                .to_owned(),
-        )
+        let text = "no other source took over in time: kingbus source candidates says how they are";
+        Err(Refusal::new(ErrorCode::Timeout, text))
     }
 }

@@ -7,7 +7,8 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use kingbus_core::api::dump_errors::NO_SUCH_FILE;
+use kingbus_core::api::dump_errors::DumpError;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::archive::RetainedStart;
 use kingbus_core::binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
@@ -16,12 +17,12 @@ use tracing::warn;
 
 use super::connections::ConnectionSlot;
 use super::streaming::StreamingBody;
-use super::{Port, error};
+use super::{Port, error, refused};
 use crate::archive::Download;
 use crate::archiver::Backlog;
 use crate::metrics::gauge::CountGuard;
 use crate::os::timestamp;
-use crate::replicas::local_dump::LocalFile;
+use crate::replicas::local_dump::{Ended, LocalFile};
 
 /// Maximum number of concurrent downloads.
 const SENT_MAX: usize = 16;
@@ -196,10 +197,17 @@ enum File {
 }
 
 impl File {
-    async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, Refusal> {
         match self {
-            File::Own(file) => file.next().await,
-            File::Archived(file) => Ok(file.next().await?),
+            File::Own(file) => file.next().await.map_err(|ended| match ended {
+                Ended::Refused(DumpError::NoSuchFile, text) => {
+                    Refusal::new(ErrorCode::NotFound, text)
+                }
+                Ended::Refused(..) | Ended::Closed | Ended::Unreadable => {
+                    Refusal::unavailable(ended)
+                }
+            }),
+            File::Archived(file) => file.next().await.map_err(Refusal::unavailable),
         }
     }
 
@@ -207,16 +215,16 @@ impl File {
     async fn answer(mut self, name: String) -> Result<Response, Response> {
         let counted = CountGuard::new(&SENT);
         if SENT.load(Ordering::Relaxed) > SENT_MAX {
-            return Err(unavailable(format!(
-                "{SENT_MAX} files are being sent already: ask another node"
-            )));
+            let text = format!("{SENT_MAX} files are being sent already: ask another node");
+            let refusal = Refusal::new(ErrorCode::TooManyRequests, text);
+            return Err(refused(StatusCode::SERVICE_UNAVAILABLE, refusal));
         }
-        let mut next = self.next().await.map_err(|text| match text.as_str() {
-            NO_SUCH_FILE => error(
+        let mut next = self.next().await.map_err(|refusal| match refusal.code {
+            ErrorCode::NotFound => error(
                 StatusCode::NOT_FOUND,
                 &format!("the store has no binlog file {name}"),
             ),
-            _ => unavailable(text),
+            _ => unavailable(refusal),
         })?;
         let (to, buffers) = mpsc::channel(BUFFERS_MAX);
         tokio::spawn(async move {

@@ -10,6 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
 use axum::{Json, Router};
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::{MemberStatus, Status};
 use kingbus_core::base::types::NodeId;
@@ -21,6 +22,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::connections::Connections;
+use super::errors::implied_code;
 use super::source::{leaders_source, source_after};
 use super::{Port, cross_site};
 use crate::config::new_source::{NewSource, definition, without_values};
@@ -60,17 +62,24 @@ pub async fn listen(port: Port, listener: TcpListener) {
 /// Rejects cross-site requests, since a web page can reach this port too.
 async fn reject_cross_site(request: Request, next: Next) -> Response {
     match cross_site::refusal(request.headers(), cross_site::is_this_machine, true) {
-        Some(text) => ApiError(StatusCode::FORBIDDEN, text.to_owned()).into_response(),
+        Some(text) => ApiError::new(StatusCode::FORBIDDEN, text).into_response(),
         None => next.run(request).await,
     }
 }
 
-/// An error response: HTTP status and message.
-struct ApiError(StatusCode, String);
+/// An error response: HTTP status and error.
+struct ApiError(StatusCode, Refusal);
+
+impl ApiError {
+    fn new(status: StatusCode, text: impl Into<String>) -> ApiError {
+        ApiError(status, Refusal::new(implied_code(status), text))
+    }
+}
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        (self.0, Json(json!({ "message": self.1 }))).into_response()
+        let body = json!({ "message": self.1.text, "code": self.1.code });
+        (self.0, Json(body)).into_response()
     }
 }
 
@@ -81,11 +90,11 @@ fn success(data: impl Into<Value>) -> Answer {
 }
 
 fn bad(text: impl Into<String>) -> ApiError {
-    ApiError(StatusCode::BAD_REQUEST, text.into())
+    ApiError::new(StatusCode::BAD_REQUEST, text)
 }
 
-fn internal_error(text: String) -> ApiError {
-    ApiError(StatusCode::INTERNAL_SERVER_ERROR, text)
+fn internal_error(refusal: Refusal) -> ApiError {
+    ApiError(StatusCode::INTERNAL_SERVER_ERROR, refusal)
 }
 
 fn body<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
@@ -95,7 +104,7 @@ fn body<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
 async fn status(port: &Port) -> Result<Box<Status>, ApiError> {
     let requests = port.node().await.map_err(internal_error)?;
     let status = requests.status().await;
-    status.ok_or_else(|| internal_error("the node does not answer".to_owned()))
+    status.ok_or_else(|| internal_error(Refusal::unavailable("the node does not answer")))
 }
 
 fn member(member: &MemberStatus, id: Value) -> Value {
@@ -156,7 +165,7 @@ async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
     let (node, status) = (new.node()?, status(&port).await?);
     if status.members.iter().any(|member| member.node == node) {
         let text = format!("member {node} exists already");
-        return Err(ApiError(StatusCode::CONFLICT, text));
+        return Err(ApiError::new(StatusCode::CONFLICT, text));
     }
     let address = new
         .peer_url
@@ -176,7 +185,7 @@ async fn add_member(State(port): State<Port>, bytes: Bytes) -> Answer {
 async fn change_member() -> Answer {
     let text =
         "the address of a member cannot be changed: remove it, and add it with another number";
-    Err(ApiError(StatusCode::NOT_IMPLEMENTED, text.to_owned()))
+    Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text))
 }
 
 async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
@@ -184,7 +193,7 @@ async fn remove_member(State(port): State<Port>, bytes: Bytes) -> Answer {
     let (node, status) = (gone.node()?, status(&port).await?);
     if !status.members.iter().any(|member| member.node == node) {
         let text = format!("there is no member {node}");
-        return Err(ApiError(StatusCode::NOT_FOUND, text));
+        return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }
     change(&port, MemberChange::Remove(NodeId(node))).await
 }
@@ -233,7 +242,9 @@ async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
         let state = source.map(|source| (source.state, source.error.as_ref()));
         match state {
             Some((SourceState::Streaming, None)) => return success(0),
-            Some((SourceState::Failed, Some(error))) => return Err(internal_error(error.clone())),
+            Some((SourceState::Failed, Some(error))) => {
+                return Err(internal_error(Refusal::rejected(error)));
+            }
             // The node keeps retrying in the background.
             _ if Instant::now() >= until => return success(0),
             _ => {}
@@ -298,12 +309,12 @@ async fn start_server(State(port): State<Port>) -> Answer {
     }
     let text = "replicas are served at `replicas.listen` of the configuration as soon as the node can: see \
                 GET /binlog/server/status";
-    Err(ApiError(StatusCode::CONFLICT, text.to_owned()))
+    Err(ApiError::new(StatusCode::CONFLICT, text))
 }
 
 async fn stop_server() -> Answer {
     let text = "a node serves replicas as long as it runs: stop the node";
-    Err(ApiError(StatusCode::NOT_IMPLEMENTED, text.to_owned()))
+    Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text))
 }
 
 async fn server_status(State(port): State<Port>) -> Answer {

@@ -8,6 +8,7 @@ pub mod connections;
 pub mod consumers;
 pub mod cross_site;
 mod databus;
+mod errors;
 pub mod failover;
 pub mod files;
 pub mod legacy;
@@ -31,6 +32,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, middleware};
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::server::StoredAccounts;
@@ -40,6 +42,7 @@ use tokio::time::timeout;
 
 use self::auth::{Admission, admit};
 use self::connections::Connections;
+use self::errors::{error, refused};
 use self::operations::Operations;
 use crate::node::handle::NodeHandle;
 use crate::node::serving::OPENING;
@@ -117,13 +120,13 @@ impl Port {
     }
 
     /// Returns the node's handle, or the reason why the node is unavailable.
-    pub(super) async fn node(&self) -> Result<Arc<NodeHandle>, String> {
+    pub(super) async fn node(&self) -> Result<Arc<NodeHandle>, Refusal> {
         match self.backend().await {
-            Err(text) => Err(text.to_owned()),
+            Err(text) => Err(Refusal::unavailable(text)),
             Ok(Backend::Node(requests)) => Ok(requests.clone()),
-            Ok(Backend::Corrupt(_)) => {
-                Err("this node's disk cannot be trusted; ask another node".to_owned())
-            }
+            Ok(Backend::Corrupt(_)) => Err(Refusal::unavailable(
+                "this node's disk cannot be trusted; ask another node",
+            )),
         }
     }
 
@@ -141,19 +144,15 @@ impl Port {
     /// Sends a request to the node and turns the outcome into an HTTP response.
     pub(super) async fn done<F>(&self, request: impl FnOnce(Arc<NodeHandle>) -> F) -> Response
     where
-        F: Future<Output = Result<(), String>>,
+        F: Future<Output = Result<(), Refusal>>,
     {
         let done = match self.node().await {
             Ok(requests) => request(requests).await,
-            Err(text) => Err(text),
+            Err(refusal) => Err(refusal),
         };
         match done {
             Ok(()) => Json(json!({ "done": true })).into_response(),
-            Err(text) => error(StatusCode::SERVICE_UNAVAILABLE, &text),
+            Err(refusal) => refused(StatusCode::SERVICE_UNAVAILABLE, refusal),
         }
     }
-}
-
-pub(super) fn error(code: StatusCode, text: &str) -> Response {
-    (code, Json(json!({ "error": text }))).into_response()
 }

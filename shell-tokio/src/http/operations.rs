@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::states::OperationState;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -28,6 +29,9 @@ pub struct Operation {
     pub state: OperationState,
     /// The result, or for a failed operation the reason and a suggested fix.
     pub text: Option<String>,
+    /// The error code of a failed operation.
+    #[serde(default)]
+    pub code: Option<ErrorCode>,
     /// Start time, in UTC.
     pub began: String,
     /// End time, in UTC.
@@ -55,7 +59,7 @@ impl Operations {
     /// Starts an operation in the background. Fails if too many are running.
     pub(super) fn begin<F>(self: &Arc<Self>, what: String, work: F) -> Result<Operation, String>
     where
-        F: Future<Output = Result<String, String>> + Send + 'static,
+        F: Future<Output = Result<String, Refusal>> + Send + 'static,
     {
         let operation = {
             let (last, all) = &mut *self.lock();
@@ -72,6 +76,7 @@ impl Operations {
                 what,
                 state: OperationState::Running,
                 text: None,
+                code: None,
                 began: timestamp::now(),
                 ended: None,
             };
@@ -86,7 +91,7 @@ impl Operations {
         Ok(operation)
     }
 
-    fn end(&self, id: &str, result: Result<String, String>) {
+    fn end(&self, id: &str, result: Result<String, Refusal>) {
         let (_, all) = &mut *self.lock();
         let Some(one) = all.iter_mut().find(|one| one.id == id) else {
             return;
@@ -98,10 +103,10 @@ impl Operations {
                 one.state = OperationState::Done;
                 one.text = Some(text).filter(|text| !text.is_empty());
             }
-            Err(text) => {
+            Err(Refusal { code, text }) => {
                 warn!("not done: {}: {text}", one.what);
                 one.state = OperationState::Failed;
-                one.text = Some(text);
+                (one.code, one.text) = (Some(code), Some(text));
             }
         }
     }
@@ -120,7 +125,7 @@ impl Port {
     /// Starts an operation and responds with its ID and location.
     pub(super) fn begin<F>(&self, what: String, work: F) -> Response
     where
-        F: Future<Output = Result<String, String>> + Send + 'static,
+        F: Future<Output = Result<String, Refusal>> + Send + 'static,
     {
         match self.operations.begin(what, work) {
             Ok(operation) => {
@@ -156,11 +161,14 @@ mod tests {
     #[tokio::test]
     async fn operation_records_its_result() {
         let all = Arc::<Operations>::default();
-        let begin = |result: Result<String, String>| {
+        let begin = |result: Result<String, Refusal>| {
             let begun = all.begin("a thing".to_owned(), ready(result));
             begun.expect("begun").id
         };
-        let ids = [begin(Ok(String::new())), begin(Err("no leader".to_owned()))];
+        let ids = [
+            begin(Ok(String::new())),
+            begin(Err(Refusal::new(ErrorCode::NoLeader, "no leader"))),
+        ];
         while all
             .all()
             .iter()
@@ -175,6 +183,10 @@ mod tests {
             (OperationState::Done, &None)
         );
         assert_eq!(ended[1].text.as_deref(), Some("no leader"));
+        assert_eq!(
+            (ended[0].code, ended[1].code),
+            (None, Some(ErrorCode::NoLeader))
+        );
     }
 
     #[tokio::test]

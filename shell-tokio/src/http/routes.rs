@@ -1,12 +1,11 @@
 //! Lists the admin port's endpoints. `docs/reference/` and `docs/openapi.json` are generated from
 //! their descriptions.
 
+use axum::Router;
 use axum::handler::Handler;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
-use axum::{Json, Router};
-use serde_json::json;
 
 use super::{
     Port, binlogs, changes, consumers, databus, failover, files, members, operations, replicas,
@@ -421,5 +420,5 @@ async fn openapi() -> Response {
 /// Responds with 404 to an unknown path.
 async fn not_found() -> Response {
     let text = "there is no such request: GET /v1/openapi.json has all of them";
-    (StatusCode::NOT_FOUND, Json(json!({ "error": text }))).into_response()
+    super::error(StatusCode::NOT_FOUND, text)
 }

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::rows::schema::History;
 use serde::{Deserialize, Serialize};
 use tracing::info;
@@ -40,7 +41,10 @@ impl Port {
     /// Returns the current schema history.
     pub(super) async fn schema(&self) -> Result<Arc<History>, Response> {
         let unavailable = |text: String| error(StatusCode::SERVICE_UNAVAILABLE, &text);
-        let requests = self.node().await.map_err(unavailable)?;
+        let requests = self
+            .node()
+            .await
+            .map_err(|refusal| unavailable(refusal.text))?;
         let history = self.tracker.current(&requests).await.map_err(unavailable)?;
         let text = "the source's tables are not known: `kingbus schema read` reads them";
         history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))
@@ -58,7 +62,8 @@ pub(super) async fn read(State(port): State<Port>) -> Response {
     info!("an operator has the source's tables read");
     let this = port.clone();
     port.begin("read the source's tables".to_owned(), async move {
-        let history = this.tracker.read_source(&*this.node().await?, None).await?;
+        let history = this.tracker.read_source(&*this.node().await?, None).await;
+        let history = history.map_err(Refusal::rejected)?;
         let all = tables(&history);
         let known = all.iter().filter(|one| !one.columns.is_empty()).count();
         Ok(format!(

@@ -5,6 +5,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::{SourceStatus, Status};
 use kingbus_core::log::state::catalog::SourceDefinition;
 use tracing::info;
@@ -85,16 +86,18 @@ pub(super) async fn test_source(State(port): State<Port>, body: Bytes) -> Respon
     let what = format!("try the source {}:{}", definition.host, definition.port);
     let this = port.clone();
     port.begin(what, async move {
-        let (text, facts) = check::check(&definition, &this.keys).await?;
+        let (text, facts) = check::check(&definition, &this.keys)
+            .await
+            .map_err(Refusal::rejected)?;
         let Ok(status) = this.status().await else {
             return Ok(text);
         };
         let mut lacks = status.executed.minus(&facts.executed);
         lacks.subtract(&facts.owned);
         match status.first_file {
-            Some(_) if !lacks.is_empty() => Err(format!(
+            Some(_) if !lacks.is_empty() => Err(Refusal::rejected(format!(
                 "{text}It would be refused: it lacks transactions that the store has: {lacks}"
-            )),
+            ))),
             Some(_) | None => Ok(text),
         }
     })

@@ -49,7 +49,7 @@ pub enum Answer {
     /// The change is committed on a quorum.
     Done,
     /// The request was rejected, with the reason and a suggested fix.
-    Refused(String),
+    Refused(Refusal),
 }
 
 /// A handle for sending requests to the node. Errors give the reason and a suggested fix.
@@ -99,7 +99,7 @@ impl NodeHandle {
 
     /// Lists the stored binlog files. Fails if there are more than 100,000 or the node does not
     /// respond.
-    pub async fn files(&self) -> Result<Vec<ListedFile>, String> {
+    pub async fn files(&self) -> Result<Vec<ListedFile>, Refusal> {
         let mut all = Vec::new();
         let mut from = Some(Index(0));
         while let Some(first) = from {
@@ -109,111 +109,113 @@ impl NodeHandle {
                     all.extend(files);
                     from = next;
                 }
-                Some(Answer::Refused(text)) => return Err(text),
+                Some(Answer::Refused(refusal)) => return Err(refusal),
                 Some(_) | None => {
-                    return Err(NODE_UNRESPONSIVE.to_owned());
+                    return Err(Refusal::unavailable(NODE_UNRESPONSIVE));
                 }
             }
             if all.len() > FILES_MAX {
-                return Err(format!("there are more than {FILES_MAX} binlog files"));
+                return Err(Refusal::rejected(format!(
+                    "there are more than {FILES_MAX} binlog files"
+                )));
             }
         }
         Ok(all)
     }
 
     /// Resumes or pauses replication from the source.
-    pub async fn follow(&self, follow: bool) -> Result<(), String> {
+    pub async fn follow(&self, follow: bool) -> Result<(), Refusal> {
         self.request(|token| AdminInput::Follow { token, follow })
             .await
     }
 
     /// Creates, changes or removes an account.
-    pub async fn change_account(&self, change: AccountChange) -> Result<(), String> {
+    pub async fn change_account(&self, change: AccountChange) -> Result<(), Refusal> {
         self.request(|token| AdminInput::ChangeAccount { token, change })
             .await
     }
 
     /// Configures or removes the source.
-    pub async fn set_source(&self, definition: Option<SourceDefinition>) -> Result<(), String> {
+    pub async fn set_source(&self, definition: Option<SourceDefinition>) -> Result<(), Refusal> {
         self.request(|token| AdminInput::SetSource { token, definition })
             .await
     }
 
     /// Applies membership changes in one step.
-    pub async fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), String> {
+    pub async fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), Refusal> {
         self.request(|token| AdminInput::ChangeMembers { token, changes })
             .await
     }
 
     /// Purges everything before the binlog file `to`.
-    pub async fn purge(&self, to: String) -> Result<(), String> {
+    pub async fn purge(&self, to: String) -> Result<(), Refusal> {
         self.request(|token| AdminInput::Purge { token, to }).await
     }
 
     /// Transfers leadership to another voter.
-    pub async fn transfer_leadership(&self) -> Result<(), String> {
+    pub async fn transfer_leadership(&self) -> Result<(), Refusal> {
         self.request(|token| AdminInput::TransferLeadership { token })
             .await
     }
 
     /// Transfers leadership away from this node. Fails if it is not the leader or no other voter
     /// can take over.
-    pub async fn step_down(&self) -> Result<(), String> {
+    pub async fn step_down(&self) -> Result<(), Refusal> {
         self.request(|token| AdminInput::StepDown { token }).await
     }
 
     /// Locates a transaction.
-    pub async fn find(&self, search_key: SearchKey) -> Result<FoundTransaction, String> {
+    pub async fn find(&self, search_key: SearchKey) -> Result<FoundTransaction, Refusal> {
         match self
             .ask(|token| AdminInput::Find { token, search_key })
             .await
         {
             Some(Answer::Found(found)) => Ok(*found),
-            Some(Answer::Refused(text)) => Err(text),
-            Some(_) | None => Err(NODE_UNRESPONSIVE.to_owned()),
+            Some(Answer::Refused(refusal)) => Err(refusal),
+            Some(_) | None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
         }
     }
 
     /// Purges the binlog files that were closed by the Unix time `unix_s`.
-    pub async fn purge_before(&self, unix_s: u64) -> Result<(), String> {
+    pub async fn purge_before(&self, unix_s: u64) -> Result<(), Refusal> {
         self.request(|token| AdminInput::PurgeBefore { token, unix_s })
             .await
     }
 
     /// Sets or clears the cluster-wide retention limits.
-    pub async fn set_limits(&self, limits: Option<Limits>) -> Result<(), String> {
+    pub async fn set_limits(&self, limits: Option<Limits>) -> Result<(), Refusal> {
         self.request(|token| AdminInput::SetLimits { token, limits })
             .await
     }
 
     /// Changes the failover candidates or the failover policy.
-    pub async fn change_failover(&self, change: FailoverChange) -> Result<(), String> {
+    pub async fn change_failover(&self, change: FailoverChange) -> Result<(), Refusal> {
         self.request(|token| AdminInput::ChangeFailover { token, change })
             .await
     }
 
     /// Records a consumer's position, or removes the consumer.
-    pub async fn consume(&self, change: ConsumerChange) -> Result<(), String> {
+    pub async fn consume(&self, change: ConsumerChange) -> Result<(), Refusal> {
         self.request(|token| AdminInput::Consume { token, change })
             .await
     }
 
     /// Returns the location of the schema history.
-    pub async fn schemas(&self) -> Result<Schemas, String> {
+    pub async fn schemas(&self) -> Result<Schemas, Refusal> {
         match self.ask(|token| AdminInput::Schemas { token }).await {
             Some(Answer::Schemas(schemas)) => Ok(*schemas),
-            Some(_) | None => Err(NODE_UNRESPONSIVE.to_owned()),
+            Some(_) | None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
         }
     }
 
     /// Stores a new schema history, or removes it.
-    pub async fn set_schemas(&self, new: Option<NewSchemas>) -> Result<(), String> {
+    pub async fn set_schemas(&self, new: Option<NewSchemas>) -> Result<(), Refusal> {
         self.request(|token| AdminInput::SetSchemas { token, new })
             .await
     }
 
     /// Starts a switchover to another source.
-    pub async fn switch_source(&self, to: Option<Server>) -> Result<(), String> {
+    pub async fn switch_source(&self, to: Option<Server>) -> Result<(), Refusal> {
         self.request(|token| AdminInput::SwitchSource { token, to })
             .await
     }
@@ -244,15 +246,15 @@ impl NodeHandle {
     }
 
     /// Lets this node rejoin the cluster with a new node ID.
-    pub async fn rejoin(&self) -> Result<(), String> {
+    pub async fn rejoin(&self) -> Result<(), Refusal> {
         self.request(|token| AdminInput::Rejoin { token }).await
     }
 
-    async fn request(&self, request: impl FnOnce(u64) -> AdminInput) -> Result<(), String> {
+    async fn request(&self, request: impl FnOnce(u64) -> AdminInput) -> Result<(), Refusal> {
         match self.ask(request).await {
             Some(Answer::Done) => Ok(()),
-            Some(Answer::Refused(text)) => Err(text),
-            Some(_) | None => Err(NODE_UNRESPONSIVE.to_owned()),
+            Some(Answer::Refused(refusal)) => Err(refusal),
+            Some(_) | None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
         }
     }
 
@@ -280,10 +282,7 @@ impl NodeHandle {
             AdminEffect::Found { token, found } => (token, Answer::Found(found)),
             AdminEffect::Schemas { token, schemas } => (token, Answer::Schemas(schemas)),
             AdminEffect::Done { token } => (token, Answer::Done),
-            AdminEffect::Refused {
-                token,
-                refusal: Refusal { text, .. },
-            } => (token, Answer::Refused(text)),
+            AdminEffect::Refused { token, refusal } => (token, Answer::Refused(refusal)),
             AdminEffect::RequestRepairCopies { first, file, rows } => {
                 self.wanted.send_replace(Some((first, *file, rows)));
                 return;

@@ -93,6 +93,12 @@ impl std::fmt::Display for Ended {
     }
 }
 
+impl From<Ended> for String {
+    fn from(ended: Ended) -> String {
+        ended.to_string()
+    }
+}
+
 impl LocalDumps {
     /// Creates the handle. Dumps can start once the log is open.
     pub(super) fn new(reader: Arc<OnceLock<Reader>>, feeds: Feeds) -> LocalDumps {
@@ -178,10 +184,10 @@ impl LocalFile {
     }
 
     /// Returns the next bytes, or `None` at the end of the file.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Ended> {
         let mut out = Vec::new();
         while let Some(dump) = self.dump.as_mut().filter(|_| out.len() < FILE_PIECE_BYTES) {
-            let has_ended = match dump.next().await.map_err(|ended| ended.to_string())? {
+            let has_ended = match dump.next().await? {
                 Piece::Events { head, body, .. } => {
                     self.cut.take(&head, &mut out)
                         || body.is_some_and(|body| self.cut.take(body.events(), &mut out))

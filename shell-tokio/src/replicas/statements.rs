@@ -29,7 +29,8 @@ const CANNOT_USER: u16 = 1396;
 /// Polling interval while waiting for the store to have a GTID set.
 const WAIT_PAUSE: Duration = Duration::from_millis(20);
 
-type Refusal = (u16, String);
+/// A MySQL error number (0 if there is no specific one) and the message.
+type SqlError = (u16, String);
 
 impl Port {
     /// Answers a client's request.
@@ -37,7 +38,7 @@ impl Port {
         let Some(requests) = self.requests.get().cloned() else {
             return NodeReply::Refused(0, GONE.to_owned());
         };
-        let done = |done: Result<(), Refusal>| done.map(|()| NodeReply::Done);
+        let done = |done: Result<(), SqlError>| done.map(|()| NodeReply::Done);
         let answered = match question {
             NodeRequest::Status => match requests.status().await {
                 Some(mut status) => {
@@ -66,7 +67,7 @@ impl Port {
             NodeRequest::Find(search_key) => {
                 match self.feeds.archive.find(&requests, search_key).await {
                     Ok(found) => Ok(NodeReply::Found(Box::new(found))),
-                    Err(text) => Err((NOT_EXECUTED, text)),
+                    Err(refusal) => Err((NOT_EXECUTED, refusal.text)),
                 }
             }
             NodeRequest::Events(events) => self.events(events).await,
@@ -78,14 +79,19 @@ impl Port {
             NodeRequest::PurgeBefore(unix_time) => {
                 info!("{user} purges what was written before {unix_time}");
                 let purged = requests.purge_before(unix_time).await;
-                done(purged.map_err(|text| (0, text)))
+                done(purged.map_err(|refusal| (0, refusal.text)))
             }
             NodeRequest::Follow(follow) => {
                 info!(
                     "{user} {} the source",
                     if follow { "follows" } else { "pauses" }
                 );
-                done(requests.follow(follow).await.map_err(|text| (0, text)))
+                done(
+                    requests
+                        .follow(follow)
+                        .await
+                        .map_err(|refusal| (0, refusal.text)),
+                )
             }
             NodeRequest::Accounts => Ok(NodeReply::Accounts(
                 self.access.borrow().account.stored().all(),
@@ -94,7 +100,7 @@ impl Port {
                 let (statement, name) = (change.what.statement(), &change.name);
                 info!("{user} changes an account: {statement} {name}");
                 let changed = requests.change_account(change).await;
-                done(changed.map_err(|text| (CANNOT_USER, text)))
+                done(changed.map_err(|refusal| (CANNOT_USER, refusal.text)))
             }
             NodeRequest::SetSource(new) => {
                 info!("{user} names another source, or none");
@@ -105,7 +111,7 @@ impl Port {
     }
 
     /// Lists the older files known to be in the archive, followed by those on the nodes.
-    async fn files(&self, requests: &NodeHandle) -> Result<NodeReply, Refusal> {
+    async fn files(&self, requests: &NodeHandle) -> Result<NodeReply, SqlError> {
         let own = list(requests).await?;
         let mut all = self.archived(requests).await?;
         all.retain(|file| {
@@ -119,7 +125,7 @@ impl Port {
         Ok(NodeReply::Files(all))
     }
 
-    async fn archived(&self, requests: &NodeHandle) -> Result<Vec<FileSize>, Refusal> {
+    async fn archived(&self, requests: &NodeHandle) -> Result<Vec<FileSize>, SqlError> {
         let Some(seen) = self.feeds.archive.seen() else {
             return Ok(Vec::new());
         };
@@ -133,7 +139,7 @@ impl Port {
             .collect())
     }
 
-    async fn purge(&self, requests: &NodeHandle, file: String) -> Result<(), Refusal> {
+    async fn purge(&self, requests: &NodeHandle, file: String) -> Result<(), SqlError> {
         if self
             .archived(requests)
             .await?
@@ -147,20 +153,23 @@ impl Port {
             let text = "Target log not found in binlog index".to_owned();
             return Err((NO_SUCH_FILE, text));
         }
-        requests.purge(file).await.map_err(|text| (0, text))
+        requests
+            .purge(file)
+            .await
+            .map_err(|refusal| (0, refusal.text))
     }
 
     async fn set_source(
         &self,
         requests: &NodeHandle,
         new: Option<NewSource>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), SqlError> {
         let definition = match new {
             None => None,
             Some(new) => Some(self.definition(requests, new).await?),
         };
         let set = requests.set_source(definition).await;
-        set.map_err(|text| (0, text))
+        set.map_err(|refusal| (0, refusal.text))
     }
 
     /// Merges the new options into the current source definition. The password must always be given
@@ -169,7 +178,7 @@ impl Port {
         &self,
         requests: &NodeHandle,
         new: NewSource,
-    ) -> Result<SourceDefinition, Refusal> {
+    ) -> Result<SourceDefinition, SqlError> {
         let status = requests.status().await.ok_or((0, GONE.to_owned()))?;
         let known = status.source;
         let missing = |option: &str| (1210, format!("{option} is missing: no source is named yet"));
@@ -206,7 +215,7 @@ impl Port {
     }
 
     /// Runs SHOW BINLOG EVENTS by dumping the events and describing each one.
-    async fn events(&self, wanted: Events) -> Result<NodeReply, Refusal> {
+    async fn events(&self, wanted: Events) -> Result<NodeReply, SqlError> {
         let mut rows = EventRows::new(wanted);
         let request = DumpRequest {
             place: Some(rows.place()),
@@ -244,6 +253,6 @@ impl Port {
 }
 
 /// Lists all stored binlog files.
-async fn list(requests: &NodeHandle) -> Result<Vec<ListedFile>, Refusal> {
-    requests.files().await.map_err(|text| (0, text))
+async fn list(requests: &NodeHandle) -> Result<Vec<ListedFile>, SqlError> {
+    requests.files().await.map_err(|refusal| (0, refusal.text))
 }

@@ -4,6 +4,7 @@
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::source::{Failure, Misconfiguration};
 
 use crate::secret::Keys;
 use crate::{os, source};
@@ -29,7 +30,7 @@ pub async fn check(
     };
     match source::test_connection(&identity, source).await {
         Ok(facts) => Ok((found(source, &facts), facts)),
-        Err(text) => Err(with_remedy(&text, &source.user)),
+        Err(failure) => Err(with_remedy(failure, &source.user)),
     }
 }
 
@@ -69,33 +70,25 @@ fn has_new_names(version: &str) -> bool {
 }
 
 /// Appends the statement that fixes a connection error, if one is known.
-fn with_remedy(text: &str, user: &str) -> String {
-    let text = text.replace(" with `kingbus source set`", "");
+fn with_remedy(failure: Failure, user: &str) -> String {
+    let text = failure.text.replace(" with `kingbus source set`", "");
     let grant = |account: &str| format!("GRANT REPLICATION SLAVE ON *.* TO {account};");
-    let remedy = if text.contains("refused the registration as a replica") {
-        grant(account(&text).unwrap_or(&format!("'{user}'@'%'")))
-    } else if text.contains("gtid_mode=") {
-        GTIDS_ON.to_owned()
-    } else if text.contains("Binary log is not open") {
-        "remove skip-log-bin from its my.cnf, or add log_bin, and restart it".to_owned()
-    } else if text.contains("refused the login") || text.contains("sha256_password") {
-        let new = format!("'{user}'@'%'");
-        format!(
-            "if the account is missing: CREATE USER {new} IDENTIFIED BY '...'; {}",
-            grant(&new)
-        )
-    } else {
-        return text;
+    let any_host = format!("'{user}'@'%'");
+    let remedy = match failure.cause {
+        Some(Misconfiguration::RegistrationRefused { account }) => {
+            grant(&account.unwrap_or(any_host))
+        }
+        Some(Misconfiguration::GtidsOff) => GTIDS_ON.to_owned(),
+        Some(Misconfiguration::BinlogOff) => {
+            "remove skip-log-bin from its my.cnf, or add log_bin, and restart it".to_owned()
+        }
+        Some(Misconfiguration::LoginRefused) => format!(
+            "if the account is missing: CREATE USER {any_host} IDENTIFIED BY '...'; {}",
+            grant(&any_host)
+        ),
+        None => return text,
     };
     format!("{text}\n  On the source: {remedy}")
-}
-
-/// Extracts the account from a MySQL error such as `Access denied for user 'kb'@'%' (using
-/// password: YES)`.
-fn account(text: &str) -> Option<&str> {
-    let (_, rest) = text.split_once("denied for user ")?;
-    let (account, _) = rest.split_once(" (")?;
-    Some(account)
 }
 
 #[cfg(test)]
@@ -113,12 +106,5 @@ mod tests {
         ] {
             assert_eq!(has_new_names(version), new, "{version}");
         }
-    }
-
-    #[test]
-    fn account_is_the_one_that_the_source_found() {
-        let text =
-            "error 1045 (28000): Access denied for user 'kb'@'10.%' (using password: YES); GRANT";
-        assert_eq!(account(text), Some("'kb'@'10.%'"));
     }
 }

@@ -230,11 +230,11 @@ enum CloseReason {
 }
 
 impl CloseReason {
-    /// Returns the error message of a connection that does not report to a node.
-    fn text(self) -> String {
+    /// Returns the failure of a connection that does not report to a node.
+    fn failure(self) -> Failure {
         match self {
-            CloseReason::Lost(failure) => failure.text,
-            CloseReason::NotEncrypted(text) => format!("no encrypted connection: {text}"),
+            CloseReason::Lost(failure) => failure,
+            CloseReason::NotEncrypted(text) => format!("no encrypted connection: {text}").into(),
             CloseReason::Told => unreachable!("no node is told"),
         }
     }

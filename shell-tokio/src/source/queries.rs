@@ -7,7 +7,7 @@ use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::source::{Input, Output};
+use kingbus_core::source::{Failure, Input, Output};
 use tokio::time::timeout;
 
 use super::{
@@ -77,7 +77,7 @@ pub async fn query(
     };
     let tried = timeout(bound, tried).await;
     let tried = tried.unwrap_or_else(|_| Err(CloseReason::Lost("no answer in time".into())));
-    tried.map_err(|over| over.text())
+    tried.map_err(|over| over.failure().text)
 }
 
 /// What to do after fetching the server's state.
@@ -158,12 +158,15 @@ async fn ask(
 pub async fn test_connection(
     identity: &Identity,
     source: &SourceDefinition,
-) -> Result<SourceFacts, String> {
+) -> Result<SourceFacts, Failure> {
     let mut tried = test_with_timeout(identity, source).await;
     if let (Err(CloseReason::NotEncrypted(_)), Some(source)) = (&tried, unencrypted(source)) {
         tried = test_with_timeout(identity, &source).await;
     }
-    tried.map_err(|over| format!("{}:{}: {}", source.host, source.port, over.text()))
+    tried.map_err(|over| {
+        over.failure()
+            .at(&format!("{}:{}", source.host, source.port))
+    })
 }
 
 async fn test_with_timeout(

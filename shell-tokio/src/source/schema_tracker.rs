@@ -262,4 +262,5 @@ async fn write(
             history,
         }))
         .await
+        .map_err(String::from)
 }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use reqwest::redirect::Policy;
@@ -142,7 +143,12 @@ impl Client {
 
     /// Sends a request. Returns the JSON response, or an error message with a suggested fix.
     pub(crate) fn ask(&self, method: Method, path: &str) -> Result<Value, String> {
-        let answer = self.request(&method, path)?;
+        Ok(self.call(method, path)?)
+    }
+
+    /// Like [`Client::ask`], for callers that act on the error code.
+    pub(crate) fn call(&self, method: Method, path: &str) -> Result<Value, Refusal> {
+        let answer = self.request(&method, path).map_err(Refusal::unavailable)?;
         self.read(answer)
     }
 
@@ -150,7 +156,7 @@ impl Client {
     pub(crate) fn follow(&self, path: &str, to: &mut impl Write) -> Result<(), String> {
         let mut answer = self.request(&Method::Follow, path)?;
         if answer.status().as_u16() != 200 {
-            return self.read(answer).map(|_| ());
+            return Ok(self.read(answer).map(drop)?);
         }
         let ended = |error| format!("{}: the answer ended: {error}", self.address);
         while let Some(chunk) = self.next_chunk(&mut answer).map_err(ended)? {
@@ -163,9 +169,9 @@ impl Client {
     }
 
     /// Sends a GET and deserializes the response.
-    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        let read = serde_json::from_value(self.ask(Method::Search, path)?);
-        read.map_err(|error| format!("an answer of another version: {error}"))
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refusal> {
+        let read = serde_json::from_value(self.call(Method::Search, path)?);
+        read.map_err(|error| Refusal::rejected(format!("an answer of another version: {error}")))
     }
 
     /// Downloads a file, passing each block to `each` as it arrives.
@@ -176,7 +182,7 @@ impl Client {
     ) -> Result<(), String> {
         let mut answer = self.request(&Method::Follow, path)?;
         if answer.status().as_u16() != 200 {
-            return self.read(answer).map(|_| ());
+            return Ok(self.read(answer).map(drop)?);
         }
         let ended = |error| format!("{} broke off ({error}): its log says why", self.address);
         while let Some(chunk) = self.next_chunk(&mut answer).map_err(ended)? {
@@ -217,8 +223,9 @@ impl Client {
         answer.map_err(|error| self.reason(&error))
     }
 
-    fn read(&self, mut answer: Response) -> Result<Value, String> {
-        let broken = |error| format!("{}: a broken answer: {error}", self.address);
+    fn read(&self, mut answer: Response) -> Result<Value, Refusal> {
+        let broken =
+            |error| Refusal::unavailable(format!("{}: a broken answer: {error}", self.address));
         let mut body = Vec::new();
         while let Some(chunk) = self.next_chunk(&mut answer).map_err(broken)? {
             body.extend_from_slice(&chunk);
@@ -229,21 +236,32 @@ impl Client {
             }
         }
         let text = String::from_utf8_lossy(&body);
-        let value: Value = serde_json::from_str(&text)
-            .map_err(|_| format!("{} is not the admin port of a kingbus", self.address))?;
+        let value: Value = serde_json::from_str(&text).map_err(|_| {
+            Refusal::unavailable(format!(
+                "{} is not the admin port of a kingbus",
+                self.address
+            ))
+        })?;
         match (answer.status().as_u16(), value["error"].as_str()) {
             (200 | 202, _) => Ok(value),
             (401, _) => {
                 let trouble = self.token_error.as_ref();
                 let trouble = trouble.map_or(String::new(), |text| format!(" ({text})"));
-                Err(format!(
+                let text = format!(
                     "{} needs a token: give admin.token of its configuration with --token-file FILE or \
                      KINGBUS_ADMIN_TOKEN{trouble}",
                     self.address
-                ))
+                );
+                Err(Refusal::new(ErrorCode::Unauthorized, text))
             }
-            (_, Some(text)) => Err(text.to_owned()),
-            (code, None) => Err(format!("{} answered with status {code}", self.address)),
+            (_, Some(text)) => {
+                let code = value["code"].as_str().map(ErrorCode::from_name);
+                Err(Refusal::received(code, text.to_owned()))
+            }
+            (code, None) => Err(Refusal::unavailable(format!(
+                "{} answered with status {code}",
+                self.address
+            ))),
         }
     }
 

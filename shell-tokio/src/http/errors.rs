@@ -1,0 +1,72 @@
+//! Builds the JSON error responses, which carry a message in `error` and a stable code in `code`.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
+use serde_json::json;
+
+/// Responds with an error that has no more specific code than its HTTP status implies.
+pub(super) fn error(status: StatusCode, text: &str) -> Response {
+    refused(status, Refusal::new(implied_code(status), text))
+}
+
+/// Responds with a refusal. The HTTP status belongs to the route and does not depend on the code.
+pub(super) fn refused(status: StatusCode, refusal: Refusal) -> Response {
+    let body = json!({ "error": refusal.text, "code": refusal.code });
+    (status, Json(body)).into_response()
+}
+
+/// Returns the error code that an HTTP status implies.
+pub(super) fn implied_code(status: StatusCode) -> ErrorCode {
+    match status {
+        StatusCode::BAD_REQUEST => ErrorCode::InvalidRequest,
+        StatusCode::UNAUTHORIZED => ErrorCode::Unauthorized,
+        StatusCode::FORBIDDEN => ErrorCode::Forbidden,
+        StatusCode::NOT_FOUND => ErrorCode::NotFound,
+        StatusCode::GONE => ErrorCode::Purged,
+        StatusCode::UPGRADE_REQUIRED => ErrorCode::TlsRequired,
+        StatusCode::TOO_MANY_REQUESTS => ErrorCode::TooManyRequests,
+        StatusCode::NOT_IMPLEMENTED => ErrorCode::NotImplemented,
+        StatusCode::SERVICE_UNAVAILABLE => ErrorCode::Unavailable,
+        _ => ErrorCode::Rejected,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    async fn parts(response: Response) -> (u16, Value) {
+        let status = response.status().as_u16();
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+        let body = serde_json::from_slice(&body.expect("a body"));
+        (status, body.expect("JSON"))
+    }
+
+    #[tokio::test]
+    async fn error_response_has_a_code_beside_its_message() {
+        assert_eq!(
+            parts(error(StatusCode::BAD_REQUEST, "bad")).await,
+            (400, json!({ "error": "bad", "code": "invalid_request" }))
+        );
+        let refusal = Refusal::new(ErrorCode::NotCaughtUp, "wait");
+        assert_eq!(
+            parts(refused(StatusCode::SERVICE_UNAVAILABLE, refusal)).await,
+            (503, json!({ "error": "wait", "code": "not_caught_up" }))
+        );
+    }
+
+    #[test]
+    fn manual_lists_every_error_code() {
+        let manual = include_str!("../../../docs/api.md");
+        let (_, section) = manual.split_once("## Errors").expect("the section");
+        let section = section.split("\n## ").next().expect("its text");
+        let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
+        let listed: Vec<&str> = rows.filter_map(|row| row.split('`').next()).collect();
+        let codes: Vec<&str> = ErrorCode::ALL.iter().map(|code| code.as_str()).collect();
+        assert_eq!(listed, codes);
+    }
+}
