@@ -10,6 +10,7 @@ mod corpus;
 mod dump_by_position;
 mod dump_seek;
 mod error_codes;
+mod events;
 mod follower_acks;
 mod gtid_set;
 mod health;

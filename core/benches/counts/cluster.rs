@@ -164,7 +164,8 @@ impl Cluster {
                 | Effect::Serving(_)
                 | Effect::Members(_)
                 | Effect::ClusterVersion(_)
-                | Effect::Accounts(_) => {}
+                | Effect::Accounts(_)
+                | Effect::Event(_) => {}
                 other => panic!("not expected: {other:?}"),
             }
         }

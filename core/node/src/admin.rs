@@ -271,12 +271,17 @@ impl Node {
         }
     }
 
+    /// Returns the leader, unless none is known or this node has withdrawn from the cluster.
+    pub(super) fn known_leader(&self) -> Option<u64> {
+        Some(self.raft.raft.leader_id).filter(|id| *id != 0 && self.disk.corrupt.is_none())
+    }
+
     fn status(&self) -> Status {
         let raft = &self.raft.raft;
         Status {
             node: self.config.id.0,
             role: self.role(),
-            leader: Some(raft.leader_id).filter(|id| *id != 0 && self.disk.corrupt.is_none()),
+            leader: self.known_leader(),
             term: raft.term,
             commit: raft.raft_log.committed,
             applied: self.applied.index.0,
@@ -349,7 +354,26 @@ impl Node {
         let catalog = &self.applied.catalog;
         let source = catalog.source.as_ref();
         let leads = self.is_leader() && self.disk.corrupt.is_none();
-        let state = match (&self.ingest.state, source) {
+        SourceStatus {
+            state: self.source_state(),
+            host: source.map(|s| s.host.clone()),
+            port: source.map(|s| s.port),
+            user: source.map(|s| s.user.clone()),
+            version: catalog.identity.as_ref().map(|i| i.version.clone()),
+            error: self.source_error(),
+            refused: self.refused().is_some(),
+            semi_sync: self.ingest.semi_sync,
+            encrypted: self.ingest.encrypted,
+            waits: self.ingest.waits,
+            behind_ms: self.behind_source(),
+            failover_state: leads.then(|| self.failover_status()),
+        }
+    }
+
+    pub(super) fn source_state(&self) -> SourceState {
+        let catalog = &self.applied.catalog;
+        let leads = self.is_leader() && self.disk.corrupt.is_none();
+        match (&self.ingest.state, &catalog.source) {
             (_, None) => SourceState::Unconfigured,
             (_, Some(_)) if catalog.paused => SourceState::Paused,
             (_, Some(_)) if !leads => SourceState::OnLeader,
@@ -359,24 +383,14 @@ impl Node {
             (State::Waiting(_) | State::Refused, Some(_)) => SourceState::Failed,
             (State::Streaming(_), Some(_)) if !self.ingest.begun => SourceState::Connecting,
             (State::Streaming(_), Some(_)) => SourceState::Streaming,
-        };
-        SourceStatus {
-            state,
-            host: source.map(|s| s.host.clone()),
-            port: source.map(|s| s.port),
-            user: source.map(|s| s.user.clone()),
-            version: catalog.identity.as_ref().map(|i| i.version.clone()),
-            error: self
-                .refused_text()
-                .or_else(|| self.ingest.error.clone().filter(|_| leads))
-                .or_else(|| self.waits_for_source()),
-            refused: self.refused().is_some(),
-            semi_sync: self.ingest.semi_sync,
-            encrypted: self.ingest.encrypted,
-            waits: self.ingest.waits,
-            behind_ms: self.behind_source(),
-            failover_state: leads.then(|| self.failover_status()),
         }
+    }
+
+    pub(super) fn source_error(&self) -> Option<String> {
+        let leads = self.is_leader() && self.disk.corrupt.is_none();
+        self.refused_text()
+            .or_else(|| self.ingest.error.clone().filter(|_| leads))
+            .or_else(|| self.waits_for_source())
     }
 
     /// Explains the delay if the source has been asked for its binlog but has not started sending.
@@ -399,8 +413,9 @@ impl Node {
         format!("less than {mib} MiB of space are left, and {waits}: purge, or make room")
     }
 
-    pub(super) fn disk_status(&self) -> DiskStatus {
-        let (state, error) = match (&self.disk.corrupt, self.disk.full) {
+    /// Returns the state of the disk, and its problem if it has one.
+    pub(super) fn disk_state(&self) -> (DiskState, Option<String>) {
+        match (&self.disk.corrupt, self.disk.full) {
             (Some(text), _) => (DiskState::Corrupt, Some(text.clone())),
             (None, true) => (
                 DiskState::Full,
@@ -410,7 +425,11 @@ impl Node {
                 (DiskState::NearlyFull, Some(self.nearly_full()))
             }
             (None, false) => (DiskState::Ok, self.kept_beyond_limits()),
-        };
+        }
+    }
+
+    pub(super) fn disk_status(&self) -> DiskStatus {
+        let (state, error) = self.disk_state();
         DiskStatus {
             state,
             error,

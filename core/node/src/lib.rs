@@ -13,6 +13,7 @@ mod ahead;
 pub mod bounds;
 mod commands;
 pub mod config;
+mod events;
 mod failover;
 mod fingerprint;
 pub mod health;
@@ -42,6 +43,7 @@ use serde::Serialize;
 use self::admin::Requests;
 pub use self::config::Config;
 use self::config::{COMMIT_WRITE_TICKS, ELECTION_TICKS};
+use self::events::{Cause, Events, Observation, Standing};
 use self::failover::Failover;
 use self::health::Health;
 use self::ingest::Ingest;
@@ -125,6 +127,7 @@ pub struct Node {
     disk: Disk,
     maintenance: Maintenance,
     health: Health,
+    events: Events,
 }
 
 /// The state of the node's disk.
@@ -190,6 +193,7 @@ impl Node {
             disk: Disk::default(),
             maintenance,
             health: Health::default(),
+            events: Events::default(),
         };
         node.finish_purge(begins);
         node.campaign_if_alone();
@@ -201,6 +205,7 @@ impl Node {
     pub fn step(&mut self, input: Input) {
         // A replica's acknowledgement triggers nothing, and every replica may send one per commit.
         let only_noted = matches!(input, Input::Replica(ReplicaInput::Acknowledged { .. }));
+        let cause = Cause::of(&input);
         match input {
             Input::Tick => self.tick(),
             Input::Peer(PeerInput::Message(envelope)) => self.peer_message(envelope),
@@ -220,6 +225,7 @@ impl Node {
         }
         if !only_noted {
             self.drive();
+            self.emit_events(cause);
         }
     }
 
@@ -298,5 +304,37 @@ impl Node {
         self.carry_out_purge();
         self.judge_serving();
         self.advance_replicas();
+    }
+
+    /// Reports what the input has changed. It runs last, so that it sees the final state.
+    fn emit_events(&mut self, cause: Cause) {
+        let standing = Standing {
+            role: self.role(),
+            leader: self.known_leader(),
+            serving: self.freshness.serves(),
+        };
+        if !self.events.is_due(cause, self.now, standing) {
+            return;
+        }
+        let ranges = &self.maintenance.flaws;
+        let now = Observation {
+            now: self.now,
+            node: self.config.id.0,
+            standing,
+            term: self.term(),
+            last: self.log().last(),
+            applied: &self.applied,
+            not_serving_because: self.freshness.refusal(),
+            cluster_mismatch: self.stranger().map(|(_, text)| text),
+            identity_mismatch: self.impostor(),
+            schema_history_due: self.is_schema_history_due(),
+            source_state: self.source_state(),
+            source_error: self.source_error(),
+            semi_sync: self.ingest.semi_sync,
+            disk: self.disk_state(),
+            corruption: ranges.status(),
+            repaired: (ranges.repaired, ranges.last_repaired.as_ref()),
+        };
+        self.events.observe(cause, &now, &mut self.out);
     }
 }

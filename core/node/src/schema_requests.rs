@@ -12,18 +12,20 @@ impl Node {
     pub(super) fn tell_schemas(&mut self, token: u64) {
         let applied = &self.applied;
         let is_before = |entry| applied.schemas.is_some_and(|kept| kept.needs < entry);
-        let is_old = applied
-            .file
-            .as_ref()
-            .is_some_and(|file| is_before(file.first));
         let schemas = Box::new(Schemas {
             kept: applied.schemas,
             is_lost: is_before(applied.first()),
-            is_due: is_old && self.leads_with_all_applied(),
+            is_due: self.is_schema_history_due(),
             source: applied.catalog.source.clone(),
         });
         self.out
             .push_back(Effect::Admin(AdminEffect::Schemas { token, schemas }));
+    }
+
+    /// Whether this node is the leader and the history predates the current binlog file.
+    pub(super) fn is_schema_history_due(&self) -> bool {
+        let both = self.applied.schemas.zip(self.applied.file.as_ref());
+        both.is_some_and(|(kept, file)| kept.needs < file.first) && self.leads_with_all_applied()
     }
 
     pub(super) fn set_schemas(&mut self, token: u64, new: Option<NewSchemas>) {

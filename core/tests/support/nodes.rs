@@ -11,7 +11,7 @@ use kingbus_core::log::members::{MemberChange, Members};
 use kingbus_core::log::{Checked, Done, Job, Recovered};
 use kingbus_core::node::peer::{Body, Envelope};
 use kingbus_core::node::port::{
-    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, SourceEffect,
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Event, Input, PeerInput, SourceEffect,
 };
 use kingbus_core::node::{Config, Node};
 
@@ -24,6 +24,7 @@ pub struct Machine {
     pub told: Vec<AdminEffect>,
     /// The effects for its source connection.
     pub for_source: Vec<SourceEffect>,
+    pub events: Vec<Event>,
     /// Set while its disk is stalled: the last pending write.
     pub unanswered: Option<u64>,
 }
@@ -73,6 +74,7 @@ impl Cluster {
             segments: BTreeMap::new(),
             told: Vec::new(),
             for_source: Vec::new(),
+            events: Vec::new(),
             unanswered: None,
         };
         self.machines.insert(id, machine);
@@ -204,6 +206,10 @@ impl Machine {
             }
             Effect::Admin(told) => {
                 self.told.push(told);
+                None
+            }
+            Effect::Event(event) => {
+                self.events.push(event);
                 None
             }
             Effect::Source(effect) => {

@@ -192,7 +192,7 @@ impl Driver {
                 Ok(())
             }
             // Nodes address each other by node ID here.
-            Effect::Members(_) | Effect::ClusterVersion(_) | Effect::Accounts(_) => Ok(()),
+            Effect::Members(_) | Effect::ClusterVersion(_) | Effect::Accounts(_) | Effect::Event(_) => Ok(()),
             Effect::Serving(serving) => {
                 let yes = matches!(serving, Serving::Yes { .. });
                 if yes {

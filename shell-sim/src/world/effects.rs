@@ -84,6 +84,7 @@ impl World {
                 self.hosts[node].shell.accounts.set(all);
                 Ok(())
             }
+            Effect::Event(_) => Ok(()),
         }
     }
 

@@ -36,7 +36,7 @@ mod wipe;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use kingbus_core::base::types::{Index, NodeId, TICK_MS};
-use kingbus_core::node::port::{AdminInput, DiskInput, Input, PeerInput, SourceInput};
+use kingbus_core::node::port::{AdminInput, DiskInput, Effect, Input, PeerInput, SourceInput};
 
 use self::admin::Admin;
 use self::consumer::Consumer;
@@ -484,7 +484,10 @@ impl World {
             if let Some(recorded) = &mut self.recorded {
                 recorded.effect(node, &effect);
             }
-            if let Some((left, fault)) = &mut self.hosts[node].effects_left {
+            // An event changes nothing outside the process, so it is not a distinct crash point.
+            if let Some((left, fault)) = &mut self.hosts[node].effects_left
+                && !matches!(effect, Effect::Event(_))
+            {
                 if *left == 0 {
                     let fault = *fault;
                     self.probes.hit("crash_between_effects");

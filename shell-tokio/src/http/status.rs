@@ -74,7 +74,7 @@ pub(super) async fn history(State(port): State<Port>) -> Response {
 
 pub(super) async fn metrics(State(port): State<Port>) -> Response {
     let seen = match port.backend.get() {
-        Some(Backend::Node(requests)) => requests.history.last(),
+        Some(Backend::Node(requests)) => requests.status_cache.get(requests).await,
         Some(Backend::Corrupt(_)) | None => None,
     };
     let status = match seen {

@@ -1,14 +1,11 @@
-//! Samples the node's status over the last hour, for the charts in the [web UI](crate::http::ui).
+//! Samples the node's status over the last hour, for the charts in the web UI.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kingbus_core::api::status::Status;
 use serde::Serialize;
-
-/// Sampling interval.
-const PAUSE_MS: u64 = 5_000;
 
 /// One hour of samples, each under 100 bytes.
 const SAMPLES_MAX: usize = 720;
@@ -29,29 +26,22 @@ pub struct Sample {
     pub replicas_behind_ms: Option<u64>,
 }
 
-/// The samples, oldest first, and the latest status.
+/// The samples, oldest first.
 #[derive(Debug, Default)]
-pub struct History(Mutex<(VecDeque<Sample>, Option<Arc<Status>>)>);
+pub struct History(Mutex<VecDeque<Sample>>);
 
 impl History {
-    /// Stores the status and takes a sample if one is due.
-    pub fn note(&self, status: &Arc<Status>) {
+    /// Takes a sample. Returns false if the node has no health report to take it from.
+    pub fn sample(&self, status: &Status) -> bool {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         let at_ms = now.as_millis() as u64;
-        let (samples, last) = &mut *self.lock();
-        *last = Some(status.clone());
-        if samples
-            .back()
-            .is_some_and(|last| at_ms.abs_diff(last.at_ms) < PAUSE_MS)
-        {
-            return;
-        }
         let own = status.nodes.iter().find(|node| node.node == status.node);
         let Some(report) = own.and_then(|own| own.report.as_ref()) else {
-            return;
+            return false;
         };
+        let mut samples = self.lock();
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
@@ -63,19 +53,15 @@ impl History {
             source_lag_ms: source_lag(status, now).map(|lag| lag.as_millis() as u64),
             replicas_behind_ms: behind.max(),
         });
+        true
     }
 
     /// Returns all samples, oldest first.
     pub fn all(&self) -> Vec<Sample> {
-        self.lock().0.iter().cloned().collect()
+        self.lock().iter().cloned().collect()
     }
 
-    /// Returns the cached recent status, which spares the caller a request to the node.
-    pub fn last(&self) -> Option<Arc<Status>> {
-        self.lock().1.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (VecDeque<Sample>, Option<Arc<Status>>)> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Sample>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use crate::metrics::history::History;
 use crate::node::inbox::Inbox;
 use crate::node::rejoin::RejoinedId;
+use crate::node::sampler::StatusCache;
 
 /// How long to wait for the node's response. The node's own timeout is shorter.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -60,6 +61,7 @@ pub struct NodeHandle {
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Answer>>>,
     /// Recent status samples.
     pub history: History,
+    pub status_cache: StatusCache,
     /// The node's latest request for repair copies from the archive.
     pub wanted: watch::Sender<Option<(Index, BinlogFile, Vec<Row>)>>,
     /// The new node ID to restart with.
@@ -73,6 +75,7 @@ impl NodeHandle {
             last: AtomicU64::new(0),
             waiting: Mutex::default(),
             history: History::default(),
+            status_cache: StatusCache::default(),
             wanted: watch::Sender::default(),
             renumbered: watch::Sender::default(),
         }

@@ -7,4 +7,5 @@ pub mod identity;
 pub mod inbox;
 pub mod recording;
 pub mod rejoin;
+pub mod sampler;
 pub mod serving;

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::disk::Disk;
+use crate::node::event_log;
 use crate::node::handle::NodeHandle;
 use crate::node::inbox::Inputs;
 use crate::node::recording::Recording;
@@ -209,6 +210,7 @@ impl Driver {
             Effect::Members(members) => self.outlets.peers.set(&members),
             Effect::ClusterVersion(version) => self.outlets.peers.set_cluster_version(version),
             Effect::Accounts(all) => self.outlets.accounts.set(all),
+            Effect::Event(event) => event_log::write(&event),
         }
         Ok(())
     }

@@ -40,7 +40,7 @@ use crate::node::handle::NodeHandle;
 use crate::node::identity::Identity;
 use crate::node::inbox::{self, Inbox, Inputs};
 use crate::node::recording::Recording;
-use crate::node::{event_log, rejoin};
+use crate::node::{rejoin, sampler};
 use crate::os::listen::bind;
 use crate::os::{self, TcpListener, open_files};
 use crate::peers::{self, AdvertisedAddresses, Credentials, Encryption, Peers};
@@ -199,7 +199,7 @@ impl Startup<'_> {
             requests: requests.clone(),
         });
         let own_source = own_source.map(|source| tokio::spawn(source.offer()));
-        tokio::spawn(event_log::write(requests.clone()));
+        tokio::spawn(sampler::run(requests.clone()));
         tokio::spawn(archiver::watch(
             self.ports.dumps(),
             requests.clone(),

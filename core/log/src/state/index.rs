@@ -80,6 +80,19 @@ pub struct ChunkRow {
     pub rotates: bool,
 }
 
+/// A stored binlog file with its size and contents.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedFile {
+    /// The file's index record.
+    pub file: BinlogFile,
+    /// Size of the file in bytes, as far as it is stored.
+    pub bytes: u64,
+    /// The transactions in it.
+    pub gtids: GtidSet,
+    /// Commit time of the last transaction in Unix microseconds, or null if unknown.
+    pub last_commit_us: Option<u64>,
+}
+
 /// The index record of one of the source's binlog files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BinlogFile {

@@ -5,13 +5,12 @@ use kingbus_api::retention::Limits;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_base::types::{Index, NodeId};
-use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::RepairCopy;
 use kingbus_log::members::MemberChange;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::failover_state::{FailoverChange, Server};
-use kingbus_log::state::index::{BinlogFile, Row};
+use kingbus_log::state::index::{BinlogFile, ListedFile, Row};
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_protocol::accounts::AccountChange;
 use serde::{Deserialize, Serialize};
@@ -158,17 +157,4 @@ pub enum AdminEffect {
         /// The new node ID.
         node: NodeId,
     },
-}
-
-/// A stored binlog file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedFile {
-    /// The file's index record.
-    pub file: BinlogFile,
-    /// Size of the file in bytes, as far as it is stored.
-    pub bytes: u64,
-    /// The transactions in it.
-    pub gtids: GtidSet,
-    /// Commit time of the last transaction in Unix microseconds, or null if unknown.
-    pub last_commit_us: Option<u64>,
 }

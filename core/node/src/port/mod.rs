@@ -17,12 +17,14 @@ pub use kingbus_log::DiskEffect;
 use kingbus_log::Done;
 use kingbus_log::members::Members;
 use kingbus_log::state::catalog::SourceDefinition;
+pub use kingbus_log::state::index::ListedFile;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Row};
 use kingbus_protocol::accounts::AllAccounts;
 pub use kingbus_source::{Failure, StoredFile};
 use serde::{Deserialize, Serialize};
 
-pub use self::admin::{AdminEffect, AdminInput, ListedFile};
+pub use self::admin::{AdminEffect, AdminInput};
+pub use super::events::Event;
 pub use super::failover::order::{Action, Outcome};
 use super::raft::peer::Envelope;
 
@@ -305,4 +307,6 @@ pub enum Effect {
     ClusterVersion(Version),
     /// The accounts stored in the log. Reported on every change, and at startup if there are any.
     Accounts(AllAccounts),
+    /// The node's state has changed. The node does not depend on what the shell does with this.
+    Event(Event),
 }

@@ -154,7 +154,8 @@ impl LogWriter {
             | Effect::Serving(_)
             | Effect::Members(_)
             | Effect::ClusterVersion(_)
-            | Effect::Accounts(_) => {}
+            | Effect::Accounts(_)
+            | Effect::Event(_) => {}
             Effect::Peer(_) | Effect::Replica(_) => unreachable!("a node alone, without replicas"),
         }
     }
