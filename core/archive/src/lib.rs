@@ -1,5 +1,5 @@
-//! Processes binlog as plain files: lists an archive's contents, and serves, extracts, searches and
-//! imports files.
+//! Processes binlog as plain files: decides what to archive, lists an archive's contents, and
+//! serves, extracts, searches and imports files.
 //!
 //! ```text
 //!                                 ┌─> Survey    summary of a file        archive, verify, find
@@ -14,6 +14,8 @@
 
 #![forbid(unsafe_code)]
 
+mod archiver;
+mod backlog;
 mod excerpt;
 mod file_scanner;
 mod import;
@@ -24,6 +26,8 @@ mod replay;
 mod search;
 mod splitter;
 
+pub use self::archiver::{Archiver, Conflict, LastScn, LogState, Round, Step};
+pub use self::backlog::{Backlog, BacklogMonitor, Notice};
 pub use self::excerpt::{Bound, Excerpt};
 pub use self::file_scanner::FileScanner;
 pub use self::import::Import;

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 mod assembler;
 mod chunks;
+pub mod configured;
 mod dump;
 mod history;
 mod login;

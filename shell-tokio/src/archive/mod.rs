@@ -17,10 +17,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
-use kingbus_core::archive::{Inventory, Lookup, RetainedStart};
+use kingbus_core::archive::{Backlog, Inventory, LogState, Lookup, RetainedStart};
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::ARCHIVE;
+use kingbus_core::node::port::ListedFile;
 use kingbus_core::rows::resume::{self, ResumeError};
 use tokio::sync::watch::Receiver;
 
@@ -29,6 +30,7 @@ pub use self::download::Download;
 pub use self::repair_copies::serve_repair_copies;
 use crate::config::{self, Config};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use crate::node::subscriptions::Subscription;
 
 /// A node tracks and serves at most this many archived files, the newest ones. Each uses about 2 kB
 /// of memory.
@@ -58,6 +60,8 @@ pub struct Archive {
     /// Locked while the storage is being listed.
     opened: tokio::sync::Mutex<Option<(Bucket, Manifests)>>,
     seen: Mutex<Option<Listing>>,
+    /// Tasks to wake after each listing.
+    listeners: Mutex<Vec<Subscription>>,
 }
 
 /// The result of listing the archive.
@@ -120,7 +124,7 @@ impl Archive {
         };
         manifests.update(bucket, FILES_MAX).await?;
         let inventory = manifests.inventory();
-        if inventory.files().is_empty() && last_archived(status) > Some(0) {
+        if inventory.files().is_empty() && LogState::from(status).archived > Some(0) {
             return Err(format!(
                 "{} is empty, and the cluster has archived before: mount it. If it is another archive, run \
                  `kingbus consumers remove {ARCHIVE}`",
@@ -133,7 +137,20 @@ impl Archive {
             unreadable: manifests.unreadable(),
             first_file: status.first_file.clone(),
         };
-        Ok(Some(locked(&self.seen).insert(seen).clone()))
+        *locked(&self.seen) = Some(seen.clone());
+        locked(&self.listeners).iter().for_each(Subscription::wake);
+        Ok(Some(seen))
+    }
+
+    /// Wakes this subscriber after each listing.
+    pub fn wake_on_listing(&self, subscription: Subscription) {
+        locked(&self.listeners).push(subscription);
+    }
+
+    /// Returns the closed files among the node's `files` that are not archived yet.
+    pub fn backlog(&self, files: &[ListedFile], log: &LogState) -> Backlog {
+        let listing = self.seen();
+        Backlog::among(files, listing.as_ref().map(|seen| &*seen.inventory), log)
     }
 
     /// Extends the binlog range in `status` back to include the archived files.
@@ -207,12 +224,6 @@ impl Archive {
             file.name
         )))
     }
-}
-
-/// Returns the sequence number of the last transaction that the Raft log records as archived.
-pub fn last_archived(status: &Status) -> Option<u64> {
-    let archive = status.consumers.iter().find(|known| known.name == ARCHIVE);
-    archive.map(|known| known.scn.number())
 }
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -4,19 +4,12 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kingbus_core::api::retention::Limits;
 use tokio::time::sleep;
 
 use crate::archive::blocks::BLOCK_BYTES;
 
 /// Delay after each block uploaded or read back: about a minute per GiB.
 const REST: Duration = Duration::from_millis(25);
-
-/// Throttling stops above this backlog, which is twice MySQL's maximum binlog file size.
-const WAITING_BYTES_MAX: u64 = 2 << 30;
-
-/// The source is considered idle after this long without a transaction.
-const QUIET_MS: u64 = 1_000;
 
 /// The archiver's rate limiter.
 #[derive(Debug, Default)]
@@ -26,13 +19,8 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    /// Updates the throttle for a backlog of `waiting` bytes. Throttling stops well before
-    /// retention would purge the backlog, and when disk space runs low.
-    pub(super) fn set(&self, waiting: u64, limits: &Limits, quiet_ms: u64, has_space: bool) {
-        let is_much = waiting > WAITING_BYTES_MAX.min(limits.held_bytes / 4);
-        let is_idle = waiting > 0 && quiet_ms >= QUIET_MS;
-        self.unthrottled
-            .store(is_much || is_idle || !has_space, Ordering::Relaxed);
+    pub(super) fn set(&self, is_throttled: bool) {
+        self.unthrottled.store(!is_throttled, Ordering::Relaxed);
     }
 
     /// Accounts for `bytes` more processed bytes, sleeping if throttled.
@@ -54,26 +42,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn throttles_only_while_commits_arrive_and_nothing_is_at_risk() {
-        let rests = |waiting, held_bytes, quiet_ms, has_space| {
-            let pace = Throttle::default();
-            pace.set(
-                waiting,
-                &Limits {
-                    held_bytes,
-                    ..Limits::default()
-                },
-                quiet_ms,
-                has_space,
-            );
+    fn rests_after_each_block_only_while_throttled() {
+        let rests = |is_throttled| {
+            let throttle = Throttle::default();
+            throttle.set(is_throttled);
             (0..40)
-                .filter_map(|_| pace.due(BLOCK_BYTES / 4))
+                .filter_map(|_| throttle.due(BLOCK_BYTES / 4))
                 .sum::<Duration>()
         };
-        assert_eq!(rests(1 << 30, 16 << 30, 5, true), 10 * REST);
-        assert_eq!(rests(3 << 30, 16 << 30, 5, true), Duration::ZERO);
-        assert_eq!(rests(1 << 30, 2 << 30, 5, true), Duration::ZERO);
-        assert_eq!(rests(1 << 30, 16 << 30, 5_000, true), Duration::ZERO);
-        assert_eq!(rests(1 << 30, 16 << 30, 5, false), Duration::ZERO);
+        assert_eq!(rests(true), 10 * REST);
+        assert_eq!(rests(false), Duration::ZERO);
     }
 }

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::archive::RetainedStart;
+use kingbus_core::archive::{LogState, RetainedStart};
 use kingbus_core::binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -19,7 +19,6 @@ use super::connections::ConnectionSlot;
 use super::streaming::StreamingBody;
 use super::{Port, error, refused};
 use crate::archive::Download;
-use crate::archiver::Backlog;
 use crate::metrics::gauge::CountGuard;
 use crate::os::timestamp;
 use crate::replicas::local_dump::{Ended, LocalFile};
@@ -87,10 +86,9 @@ pub(super) async fn archive(State(port): State<Port>) -> Result<Json<ArchiveStat
         port.status().await?,
         port.node().await.map_err(unavailable)?,
     );
-    let waiting = Backlog::among(
+    let waiting = archive.backlog(
         &requests.files().await.map_err(unavailable)?,
-        archive,
-        &status,
+        &LogState::from(&*status),
     );
     let mut answer = ArchiveStatus {
         url: Some(settings.url),

@@ -18,15 +18,16 @@ use kingbus_core::log::state::failover_state::{FailoverChange, Server};
 use kingbus_core::log::state::index::{BinlogFile, Row};
 use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
 use kingbus_core::node::config::NodeOptions;
-use kingbus_core::node::port::{AdminEffect, AdminInput, ListedFile};
+use kingbus_core::node::port::{AdminEffect, AdminInput, Event, ListedFile};
 use kingbus_core::protocol::accounts::AccountChange;
 use tokio::sync::{oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::metrics::history::History;
 use crate::node::inbox::Inbox;
 use crate::node::rejoin::RejoinedId;
 use crate::node::sampler::StatusCache;
+use crate::node::subscriptions::Subscriptions;
 
 /// How long to wait for the node's response. The node's own timeout is shorter.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -62,6 +63,8 @@ pub struct NodeHandle {
     /// Recent status samples.
     pub history: History,
     pub status_cache: StatusCache,
+    /// Wakes tasks on the node's events.
+    pub events: Subscriptions,
     /// The node's latest request for repair copies from the archive.
     pub wanted: watch::Sender<Option<(Index, BinlogFile, Vec<Row>)>>,
     /// The new node ID to restart with.
@@ -76,6 +79,7 @@ impl NodeHandle {
             waiting: Mutex::default(),
             history: History::default(),
             status_cache: StatusCache::default(),
+            events: Subscriptions::default(),
             wanted: watch::Sender::default(),
             renumbered: watch::Sender::default(),
         }
@@ -97,6 +101,25 @@ impl NodeHandle {
         match self.ask(|token| AdminInput::Status { token }).await {
             Some(Answer::Status(status)) => Some(status),
             Some(_) | None => None,
+        }
+    }
+
+    /// Waits until the node has applied enough for `is_reached`, or until `deadline`, and returns
+    /// the status at that time. Returns `None` if the node has stopped or hangs.
+    pub async fn status_when(
+        &self,
+        deadline: Instant,
+        is_reached: impl Fn(&Status) -> bool,
+    ) -> Option<Box<Status>> {
+        let progress = self
+            .events
+            .subscribe(|event| matches!(event, Event::Applied(_) | Event::Serving));
+        loop {
+            let status = self.status().await?;
+            if is_reached(&status) || Instant::now() >= deadline {
+                return Some(status);
+            }
+            progress.wait_until(deadline).await;
         }
     }
 
@@ -223,11 +246,12 @@ impl NodeHandle {
             .await
     }
 
-    /// Passes reloaded configuration to the node.
+    /// Passes reloaded configuration to the node, and wakes the tasks that may depend on it.
     pub async fn configured(&self, limits: Limits, options: NodeOptions) {
         // Irrelevant if the node has stopped.
         let configured = AdminInput::Configured { limits, options };
         let _ = self.inbox.admin(configured).await;
+        self.events.wake_all();
     }
 
     /// Reports why archiving fails, or `None` once it works again.

@@ -1,5 +1,5 @@
 //! Connects the rest of the process to the core's `Node`: its input queues, a handle for requests,
-//! and its identity on disk. The node's thread is in `serve/driver.rs`.
+//! its events and its identity on disk. The node's thread is in `serve/driver.rs`.
 
 pub mod event_log;
 pub mod handle;
@@ -9,3 +9,4 @@ pub mod recording;
 pub mod rejoin;
 pub mod sampler;
 pub mod serving;
+pub mod subscriptions;

@@ -9,7 +9,7 @@ use kingbus_core::node::port::ListedFile;
 use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::server::{EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest};
 use kingbus_core::source::number;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::info;
 
 use super::Port;
@@ -25,9 +25,6 @@ const NOT_EXECUTED: u16 = 1220;
 
 /// `ER_CANNOT_USER`.
 const CANNOT_USER: u16 = 1396;
-
-/// Polling interval while waiting for the store to have a GTID set.
-const WAIT_PAUSE: Duration = Duration::from_millis(20);
 
 /// A MySQL error number (0 if there is no specific one) and the message.
 type SqlError = (u16, String);
@@ -50,17 +47,10 @@ impl Port {
             },
             NodeRequest::Wait(gtids, ms) => {
                 let until = Instant::now() + Duration::from_millis(ms);
-                loop {
-                    match requests.status().await {
-                        None => break Err((0, GONE.to_owned())),
-                        Some(status)
-                            if status.executed.contains_set(&gtids) || Instant::now() >= until =>
-                        {
-                            break Ok(NodeReply::Status(status));
-                        }
-                        Some(_) => sleep(WAIT_PAUSE).await,
-                    }
-                }
+                let status = requests
+                    .status_when(until, |status| status.executed.contains_set(&gtids))
+                    .await;
+                status.map(NodeReply::Status).ok_or((0, GONE.to_owned()))
             }
             NodeRequest::Clients => Ok(NodeReply::Clients(self.clients.known())),
             NodeRequest::Files => self.files(&requests).await,

@@ -210,7 +210,10 @@ impl Driver {
             Effect::Members(members) => self.outlets.peers.set(&members),
             Effect::ClusterVersion(version) => self.outlets.peers.set_cluster_version(version),
             Effect::Accounts(all) => self.outlets.accounts.set(all),
-            Effect::Event(event) => event_log::write(&event),
+            Effect::Event(event) => {
+                event_log::write(&event);
+                self.outlets.requests.events.publish(&event);
+            }
         }
         Ok(())
     }

@@ -200,7 +200,7 @@ impl Startup<'_> {
         });
         let own_source = own_source.map(|source| tokio::spawn(source.offer()));
         tokio::spawn(sampler::run(requests.clone()));
-        tokio::spawn(archiver::watch(
+        tokio::spawn(archiver::run(
             self.ports.dumps(),
             requests.clone(),
             self.identity.server_uuid,
@@ -413,7 +413,7 @@ fn corruption_found(node: u64, text: &str) -> AlertStatus {
     .into()
 }
 
-pub(crate) fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
+fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
     Status {
         node,
         role: NodeRole::Corrupt,

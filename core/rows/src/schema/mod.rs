@@ -12,10 +12,14 @@
 mod ddl;
 mod definition;
 mod history;
+mod snapshot;
 mod tokens;
+mod tracker;
 
 pub(crate) use ddl::Ddl;
 pub use ddl::{Name, Statement};
 pub(crate) use definition::{Definition, Family};
 pub use history::History;
+pub use snapshot::{Snapshot, SnapshotError};
 pub(crate) use tokens::tokens;
+pub use tracker::{CatchUp, Draft, Lookup, Tracker, Update};

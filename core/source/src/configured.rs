@@ -1,0 +1,169 @@
+//! Decides whether the `[source]` section of the configuration file or the Raft log determines the
+//! source.
+//!
+//! Normally the Raft log does. `kingbus source set` changes it without touching the nodes' files,
+//! so an unchanged file carries no information. What operators do edit in the file is the account,
+//! when its password is rotated. At startup, a `[source]` that changed since the previous start is
+//! therefore applied if it names the current source or nothing is stored yet. It never moves a
+//! store to a different source.
+
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::Status;
+
+/// How the `[source]` section compares with the one at the previous start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Section {
+    /// No earlier section is on record.
+    New,
+    Unchanged,
+    Changed,
+}
+
+/// The part of a node's status that the decision depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Store<'a> {
+    pub is_leader: bool,
+    /// Whether a leader is known and the node's whole log is applied.
+    pub is_applied: bool,
+    /// Whether no binlog has been stored yet.
+    pub is_empty: bool,
+    /// Host and port of the source in the Raft log.
+    pub source: Option<(&'a str, u16)>,
+    /// Whether that source is refused until an operator configures one again.
+    pub is_refused: bool,
+}
+
+impl<'a> From<&'a Status> for Store<'a> {
+    fn from(status: &'a Status) -> Store<'a> {
+        Store {
+            is_leader: status.role == NodeRole::Leader,
+            is_applied: status.leader.is_some() && status.applied == status.last,
+            is_empty: status.executed.is_empty() && status.binlog.file.is_empty(),
+            source: status.source.host.as_deref().zip(status.source.port),
+            is_refused: status.source.refused,
+        }
+    }
+}
+
+/// What to do with the `[source]` section.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Write it to the Raft log.
+    Apply,
+    /// Decide again shortly: an entry that is not applied yet may change the source.
+    Retry,
+    /// Decide again when the leader or the source changes. Only the leader's configuration
+    /// initializes a store.
+    AwaitLeader,
+    /// Keep the Raft log's definition, which names the same server.
+    Keep,
+    /// Ignore it, because it must not lift the refusal of this source.
+    IgnoreRefused,
+    /// Ignore it, because the store holds the binlog of another source.
+    IgnoreOther,
+}
+
+/// Decides about a section that names the server `configured`, on a node that has caught up.
+pub fn decide(configured: (&str, u16), section: Section, store: &Store<'_>) -> Decision {
+    let is_same_server = store.source == Some(configured);
+    match (section, store.source) {
+        _ if !store.is_applied => Decision::Retry,
+        (_, None) if store.is_empty && store.is_leader => Decision::Apply,
+        (_, None) if store.is_empty => Decision::AwaitLeader,
+        (Section::Changed, _) if store.is_empty => Decision::Apply,
+        _ if !is_same_server => Decision::IgnoreOther,
+        (Section::Changed, _) if store.is_refused => Decision::IgnoreRefused,
+        (Section::Changed, _) => Decision::Apply,
+        (Section::New | Section::Unchanged, _) => Decision::Keep,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Decision::*;
+    use super::*;
+
+    const DB1: (&str, u16) = ("db1", 3306);
+
+    /// A follower whose cluster has binlog from `db1`.
+    const REPLICATING: Store<'static> = Store {
+        is_leader: false,
+        is_applied: true,
+        is_empty: false,
+        source: Some(DB1),
+        is_refused: false,
+    };
+
+    /// Returns the decisions for a new, an unchanged and a changed section that names `db1`.
+    fn decisions(store: Store<'_>) -> [Decision; 3] {
+        [Section::New, Section::Unchanged, Section::Changed]
+            .map(|section| decide(DB1, section, &store))
+    }
+
+    #[test]
+    fn only_a_changed_section_overrides_the_log() {
+        assert_eq!(decisions(REPLICATING), [Keep, Keep, Apply]);
+    }
+
+    #[test]
+    fn section_never_moves_a_store_or_restarts_a_stopped_one() {
+        for source in [Some(("db2", 3306)), Some(("db1", 3307)), None] {
+            assert_eq!(
+                decisions(Store {
+                    source,
+                    ..REPLICATING
+                }),
+                [IgnoreOther; 3]
+            );
+        }
+    }
+
+    #[test]
+    fn section_does_not_lift_a_refusal() {
+        assert_eq!(
+            decisions(Store {
+                is_refused: true,
+                ..REPLICATING
+            }),
+            [Keep, Keep, IgnoreRefused]
+        );
+    }
+
+    #[test]
+    fn only_the_leader_initializes_a_store() {
+        let new = Store {
+            is_empty: true,
+            source: None,
+            ..REPLICATING
+        };
+        assert_eq!(decisions(new), [AwaitLeader; 3]);
+        assert_eq!(
+            decisions(Store {
+                is_leader: true,
+                ..new
+            }),
+            [Apply; 3]
+        );
+    }
+
+    #[test]
+    fn typo_in_the_first_configuration_can_be_corrected() {
+        let mistyped = Store {
+            is_empty: true,
+            source: Some(("bd1", 3306)),
+            ..REPLICATING
+        };
+        assert_eq!(decisions(mistyped), [IgnoreOther, IgnoreOther, Apply]);
+    }
+
+    #[test]
+    fn nothing_is_decided_while_entries_are_pending() {
+        assert_eq!(
+            decisions(Store {
+                is_applied: false,
+                ..REPLICATING
+            }),
+            [Retry; 3]
+        );
+    }
+}
