@@ -4,8 +4,8 @@ use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::states::NodeRole;
 use kingbus_core::base::types::{NodeId, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members};
+use kingbus_core::node::corrupt_node_reports;
 use kingbus_core::node::port::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
-use kingbus_core::node::words;
 
 use crate::support::member;
 use crate::support::nodes::Cluster;
@@ -164,8 +164,8 @@ fn node_that_runs_twice_does_not_count() {
     let wait_beside_a_copy = |cluster: &mut Cluster, seconds| {
         for _ in 0..seconds {
             let to = [NodeId(leader)].into_iter();
-            for word in words::for_corrupt_node(NodeId(follower), "a copy", to) {
-                cluster.tell(leader, Input::Peer(PeerInput::Message(word)));
+            for report in corrupt_node_reports(NodeId(follower), "a copy", to) {
+                cluster.tell(leader, Input::Peer(PeerInput::Message(report)));
             }
             cluster.wait(1_000);
         }

@@ -48,7 +48,7 @@ pub struct Config {
 
 impl Config {
     /// Returns the segment layout.
-    pub(super) fn layout(&self) -> Layout {
+    pub(crate) fn layout(&self) -> Layout {
         Layout {
             cluster: self.cluster,
             segment_bytes: self.segment_bytes,

@@ -15,7 +15,7 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::consumers::ARCHIVE;
 use serde::Serialize;
 
-use crate::port::{DiskInput, Effect, Input, SourceInput};
+use crate::io::{DiskInput, Effect, Input, SourceInput};
 
 /// Interval at which the whole state is compared, and the minimum interval of [`Event::Applied`].
 const OBSERVE_TICKS: u64 = 20 / TICK_MS;

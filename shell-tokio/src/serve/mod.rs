@@ -20,7 +20,7 @@ use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
 use kingbus_core::log::Corruption;
 use kingbus_core::log::members::{Member, Members};
-use kingbus_core::node::{self, Node, words};
+use kingbus_core::node::{self, Node, corrupt_node_reports};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{oneshot, watch};
@@ -264,8 +264,8 @@ impl Startup<'_> {
             loop {
                 let others = others.iter().map(|member| member.id);
                 let others = others.filter(|other| *other != node);
-                for word in words::for_corrupt_node(node, &corruption.to_string(), others) {
-                    peers.send(word);
+                for report in corrupt_node_reports(node, &corruption.to_string(), others) {
+                    peers.send(report);
                 }
                 sleep(REPORT_INTERVAL).await;
             }

@@ -5,20 +5,27 @@ use kingbus_base::types::Tick;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 
-use super::SourceProblem;
-use super::choice::Readiness;
-use crate::Node;
+use super::candidates::Readiness;
+use super::{Failover, SourceProblem};
+use crate::health::Health;
+use crate::ingest::Ingest;
+use crate::state::NodeState;
 
-impl Node {
+impl Failover {
     /// Returns the failover status as the leader sees it.
-    pub(crate) fn failover_status(&self) -> FailoverStatus {
-        let catalog = &self.applied.catalog;
+    pub(crate) fn status(
+        &self,
+        node: &NodeState,
+        ingest: &Ingest,
+        health: &Health,
+    ) -> FailoverStatus {
+        let catalog = &node.applied.catalog;
         let failover_state = &catalog.failover_state;
         let source = catalog.source.as_ref().map(SourceDefinition::server);
         let candidates = failover_state.candidates.iter().map(|candidate| {
             let server = candidate.definition.server();
             let is_source = Some(&server) == source.as_ref();
-            let seen = self.failover.seen.get(&server);
+            let seen = self.probes.get(&server);
             let facts = seen.and_then(|seen| seen.facts.as_ref());
             CandidateStatus {
                 host: server.host.clone(),
@@ -27,10 +34,10 @@ impl Node {
                 priority: candidate.priority,
                 is_source,
                 read_only: facts.map(|facts| facts.read_only),
-                ready: self.is_ready(&server),
+                ready: self.is_ready(node, &server),
                 text: match is_source {
                     true => "it is the source".to_owned(),
-                    false => self.standing_text(&server),
+                    false => self.readiness_text(node, &server),
                 },
             }
         });
@@ -42,16 +49,18 @@ impl Node {
                 .as_ref()
                 .filter(|switch| !switch.stays)
                 .map(|switch| switch.to.to_string()),
-            failed: self.failover.failed.as_ref().map(|(text, _)| text.clone()),
-            had_all: self.had_all_of_source(),
-            had_semi_sync: self.had_semi_sync_source(),
-            next: self.best_candidate(true).map(|server| server.to_string()),
+            failed: self.failed.as_ref().map(|(text, _)| text.clone()),
+            had_all: ingest.was_caught_up(node, health),
+            had_semi_sync: ingest.had_semi_sync_source(health),
+            next: self
+                .best_candidate(node, true)
+                .map(|server| server.to_string()),
             candidates: candidates.collect(),
         }
     }
 
-    fn is_ready(&self, server: &Server) -> bool {
-        match self.standing(server, Tick(0)) {
+    fn is_ready(&self, node: &NodeState, server: &Server) -> bool {
+        match self.readiness(node, server, Tick(0)) {
             Readiness::Writable | Readiness::ReadOnly => true,
             Readiness::Missing(_)
             | Readiness::Diverged(_)
@@ -61,18 +70,25 @@ impl Node {
     }
 
     /// Explains why a failover that is due is not happening.
-    pub(crate) fn lacks_successor(&self) -> Option<String> {
-        let (trouble, since) = self.failover.trouble?;
-        let failover_state = &self.applied.catalog.failover_state;
-        let text = match &self.failover.failed {
+    pub(crate) fn blocked_reason(
+        &self,
+        node: &NodeState,
+        ingest: &Ingest,
+        health: &Health,
+    ) -> Option<String> {
+        let (problem, since) = self.problem?;
+        let failover_state = &node.applied.catalog.failover_state;
+        let text = match &self.failed {
             Some((text, _)) => text,
-            None if since.after_ms(failover_state.policy.after_ms?) > self.now => return None,
+            None if since.after_ms(failover_state.policy.after_ms?) > node.now => return None,
             None if failover_state.switch.is_some() => return None,
-            None if trouble == SourceProblem::Unreachable && !self.had_all_of_source() => {
+            None if problem == SourceProblem::Unreachable
+                && !ingest.was_caught_up(node, health) =>
+            {
                 "the store may lack what the source committed last, which would be lost"
             }
             None if self
-                .best_candidate(failover_state.policy.promotes)
+                .best_candidate(node, failover_state.policy.promotes)
                 .is_some() =>
             {
                 return None;
@@ -83,11 +99,14 @@ impl Node {
     }
 
     /// Returns the candidates that have diverged from the cluster, each with its errant GTIDs.
-    pub(crate) fn diverged_candidates(&self) -> impl Iterator<Item = (Server, String)> {
-        let candidates = self.applied.catalog.failover_state.candidates.iter();
-        candidates.filter_map(|candidate| {
+    pub(crate) fn diverged_candidates(
+        &self,
+        node: &NodeState,
+    ) -> impl Iterator<Item = (Server, String)> {
+        let candidates = node.applied.catalog.failover_state.candidates.iter();
+        candidates.filter_map(move |candidate| {
             let server = candidate.definition.server();
-            match self.standing(&server, Tick(0)) {
+            match self.readiness(node, &server, Tick(0)) {
                 Readiness::Diverged(set) => Some((server, set.to_string())),
                 Readiness::Writable
                 | Readiness::ReadOnly

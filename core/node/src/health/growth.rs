@@ -7,8 +7,10 @@ use serde::Serialize;
 
 /// Sampling interval.
 const SAMPLE_MS: u64 = 10 * 60 * 1000;
+
 /// One day of samples.
 const SAMPLES_MAX: usize = 145;
+
 /// Minimum observation time for an estimate.
 const SEEN_MS_MIN: u64 = 60_000;
 

@@ -10,24 +10,25 @@
 //! detect is that it is unreachable.
 
 mod growth;
-mod judge;
-pub mod pulse;
-mod upstream;
+pub(crate) mod round_trip;
 
 use std::collections::BTreeMap;
 
 use kingbus_api::alert::{Alert, AlertStatus, Kind};
 use kingbus_api::report::{NodeReport, Report};
-use kingbus_api::states::{DiskState, NodeRole};
+use kingbus_api::states::NodeRole;
+use kingbus_api::status::FailoverStatus;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
 use serde::Serialize;
 
 use self::growth::Growth;
-use self::pulse::{PeerTimings, Ping};
-use super::Node;
-use super::words::ControlMessage;
+use self::round_trip::{PeerTimings, Ping};
+use crate::consensus::Consensus;
+use crate::peers::Peers;
+use crate::peers::control_message::ControlMessage;
+use crate::state::{Effects, NodeState};
 
 /// Interval between health reports, and between evaluations of the alerts.
 const REPORT_TICKS: u64 = 1_000 / TICK_MS;
@@ -35,96 +36,183 @@ const REPORT_TICKS: u64 = 1_000 / TICK_MS;
 /// A member that has not reported for this long is considered unreachable.
 const UNREACHABLE_AFTER_MS: u64 = 4_000;
 
+/// Conditions that clear sooner than this, such as an election or a reconnect to the source, raise
+/// no alert.
+const ALERT_DELAY_MS: u64 = 2_000;
+
 /// This node's view of its own health and that of the other members.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Health {
+pub(crate) struct Health {
     /// Each member's last report and when it arrived, or when the member was added if it has not
     /// reported yet.
-    heard: BTreeMap<NodeId, (Tick, Option<Report>)>,
+    reports: BTreeMap<NodeId, (Tick, Option<Report>)>,
     /// This node's alert conditions, each with its start time and text.
-    found: BTreeMap<(Kind, String), (Tick, String)>,
+    conditions: BTreeMap<(Kind, String), (Tick, String)>,
     growth: Growth,
-    pub(super) timings: PeerTimings,
+    timings: PeerTimings,
+    /// Why archiving is failing, if this node is the leader.
+    archive_error: Option<String>,
 }
 
-impl Node {
-    /// Evaluates the alerts and sends a health report to the other members.
-    pub(super) fn health_tick(&mut self) {
-        if !self.now.0.is_multiple_of(REPORT_TICKS) {
-            return;
-        }
-        self.compare_with_source();
-        self.judge_health();
-        self.health.growth.note(self.now, self.applied.log_bytes);
-        // The first cluster version has no health reports.
-        if self.applied.cluster_version < Version::SECOND {
-            return self.health.heard.clear();
-        }
-        let own = self.config.id;
-        let members = self.members().iter().map(|member| member.id);
-        let members: Vec<NodeId> = members.collect();
-        // A non-member receives no reports.
-        if self.role() == NodeRole::Outside {
-            return self.health.heard.clear();
-        }
-        self.health.timings.keep(&members);
-        self.judge_distance();
-        let (heard, now) = (&mut self.health.heard, self.now);
-        heard.retain(|id, _| members.contains(id));
-        let others = members.iter().filter(|id| **id != own);
-        for id in others.clone() {
-            heard.entry(*id).or_insert((now, None));
-        }
-        let report = ControlMessage::Report(Box::new(self.report()), self.ping());
-        self.say(&report, others.copied());
-        self.call_the_missed();
-        self.promote_caught_up();
+impl Health {
+    /// Whether the alerts are evaluated and a report is sent at this tick.
+    pub(crate) fn is_due(now: Tick) -> bool {
+        now.0.is_multiple_of(REPORT_TICKS)
     }
 
-    /// Handles a member's health report.
-    pub(super) fn hear_report(&mut self, from: NodeId, report: Report, ping: &Ping) {
-        if let Some(heard) = self.health.heard.get_mut(&from) {
-            let is_short = report.disk != DiskState::Ok;
-            *heard = (self.now, Some(report));
-            self.note_space(from, is_short);
-            self.receive_ping(from, ping);
+    pub(crate) fn archive_error(&self) -> Option<&str> {
+        self.archive_error.as_deref()
+    }
+
+    pub(crate) fn set_archive_error(&mut self, error: Option<String>) {
+        self.archive_error = error;
+    }
+
+    /// Returns the number of members whose round-trip times are tracked.
+    pub(crate) fn timings_tracked(&self) -> usize {
+        self.timings.known()
+    }
+
+    /// Returns the failover status most recently reported by another leader.
+    pub(crate) fn reported_failover_status(&self) -> Option<&FailoverStatus> {
+        let others = self.reports.values();
+        let reported =
+            others.filter_map(|(at, report)| Some((*at, report.as_ref()?.source.as_ref()?)));
+        let last = reported.max_by_key(|(at, _)| *at);
+        last.and_then(|(_, source)| source.failover_state.as_ref())
+    }
+
+    /// Records the current alert conditions and when each one started, and samples the log size.
+    pub(crate) fn update_alerts(
+        &mut self,
+        node: &NodeState,
+        conditions: Vec<(Kind, String, String)>,
+    ) {
+        let now = node.now;
+        let mut before = std::mem::take(&mut self.conditions);
+        let conditions = conditions.into_iter().map(|(kind, about, text)| {
+            let key = (kind, about);
+            let since = before.remove(&key).map_or(now, |(since, _)| since);
+            (key, (since, text))
+        });
+        self.conditions = conditions.collect();
+        self.growth.note(now, node.applied.log_bytes);
+    }
+
+    /// Starts and stops tracking nodes to match the membership. Returns whether this node exchanges
+    /// reports: a non-member does not, and the first cluster version has none.
+    pub(crate) fn track_members(&mut self, node: &NodeState, role: NodeRole) -> bool {
+        if node.applied.cluster_version < Version::SECOND || role == NodeRole::Outside {
+            self.reports.clear();
+            return false;
         }
+        let members: Vec<NodeId> = node.members().iter().map(|member| member.id).collect();
+        self.timings.keep(&members);
+        self.reports.retain(|id, _| members.contains(id));
+        for id in members.into_iter().filter(|id| *id != node.config.id) {
+            self.reports.entry(id).or_insert((node.now, None));
+        }
+        true
+    }
+
+    /// Sends this node's report to the other members.
+    pub(crate) fn send_report(
+        &self,
+        node: &NodeState,
+        consensus: &Consensus,
+        peers: &Peers,
+        out: &mut Effects,
+        report: Report,
+    ) {
+        let message = ControlMessage::Report(Box::new(report), self.ping(node));
+        let members = node.members().iter().map(|member| member.id);
+        peers.send_control(
+            node,
+            consensus,
+            out,
+            &message,
+            members.filter(|id| *id != node.config.id),
+        );
+    }
+
+    /// Estimates the seconds until the log has grown by `bytes`.
+    pub(crate) fn seconds_until_grown(&self, node: &NodeState, bytes: u64) -> Option<u64> {
+        self.growth
+            .seconds_until_grown(node.now, node.applied.log_bytes, bytes)
+    }
+
+    /// Returns this node's alerts whose condition has lasted long enough to be reported.
+    pub(crate) fn own_alerts(&self, node: &NodeState) -> Vec<Alert> {
+        let conditions = self.conditions.iter();
+        let holds = |since: Tick| {
+            since.after_ms(ALERT_DELAY_MS) <= node.now || injected(Bug::AlertToldAtOnce)
+        };
+        let due = conditions.filter(|(_, (since, _))| holds(*since));
+        let alerts = due.map(|((kind, _), (since, text))| Alert {
+            kind: *kind,
+            node: match kind.is_cluster_wide() {
+                true => 0,
+                false => node.config.id.0,
+            },
+            for_ms: node.ms_since(*since),
+            text: text.clone(),
+        });
+        alerts.collect()
+    }
+
+    /// Records a health report. Returns false if its sender is not tracked as a member.
+    pub(crate) fn record_report(
+        &mut self,
+        node: &NodeState,
+        from: NodeId,
+        report: Report,
+        ping: &Ping,
+    ) -> bool {
+        let Some(last) = self.reports.get_mut(&from) else {
+            return false;
+        };
+        *last = (node.now, Some(report));
+        self.receive_ping(node, from, ping);
+        true
     }
 
     /// Whether `id` is this node or a member that has reported recently.
-    pub(super) fn is_heard(&self, id: NodeId) -> bool {
-        let heard = self.health.heard.get(&id);
-        let lately = |at: Tick| self.ms_since(at) <= UNREACHABLE_AFTER_MS;
-        id == self.config.id || heard.is_some_and(|(at, report)| report.is_some() && lately(*at))
+    pub(crate) fn is_reachable(&self, node: &NodeState, id: NodeId) -> bool {
+        let last = self.reports.get(&id);
+        let lately = |at: Tick| node.ms_since(at) <= UNREACHABLE_AFTER_MS;
+        id == node.config.id || last.is_some_and(|(at, report)| report.is_some() && lately(*at))
     }
 
     /// Returns a member's latest report.
-    pub(super) fn report_of(&self, id: NodeId) -> Option<&Report> {
-        self.health.heard.get(&id)?.1.as_ref()
+    pub(crate) fn report_of(&self, id: NodeId) -> Option<&Report> {
+        self.reports.get(&id)?.1.as_ref()
     }
 
     /// Returns the recent reports of the other members, with their arrival times.
-    pub(super) fn reports_of_others(&self) -> impl Iterator<Item = (Tick, &Report)> {
-        let heard = self.health.heard.values();
-        let lately = heard.filter(|(at, _)| self.ms_since(*at) <= UNREACHABLE_AFTER_MS);
+    pub(crate) fn reports_of_others<'a>(
+        &'a self,
+        node: &'a NodeState,
+    ) -> impl Iterator<Item = (Tick, &'a Report)> {
+        let reports = self.reports.values();
+        let lately = reports.filter(|(at, _)| node.ms_since(*at) <= UNREACHABLE_AFTER_MS);
         lately.filter_map(|(at, report)| Some((*at, report.as_ref()?)))
     }
 
     /// Whether another member has recently reported that it is serving.
-    pub(super) fn is_serving(&self, member: NodeId) -> bool {
-        self.health.heard.get(&member).is_some_and(|(at, report)| {
-            self.ms_since(*at) <= UNREACHABLE_AFTER_MS
+    pub(crate) fn is_serving(&self, node: &NodeState, member: NodeId) -> bool {
+        self.reports.get(&member).is_some_and(|(at, report)| {
+            node.ms_since(*at) <= UNREACHABLE_AFTER_MS
                 && report.as_ref().is_some_and(|report| report.serving)
         })
     }
 
-    /// Returns the reports of all members, including this node.
-    pub(super) fn node_reports(&self) -> Vec<NodeReport> {
-        let reports = self.members().iter().map(|member| {
-            let (silent_ms, report) = match member.id == self.config.id {
-                true => (0, Some(self.report())),
-                false => match self.health.heard.get(&member.id) {
-                    Some((at, report)) => (self.ms_since(*at), report.clone()),
+    /// Returns the reports of all members, including `own`, the report of this node.
+    pub(crate) fn node_reports(&self, node: &NodeState, own: Report) -> Vec<NodeReport> {
+        let reports = node.members().iter().map(|member| {
+            let (silent_ms, report) = match member.id == node.config.id {
+                true => (0, Some(own.clone())),
+                false => match self.reports.get(&member.id) {
+                    Some((at, report)) => (node.ms_since(*at), report.clone()),
                     None => (0, None),
                 },
             };
@@ -145,15 +233,15 @@ impl Node {
     }
 
     /// Returns all alerts in the cluster, most severe first.
-    pub(super) fn alerts(&self) -> Vec<AlertStatus> {
-        let mut all = self.own_alerts();
-        for (id, (at, report)) in &self.health.heard {
-            let for_ms = self.ms_since(*at);
+    pub(crate) fn alerts(&self, node: &NodeState) -> Vec<AlertStatus> {
+        let mut all = self.own_alerts(node);
+        for (id, (at, report)) in &self.reports {
+            let for_ms = node.ms_since(*at);
             if for_ms <= UNREACHABLE_AFTER_MS || injected(Bug::SilenceNotFound) {
                 all.extend(report.iter().flat_map(|report| report.alerts.clone()));
                 continue;
             }
-            let address = self.members().get(*id).map(|member| &member.address);
+            let address = node.members().get(*id).map(|member| &member.address);
             let address = address.map_or("", String::as_str);
             all.push(Alert {
                 kind: Kind::NodeUnreachable,
@@ -162,7 +250,7 @@ impl Node {
                 text: format!("node {id} ({address}) is not heard of"),
             });
         }
-        all.extend(self.doubled());
+        all.extend(self.duplicate_alerts(node));
         all.sort_by_key(|alert| (alert.kind.severity(), alert.kind, alert.node));
         // Every node reports a missing leader; list it only once.
         all.dedup_by(|a, b| a.kind == Kind::NoLeader && b.kind == Kind::NoLeader);
@@ -170,11 +258,7 @@ impl Node {
     }
 
     /// Returns the number of members whose reports are tracked.
-    pub(super) fn reports_heard(&self) -> usize {
-        self.health.heard.len()
-    }
-
-    fn ms_since(&self, at: Tick) -> u64 {
-        self.now.0.saturating_sub(at.0) * TICK_MS
+    pub(crate) fn reports_tracked(&self) -> usize {
+        self.reports.len()
     }
 }

@@ -150,11 +150,11 @@ impl CorruptRanges {
     pub(crate) fn refusal(&self, span: Span) -> Option<String> {
         let lost = self.over(span).filter(|known| known.is_lost())?;
         let mut gtids = GtidSet::new();
-        let behind = self
+        let after = self
             .known
             .range(lost.corrupt_range.first..)
             .filter(|(_, known)| known.is_lost());
-        behind.for_each(|(_, known)| gtids.union(&known.corrupt_range.gtids));
+        after.for_each(|(_, known)| gtids.union(&known.corrupt_range.gtids));
         let missing = match gtids.is_empty() {
             true => "The head or the end of a binlog file is missing".to_owned(),
             false => format!("The missing transactions are '{gtids}'"),
@@ -203,18 +203,20 @@ mod tests {
     proptest! {
         #[test]
         fn they_are_a_set_of_entries(steps in prop::collection::vec((1..30u64, 0..9u64, 0..3), 0..12)) {
-            let (mut flaws, mut entries) = (CorruptRanges::default(), BTreeSet::new());
+            let (mut ranges, mut entries) = (CorruptRanges::default(), BTreeSet::new());
             for (first, more, kind) in steps {
-                let (corrupt_range, range) = (corrupt_range(Index(first), Index(first + more)), first..=first + more);
-                prop_assert_eq!(flaws.is_new(&corrupt_range), !entries.is_superset(&range.clone().collect()));
+                let range = first..=first + more;
+                let corrupt_range = corrupt_range(Index(first), Index(first + more));
+                let is_new = !entries.is_superset(&range.clone().collect());
+                prop_assert_eq!(ranges.is_new(&corrupt_range), is_new);
                 if kind == 0 {
-                    flaws.remove(corrupt_range.first, corrupt_range.last);
+                    ranges.remove(corrupt_range.first, corrupt_range.last);
                     entries.retain(|entry| !range.contains(entry));
                 } else {
-                    flaws.add(corrupt_range.into());
+                    ranges.add(corrupt_range.into());
                     entries.extend(range);
                 }
-                let said = flaws.status();
+                let said = ranges.status();
                 prop_assert!(said.iter().flat_map(|one| one.first..=one.last).eq(entries.clone()));
                 prop_assert!(said.is_sorted_by(|one, next| one.last + 1 < next.first));
             }

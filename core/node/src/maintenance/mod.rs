@@ -10,8 +10,9 @@
 //! The disk runs one [`Job`] at a time, and is given at most one per tick. See
 //! docs/internals/repair.md.
 
+mod checkpoint;
 mod corrupt_ranges;
-mod index;
+mod index_rebuild;
 mod repair;
 mod scrub;
 
@@ -26,17 +27,23 @@ use kingbus_log::{
 };
 use serde::Serialize;
 
-pub(super) use self::corrupt_ranges::CORRUPT_RANGES_MAX;
+pub(crate) use self::corrupt_ranges::CORRUPT_RANGES_MAX;
 use self::corrupt_ranges::CorruptRanges;
-use self::index::Reindexing;
+use self::index_rebuild::Reindexing;
 use self::repair::Repair;
 use self::scrub::Scrub;
-use super::Node;
-use super::port::{DiskEffect, Effect};
+use crate::consensus::{Consensus, Replication};
+use crate::disk_reads::Reads;
+use crate::health::Health;
+use crate::io::{DiskEffect, Effect};
+use crate::peers::Peers;
+use crate::readers::freshness::Freshness;
+use crate::retention::purge::Purge;
+use crate::state::{Effects, NodeState};
 
 /// Maximum number of positions waiting to be checked. Any others are found again by their next
 /// reader or by the scrub.
-pub(super) const SUSPECTS_MAX: usize = 64;
+pub(crate) const SUSPECTS_MAX: usize = 64;
 
 /// Delay before the maintenance state is saved, after the scrub advances and after the corrupt
 /// ranges change.
@@ -45,33 +52,32 @@ const SAVE_CORRUPT_RANGES_MS: u64 = 500;
 
 /// Format version of the saved maintenance state. Other versions are ignored, since the scrub finds
 /// everything again.
-const NOTES_VERSION: u8 = 1;
+const SAVED_STATE_VERSION: u8 = 1;
 
 /// A node's state for scrubbing, repair and index rebuilds.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Maintenance {
+pub(crate) struct Maintenance {
     /// The job that the disk is running, and the log's first entry when the job started.
     busy: Option<(Purpose, Index)>,
     /// Positions at which reads failed.
-    pub(super) suspects: BTreeSet<LogPosition>,
+    suspects: BTreeSet<LogPosition>,
     /// The entry after a check that ended inside a corrupt range.
-    trail: Option<Index>,
+    resume_at: Option<Index>,
     /// The entry after the last patch. If its header was unreadable during the patch, the checksum
     /// chain is broken there.
-    seam: Option<Index>,
-    pub(super) flaws: CorruptRanges,
+    after_patch: Option<Index>,
+    corrupt_ranges: CorruptRanges,
     repair: Option<Repair>,
     /// When the last repair ended.
     repair_ended: Tick,
     /// The entries that other members have requested repair copies of.
-    pub(super) wants: BTreeMap<NodeId, (Index, Index)>,
+    copy_requests: BTreeMap<NodeId, (Index, Index)>,
     scrub: Scrub,
     reindexing: Option<Reindexing>,
-    /// Bytes waiting to be indexed, as last reported by the shell.
-    pub(super) unindexed: usize,
+
     /// The last entry that got a timer-driven checkpoint.
     checkpointed: Index,
-    notes_due: Option<Tick>,
+    save_due: Option<Tick>,
 }
 
 /// The reason why a job was started.
@@ -81,79 +87,112 @@ enum Purpose {
     Suspect,
     Repair,
     /// Read repair copies for this member, starting at this entry.
-    Lend(NodeId, Index),
+    ReadCopies(NodeId, Index),
     Index,
-    Notes,
+    SaveState,
 }
 
 impl Maintenance {
-    pub(super) fn new(recovered: &Recovered) -> Maintenance {
+    pub(crate) fn new(recovered: &Recovered) -> Maintenance {
         let mut maintenance = Maintenance {
             suspects: recovered.passed.into_iter().collect(),
             reindexing: recovered
                 .unindexed
                 .filter(|_| !injected(Bug::IndexNotMadeAfterStart))
-                .map(Reindexing::behind),
+                .map(Reindexing::after),
             ..Maintenance::default()
         };
         let notes = recovered.notes.split_last_chunk();
         if let Some((notes, _)) = notes.filter(|(notes, crc)| crc32c(notes).to_le_bytes() == **crc)
-            && let Ok((NOTES_VERSION, pass, flaws)) =
+            && let Ok((SAVED_STATE_VERSION, pass, ranges)) =
                 postcard::from_bytes::<(u8, _, Vec<CorruptRange>)>(notes)
         {
             maintenance.scrub.pass = pass;
-            let known = flaws
+            let known = ranges
                 .into_iter()
                 .filter(|_| !injected(Bug::CorruptRangesForgotten));
-            known.for_each(|corrupt_range| maintenance.flaws.add(corrupt_range.into()));
+            known.for_each(|corrupt_range| maintenance.corrupt_ranges.add(corrupt_range.into()));
         }
         maintenance
     }
 
-    fn notes(&self) -> Bytes {
-        let flaws: Vec<&CorruptRange> = self
-            .flaws
+    pub(crate) fn corrupt_ranges(&self) -> &CorruptRanges {
+        &self.corrupt_ranges
+    }
+
+    /// Returns the number of positions that wait to be checked.
+    pub(crate) fn suspects(&self) -> usize {
+        self.suspects.len()
+    }
+
+    /// Returns the number of members that wait for repair copies.
+    pub(crate) fn copy_requests(&self) -> usize {
+        self.copy_requests.len()
+    }
+
+    fn encode_state(&self) -> Bytes {
+        let ranges: Vec<&CorruptRange> = self
+            .corrupt_ranges
             .iter()
             .map(|known| &known.corrupt_range)
             .collect();
-        let mut notes = postcard::to_stdvec(&(NOTES_VERSION, &self.scrub.pass, flaws))
+        let mut notes = postcard::to_stdvec(&(SAVED_STATE_VERSION, &self.scrub.pass, ranges))
             .expect("notes can be encoded");
         notes.extend(crc32c(&notes).to_le_bytes());
         notes.into()
     }
 
     fn save_by(&mut self, due: Tick) {
-        self.notes_due = Some(self.notes_due.map_or(due, |before| before.min(due)));
+        self.save_due = Some(self.save_due.map_or(due, |before| before.min(due)));
     }
 
-    fn suspect(&mut self, span: Span) {
-        if self.suspects.len() < SUSPECTS_MAX && self.flaws.over(span).is_none() {
+    /// Schedules a check of a body that could not be read.
+    pub(crate) fn suspect(&mut self, span: Span) {
+        if self.suspects.len() < SUSPECTS_MAX && self.corrupt_ranges.over(span).is_none() {
             self.suspects.insert(record_start(span));
         }
     }
 }
 
-impl Node {
+/// Schedules maintenance jobs and handles their results.
+pub(crate) struct MaintenanceHandler<'a> {
+    pub(crate) maintenance: &'a mut Maintenance,
+    pub(crate) node: &'a NodeState,
+    pub(crate) consensus: &'a mut Consensus,
+    pub(crate) replication: &'a mut Replication,
+    pub(crate) peers: &'a Peers,
+    pub(crate) purge: &'a mut Purge,
+    pub(crate) freshness: &'a Freshness,
+    pub(crate) health: &'a Health,
+    pub(crate) reads: &'a Reads,
+    pub(crate) out: &'a mut Effects,
+}
+
+impl MaintenanceHandler<'_> {
     /// Starts the most urgent job.
-    pub(super) fn maintenance_tick(&mut self) {
-        self.checkpoint_tick();
+    pub(crate) fn tick(&mut self) {
+        self.maintenance
+            .checkpoint_tick(self.node, self.consensus, self.out);
         self.transfer_leadership_without_index();
-        if self.maintenance.busy.is_some() || self.disk.corrupt.is_some() || self.is_restoring() {
+        if self.maintenance.busy.is_some()
+            || self.node.disk.corrupt.is_some()
+            || self.replication.is_restoring()
+        {
             return;
         }
-        let Some(log) = self.settled_log() else {
+        let Some(log) = self.stable_log() else {
             return;
         };
         if self.maintenance.reindexing.is_some() {
             return self.reindex(log);
         }
-        self.maintenance.flaws.purge(log.first);
+        self.maintenance.corrupt_ranges.purge(log.first);
         for work in [
-            Node::keep_notes,
-            Node::lend,
-            Node::repair,
-            Node::check_suspect,
-            Node::scrub,
+            Self::save_state,
+            Self::serve_copy_request,
+            Self::repair,
+            Self::check_suspect,
+            Self::scrub,
         ] {
             if self.maintenance.busy.is_none() {
                 work(self, log);
@@ -161,116 +200,113 @@ impl Node {
         }
     }
 
-    fn settled_log(&self) -> Option<StableLog> {
+    fn stable_log(&self) -> Option<StableLog> {
         let (durable, unapplied) = (
-            self.writer.durable(),
-            self.log().meta(self.applied.index.next()),
+            self.replication.writer().durable(),
+            self.consensus.log().meta(self.node.applied.index.next()),
         );
         Some(StableLog {
-            cluster: self.config.cluster,
-            disk: self.writer.disk()?,
-            first: self.applied.first(),
-            first_segment: self.purge.is_idle().then(|| self.writer.first_segment()),
-            applied: self.applied.index,
+            cluster: self.node.config.cluster,
+            disk: self.node.disk.id?,
+            first: self.node.applied.first(),
+            first_segment: self
+                .purge
+                .is_idle()
+                .then(|| self.replication.writer().first_segment()),
+            applied: self.node.applied.index,
             end: unapplied.map_or(durable, |meta| record_start(meta.row.span).min(durable)),
-            open: self.writer.segment(),
+            open: self.replication.writer().segment(),
         })
     }
 
-    fn give_job(&mut self, purpose: Purpose, log: StableLog, job: Job) {
+    fn start_job(&mut self, purpose: Purpose, log: StableLog, job: Job) {
         self.maintenance.busy = Some((purpose, log.first));
         self.out
             .push_back(Effect::Disk(DiskEffect::Job(Box::new((job, log)))));
     }
 
-    pub(super) fn job_done(&mut self, done: Done) {
+    /// Handles the result of a job. Fails if the log is too corrupt for the index to be rebuilt.
+    pub(crate) fn job_done(&mut self, done: Done) -> Result<(), String> {
         let (purpose, first) = self
             .maintenance
             .busy
             .take()
             .expect("the disk answers what it was given");
         match (done, purpose) {
-            (Done::IndexFailed(why), _) => self.index_failed(why),
+            (Done::IndexFailed(why), _) => self.maintenance.index_failed(self.node, why),
             (Done::Reindexed(read), _) => self.reindexed(read),
             // A purge may have deleted files while the job was running.
             (Done::Checked(checked), _)
-                if first != self.applied.first() && !checked.flaws.is_empty() =>
+                if first != self.node.applied.first() && !checked.flaws.is_empty() =>
             {
-                self.maintenance.trail = Some(checked.first);
+                self.maintenance.resume_at = Some(checked.first);
             }
             (Done::Stuck(segment, _), _)
-                if first != self.applied.first() || segment < self.writer.first_segment() => {}
+                if first != self.node.applied.first()
+                    || segment < self.replication.writer().first_segment() => {}
             (Done::Stuck(_, what), _) => {
-                self.disk.corrupt =
-                    Some(format!("the index failed, and cannot be made anew: {what}"));
+                return Err(format!("the index failed, and cannot be made anew: {what}"));
             }
             (Done::Checked(checked), Purpose::Repair) => self.repair_checked(*checked),
             (Done::Checked(checked), Purpose::Scrub) => {
                 self.scrubbed(&checked);
-                self.found(*checked);
+                self.record_corruption(*checked);
             }
-            (Done::Checked(checked), _) => self.found(*checked),
-            (Done::Lent(repair_copies, unreadable), Purpose::Lend(to, first)) => {
+            (Done::Checked(checked), _) => self.record_corruption(*checked),
+            (Done::Lent(repair_copies, unreadable), Purpose::ReadCopies(to, first)) => {
                 unreadable
                     .into_iter()
                     .for_each(|span| self.maintenance.suspect(span));
-                self.lent(to, first, repair_copies);
+                self.send_repair_copies(to, first, repair_copies);
             }
             (Done::Lent(..) | Done::Noted, _) => {}
         }
-    }
-
-    /// Handles a failed read of a body, regardless of who requested it.
-    pub(super) fn unreadable(&mut self, span: Span, text: String) {
-        // This node has acknowledged the unapplied entry, and may have had the only copy.
-        if self.unapplied().any(|meta| meta.row.span == span)
-            || injected(Bug::CorruptRangeCostsVote)
-        {
-            self.disk.corrupt = Some(text);
-            return;
-        }
-        self.maintenance.suspect(span);
-        self.body_failed(span, &text);
+        Ok(())
     }
 
     fn check_suspect(&mut self, log: StableLog) {
-        let (maintenance, behind) = (&mut self.maintenance, log.applied.next());
+        let (maintenance, after) = (&mut *self.maintenance, log.applied.next());
         let range = maintenance
-            .seam
+            .after_patch
             .take()
-            .map(|seam| (seam, seam))
-            .or_else(|| Some((maintenance.trail.take()?, behind)));
-        let job = match range.filter(|(first, _)| *first <= behind) {
+            .map(|after_patch| (after_patch, after_patch))
+            .or_else(|| Some((maintenance.resume_at.take()?, after)));
+        let job = match range.filter(|(first, _)| *first <= after) {
             Some((first, last)) => Some(Job::Check(first.max(log.first), last.max(log.first))),
             None => maintenance.suspects.pop_first().map(Job::CheckAt),
         };
         if let Some(job) = job {
-            self.give_job(Purpose::Suspect, log, job);
+            self.start_job(Purpose::Suspect, log, job);
         }
     }
 
-    fn found(&mut self, checked: Checked) {
+    fn record_corruption(&mut self, checked: Checked) {
         for corrupt_range in checked.flaws {
-            if self.maintenance.flaws.is_new(&corrupt_range) {
+            if self.maintenance.corrupt_ranges.is_new(&corrupt_range) {
                 if corrupt_range.last == checked.last {
-                    self.maintenance.trail = Some(corrupt_range.last.next());
+                    self.maintenance.resume_at = Some(corrupt_range.last.next());
                 }
-                self.maintenance.flaws.add(corrupt_range.into());
+                self.maintenance.corrupt_ranges.add(corrupt_range.into());
                 self.maintenance
-                    .save_by(self.now.after_ms(SAVE_CORRUPT_RANGES_MS));
-                self.checkpoint_now();
+                    .save_by(self.node.now.after_ms(SAVE_CORRUPT_RANGES_MS));
+                self.maintenance
+                    .checkpoint_now(self.node, self.consensus, self.out);
             }
         }
     }
 
-    fn keep_notes(&mut self, log: StableLog) {
+    fn save_state(&mut self, log: StableLog) {
         if self
             .maintenance
-            .notes_due
-            .take_if(|due| *due <= self.now)
+            .save_due
+            .take_if(|due| *due <= self.node.now)
             .is_some()
         {
-            self.give_job(Purpose::Notes, log, Job::Note(self.maintenance.notes()));
+            self.start_job(
+                Purpose::SaveState,
+                log,
+                Job::Note(self.maintenance.encode_state()),
+            );
         }
     }
 }

@@ -12,10 +12,9 @@ use kingbus_log::{Checked, JOB_ROWS_MAX, Job, RepairCopy, StableLog};
 use serde::Serialize;
 
 use super::corrupt_ranges::TrackedRange;
-use super::{Purpose, SAVE_CORRUPT_RANGES_MS};
-use crate::Node;
-use crate::port::{AdminEffect, Effect};
-use crate::words::ControlMessage;
+use super::{Maintenance, MaintenanceHandler, Purpose, SAVE_CORRUPT_RANGES_MS};
+use crate::io::{AdminEffect, Effect};
+use crate::peers::control_message::ControlMessage;
 
 /// Delay between two repairs, which limits the rate to 20 MiB per second.
 const PAUSE_MS: u64 = 50;
@@ -51,136 +50,16 @@ impl TrackedRange {
     }
 }
 
-impl Node {
-    /// Performs the next step of a repair.
-    pub(super) fn repair(&mut self, log: StableLog) {
-        self.maintenance
-            .repair
-            .take_if(|repair| repair.known.corrupt_range.first < log.first);
-        let Some(mut repair) = self
-            .maintenance
-            .repair
-            .take()
-            .or_else(|| self.next_repair(&log))
-        else {
-            return;
-        };
-        let (first, last) = (
-            repair.known.corrupt_range.first,
-            repair.known.corrupt_range.last,
-        );
-        match &repair.checked {
-            None => self.give_job(Purpose::Repair, log, Job::Check(first, last)),
-            Some(checked)
-                if !checked.lacking.is_empty()
-                    && (repair.asked.is_some() || !repair.unasked.is_empty()) =>
-            {
-                self.ask_for_repair_copies(&mut repair);
-            }
-            // Only the first attempt continues without a repair copy, in order to patch the gaps.
-            Some(checked)
-                if !checked.lacking.is_empty()
-                    && repair.repair_copies.is_empty()
-                    && repair.known.tries > 0 =>
-            {
-                return self.end_repair(&repair, checked);
-            }
-            Some(_) => self.patch_when_sealed(&mut repair, log),
-        }
-        self.maintenance.repair = Some(repair);
-    }
-
-    fn next_repair(&self, log: &StableLog) -> Option<Repair> {
-        let applied = self
-            .maintenance
-            .flaws
-            .iter()
-            .filter(|known| known.corrupt_range.first <= log.applied.next());
-        let known = applied.min_by_key(|known| known.due)?;
-        let pause_ms = if known.tries == 0 {
-            PAUSE_MS
-        } else {
-            REPAIR_TIMEOUT_MS
-        };
-        let due = known
-            .due
-            .max(self.maintenance.repair_ended.after_ms(pause_ms));
-        if self.now < due && !injected(Bug::RepairsHurry) {
-            return None;
-        }
-        let others = self
-            .members()
-            .iter()
-            .map(|member| member.id)
-            .filter(|id| *id != self.config.id);
-        let mut others: Vec<NodeId> = others.collect();
-        // Ask the leader last, because commits have priority on its disk.
-        others.sort_by_key(|id| (self.is_heard(*id), id.0 != self.raft.raft.leader_id));
-        if injected(Bug::OneMemberAsked) {
-            others.truncate(1);
-        }
-        Some(Repair {
-            known: known.clone(),
-            checked: None,
-            repair_copies: Vec::new(),
-            unasked: [None]
-                .into_iter()
-                .chain(others.into_iter().map(Some))
-                .collect(),
-            asked: None,
-            // A lagging node may not know all members.
-            is_answered: self.freshness.serves(),
-            sealed: None,
-        })
-    }
-
-    fn ask_for_repair_copies(&mut self, repair: &mut Repair) {
-        if let Some((_, until)) = repair.asked {
-            if until < self.now {
-                repair.asked = None;
-                repair.is_answered &= injected(Bug::SilenceIsDenial);
-            }
-            return;
-        }
-        let checked = repair
-            .checked
-            .as_ref()
-            .expect("a repair begins with a check");
-        let (first, last) = (checked.first, checked.last);
-        match (repair.unasked.pop().flatten(), &checked.file) {
-            (Some(_), _) if self.applied.cluster_version < Version::SECOND => {
-                repair.is_answered = false
-            }
-            (Some(member), _) => {
-                repair.asked = Some((Some(member), self.now.after_ms(repair.known.timeout_ms())));
-                self.say(
-                    &ControlMessage::RequestRepairCopies { first, last },
-                    [member],
-                );
-            }
-            (None, Some(file)) if !injected(Bug::ArchiveNotAsked) => {
-                repair.asked = Some((None, self.now.after_ms(ARCHIVE_MS)));
-                let (file, rows) = (Box::new(file.clone()), checked.lacking.clone());
-                self.out
-                    .push_back(Effect::Admin(AdminEffect::RequestRepairCopies {
-                        first,
-                        file,
-                        rows,
-                    }));
-            }
-            (None, _) => {}
-        }
-    }
-
+impl Maintenance {
     /// Handles the repair copies that a member or the archive has for the entries from `first` on.
     /// `None` means that it cannot tell right now.
-    pub(crate) fn repair_copies_came(
+    pub(crate) fn receive_repair_copies(
         &mut self,
         from: Option<NodeId>,
         first: Index,
         repair_copies: Option<Vec<RepairCopy>>,
     ) {
-        let Some(repair) = &mut self.maintenance.repair else {
+        let Some(repair) = &mut self.repair else {
             return;
         };
         let Some(checked) = &mut repair.checked else {
@@ -202,6 +81,147 @@ impl Node {
         }
     }
 
+    /// Records a member's request for repair copies of these entries.
+    pub(crate) fn queue_copy_request(&mut self, member: NodeId, first: Index, last: Index) {
+        if self.copy_requests.len() < MEMBERS_MAX {
+            self.copy_requests.insert(member, (first, last));
+        }
+    }
+}
+
+impl MaintenanceHandler<'_> {
+    /// Performs the next step of a repair.
+    pub(super) fn repair(&mut self, log: StableLog) {
+        self.maintenance
+            .repair
+            .take_if(|repair| repair.known.corrupt_range.first < log.first);
+        let Some(mut repair) = self
+            .maintenance
+            .repair
+            .take()
+            .or_else(|| self.next_repair(&log))
+        else {
+            return;
+        };
+        let (first, last) = (
+            repair.known.corrupt_range.first,
+            repair.known.corrupt_range.last,
+        );
+        match &repair.checked {
+            None => self.start_job(Purpose::Repair, log, Job::Check(first, last)),
+            Some(checked)
+                if !checked.lacking.is_empty()
+                    && (repair.asked.is_some() || !repair.unasked.is_empty()) =>
+            {
+                self.request_repair_copies(&mut repair);
+            }
+            // Only the first attempt continues without a repair copy, in order to patch the gaps.
+            Some(checked)
+                if !checked.lacking.is_empty()
+                    && repair.repair_copies.is_empty()
+                    && repair.known.tries > 0 =>
+            {
+                return self.end_repair(&repair, checked);
+            }
+            Some(_) => self.patch_when_sealed(&mut repair, log),
+        }
+        self.maintenance.repair = Some(repair);
+    }
+
+    fn next_repair(&self, log: &StableLog) -> Option<Repair> {
+        let applied = self
+            .maintenance
+            .corrupt_ranges
+            .iter()
+            .filter(|known| known.corrupt_range.first <= log.applied.next());
+        let known = applied.min_by_key(|known| known.due)?;
+        let pause_ms = if known.tries == 0 {
+            PAUSE_MS
+        } else {
+            REPAIR_TIMEOUT_MS
+        };
+        let due = known
+            .due
+            .max(self.maintenance.repair_ended.after_ms(pause_ms));
+        if self.node.now < due && !injected(Bug::RepairsHurry) {
+            return None;
+        }
+        let others = self
+            .node
+            .members()
+            .iter()
+            .map(|member| member.id)
+            .filter(|id| *id != self.node.config.id);
+        let mut others: Vec<NodeId> = others.collect();
+        // Ask the leader last, because commits have priority on its disk.
+        others.sort_by_key(|id| {
+            (
+                self.health.is_reachable(self.node, *id),
+                Some(*id) != self.consensus.leader(),
+            )
+        });
+        if injected(Bug::OneMemberAsked) {
+            others.truncate(1);
+        }
+        Some(Repair {
+            known: known.clone(),
+            checked: None,
+            repair_copies: Vec::new(),
+            unasked: [None]
+                .into_iter()
+                .chain(others.into_iter().map(Some))
+                .collect(),
+            asked: None,
+            // A lagging node may not know all members.
+            is_answered: self.freshness.serves(),
+            sealed: None,
+        })
+    }
+
+    fn request_repair_copies(&mut self, repair: &mut Repair) {
+        if let Some((_, until)) = repair.asked {
+            if until < self.node.now {
+                repair.asked = None;
+                repair.is_answered &= injected(Bug::SilenceIsDenial);
+            }
+            return;
+        }
+        let checked = repair
+            .checked
+            .as_ref()
+            .expect("a repair begins with a check");
+        let (first, last) = (checked.first, checked.last);
+        match (repair.unasked.pop().flatten(), &checked.file) {
+            (Some(_), _) if self.node.applied.cluster_version < Version::SECOND => {
+                repair.is_answered = false
+            }
+            (Some(member), _) => {
+                repair.asked = Some((
+                    Some(member),
+                    self.node.now.after_ms(repair.known.timeout_ms()),
+                ));
+                self.peers.send_control(
+                    self.node,
+                    self.consensus,
+                    self.out,
+                    &ControlMessage::RequestRepairCopies { first, last },
+                    [member],
+                );
+            }
+            (None, Some(file)) if !injected(Bug::ArchiveNotAsked) => {
+                repair.asked = Some((None, self.node.now.after_ms(ARCHIVE_MS)));
+                let (file, rows) = (Box::new(file.clone()), checked.lacking.clone());
+                self.out
+                    .push_back(Effect::Admin(AdminEffect::RequestRepairCopies {
+                        first,
+                        file,
+                        rows,
+                    }));
+            }
+            (None, _) => {}
+        }
+    }
+
     /// Patches the range once its segment is sealed. Padding replaces hard states and overwritten
     /// or purged entries, so everything that supersedes them must first be durable in a later
     /// segment.
@@ -214,10 +234,10 @@ impl Node {
             .sealed
             .filter(|(sealed, _)| sealed.first == log.first)
         {
-            Some((sealed, seq)) if self.writer.is_durable(seq) => {
+            Some((sealed, seq)) if self.replication.writer().is_durable(seq) => {
                 let patch = Job::Patch(checked.first, checked.last, repair.repair_copies.clone());
-                self.maintenance.seam = Some(checked.last.next());
-                return self.give_job(Purpose::Repair, sealed, patch);
+                self.maintenance.after_patch = Some(checked.last.next());
+                return self.start_job(Purpose::Repair, sealed, patch);
             }
             Some(_) => return,
             None => {}
@@ -225,12 +245,14 @@ impl Node {
         let is_open = checked
             .flaws
             .iter()
-            .any(|corrupt_range| corrupt_range.reaches >= self.writer.segment());
-        let is_stale = self.writer.begins() != log.first && !injected(Bug::PurgedEntriesPadded);
-        if !is_open && !is_stale && !self.writer.sealed() {
-            repair.sealed = Some((log, self.writer.last_seq()));
-        } else if !self.is_nearly_full() {
-            self.rotate();
+            .any(|corrupt_range| corrupt_range.reaches >= self.replication.writer().segment());
+        let is_stale =
+            self.replication.writer().begins() != log.first && !injected(Bug::PurgedEntriesPadded);
+        if !is_open && !is_stale && !self.replication.writer().sealed() {
+            repair.sealed = Some((log, self.replication.writer().last_seq()));
+        } else if !self.node.is_nearly_full() {
+            self.replication
+                .rotate(self.node, self.consensus, self.purge, self.out);
         }
     }
 
@@ -245,21 +267,21 @@ impl Node {
             return;
         }
         if repair.checked.is_some() && checked.flaws.is_empty() {
-            self.maintenance.flaws.repaired += 1;
-            self.maintenance.flaws.last_repaired =
+            self.maintenance.corrupt_ranges.repaired += 1;
+            self.maintenance.corrupt_ranges.last_repaired =
                 Some(TrackedRange::from(repair.known.corrupt_range.clone()).status());
         }
         self.end_repair(&repair, &checked);
     }
 
     fn end_repair(&mut self, repair: &Repair, left: &Checked) {
-        let (known, maintenance) = (&repair.known, &mut self.maintenance);
+        let (known, maintenance) = (&repair.known, &mut *self.maintenance);
         let is_denied =
             repair.is_answered && repair.unasked.is_empty() && repair.repair_copies.is_empty();
-        maintenance.repair_ended = self.now;
-        maintenance.flaws.remove(left.first, left.last);
+        maintenance.repair_ended = self.node.now;
+        maintenance.corrupt_ranges.remove(left.first, left.last);
         for corrupt_range in &left.flaws {
-            maintenance.flaws.add(TrackedRange {
+            maintenance.corrupt_ranges.add(TrackedRange {
                 corrupt_range: corrupt_range.clone(),
                 tries: known.tries.saturating_add(1),
                 denials: if is_denied {
@@ -267,45 +289,47 @@ impl Node {
                 } else {
                     0
                 },
-                due: self.now.after_ms(known.timeout_ms()),
+                due: self.node.now.after_ms(known.timeout_ms()),
             });
         }
         if left.flaws != std::slice::from_ref(&known.corrupt_range) {
-            maintenance.save_by(self.now.after_ms(SAVE_CORRUPT_RANGES_MS));
+            maintenance.save_by(self.node.now.after_ms(SAVE_CORRUPT_RANGES_MS));
         }
     }
 
-    /// Records a member's request for repair copies of these entries.
-    pub(crate) fn wanted_by(&mut self, member: NodeId, first: Index, last: Index) {
-        if self.maintenance.wants.len() < MEMBERS_MAX {
-            self.maintenance.wants.insert(member, (first, last));
-        }
-    }
-
-    pub(super) fn lend(&mut self, log: StableLog) {
+    pub(super) fn serve_copy_request(&mut self, log: StableLog) {
         // Entries that are purged here will be purged on the requester too.
         let wanted = self
             .maintenance
-            .wants
+            .copy_requests
             .pop_first()
             .filter(|(_, (first, _))| *first >= log.first);
         let Some((member, (first, last))) = wanted else {
             return;
         };
-        if first > last.min(self.log().last()) {
-            return self.lent(member, first, Vec::new());
+        if first > last.min(self.consensus.log().last()) {
+            return self.send_repair_copies(member, first, Vec::new());
         }
         let unapplied = (first.max(log.applied.next()).0..=last.0).take(JOB_ROWS_MAX);
-        let rows = unapplied.filter_map(|index| Some(self.log().meta(Index(index))?.row.clone()));
-        self.give_job(
-            Purpose::Lend(member, first),
+        let rows = unapplied
+            .filter_map(|index| Some(self.consensus.log().meta(Index(index))?.row.clone()));
+        self.start_job(
+            Purpose::ReadCopies(member, first),
             log,
             Job::Lend(first, last, rows.collect()),
         );
     }
 
-    pub(super) fn lent(&mut self, member: NodeId, first: Index, repair_copies: Vec<RepairCopy>) {
-        self.say(
+    pub(super) fn send_repair_copies(
+        &mut self,
+        member: NodeId,
+        first: Index,
+        repair_copies: Vec<RepairCopy>,
+    ) {
+        self.peers.send_control(
+            self.node,
+            self.consensus,
+            self.out,
             &ControlMessage::RepairCopies {
                 first,
                 repair_copies,

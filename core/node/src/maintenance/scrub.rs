@@ -7,8 +7,8 @@ use kingbus_base::types::{Index, TICK_MS, Tick};
 use kingbus_log::{Checked, Job, StableLog};
 use serde::{Deserialize, Serialize};
 
-use super::{Purpose, SAVE_SCRUB_MS};
-use crate::Node;
+use super::{Maintenance, MaintenanceHandler, Purpose, SAVE_SCRUB_MS};
+use crate::state::NodeState;
 
 /// Number of passes per configured period. Corruption in data that was just scrubbed can take up to
 /// two passes to detect, and reads take time.
@@ -25,9 +25,9 @@ const ENTRY_BYTES: u64 = 128;
 pub(super) struct Scrub {
     pub(super) pass: Pass,
     /// When the last check was started.
-    given: Tick,
+    started: Tick,
     /// The cost of that check in bytes, or `None` if there has been none since startup.
-    weighed: Option<u64>,
+    last_cost: Option<u64>,
 }
 
 /// The scrub state that persists across restarts.
@@ -37,9 +37,9 @@ pub(super) struct Pass {
     next: Index,
     to: Index,
     /// Cost of the whole log at the start of the pass, and of the part read since, in bytes.
-    weight: u64,
+    cost: u64,
     read: u64,
-    trial: LearnerCheck,
+    learner_check: LearnerCheck,
     /// Number of completed passes.
     ended: u64,
     /// When the last pass completed, in Unix seconds.
@@ -55,30 +55,48 @@ enum LearnerCheck {
     Passed,
 }
 
-impl Node {
+impl Maintenance {
+    /// Whether this node has verified the data that it received as a learner, and knows of no
+    /// corruption.
+    pub(crate) fn is_verified(&self) -> bool {
+        self.scrub.pass.learner_check == LearnerCheck::Passed && self.corrupt_ranges.count() == 0
+    }
+
+    pub(crate) fn scrub_status(&self, node: &NodeState) -> ScrubStatus {
+        let pass = &self.scrub.pass;
+        ScrubStatus {
+            within_s: node.config.options.scrub_s,
+            percent: (pass.read * 100 / pass.cost.max(1)).min(100),
+            passes: pass.ended,
+            ended_unix_s: pass.ended_unix_s,
+        }
+    }
+}
+
+impl MaintenanceHandler<'_> {
     pub(super) fn scrub(&mut self, log: StableLog) {
-        let is_tried = self.maintenance.scrub.pass.trial == LearnerCheck::Due
-            && self.is_learner(self.config.id)
+        let starts_learner_check = self.maintenance.scrub.pass.learner_check == LearnerCheck::Due
+            && self.node.is_learner(self.node.config.id)
             && self.freshness.caught_up().is_some();
-        if !is_tried && self.now < self.scrub_due() {
+        if !starts_learner_check && self.node.now < self.scrub_due() {
             return;
         }
-        let behind = log.applied.next();
-        let weight = self.kept_bytes() + (behind.next().0 - log.first.0) * ENTRY_BYTES;
+        let after = log.applied.next();
+        let cost = self.node.retained_bytes() + (after.next().0 - log.first.0) * ENTRY_BYTES;
         let pass = &mut self.maintenance.scrub.pass;
-        if is_tried {
-            pass.trial = LearnerCheck::Running;
+        if starts_learner_check {
+            pass.learner_check = LearnerCheck::Running;
         } else if pass.ended > 0 && injected(Bug::ScrubbedOnce) {
             return;
         }
-        if is_tried || pass.next >= pass.to {
-            (pass.next, pass.to, pass.weight, pass.read) = (log.first, behind.next(), weight, 0);
+        if starts_learner_check || pass.next >= pass.to {
+            (pass.next, pass.to, pass.cost, pass.read) = (log.first, after.next(), cost, 0);
         }
-        let first = pass.next.clamp(log.first, behind);
-        let last = Index(pass.to.0 - 1).clamp(first, behind);
+        let first = pass.next.clamp(log.first, after);
+        let last = Index(pass.to.0 - 1).clamp(first, after);
         pass.to = last.next();
-        self.maintenance.scrub.given = self.now;
-        self.give_job(Purpose::Scrub, log, Job::Check(first, last));
+        self.maintenance.scrub.started = self.node.now;
+        self.start_job(Purpose::Scrub, log, Job::Check(first, last));
     }
 
     /// Returns when the next check is due. Each check is followed by a delay proportional to its
@@ -86,49 +104,35 @@ impl Node {
     fn scrub_due(&self) -> Tick {
         let Scrub {
             pass,
-            given,
-            weighed,
+            started,
+            last_cost,
         } = &self.maintenance.scrub;
-        let pass_ms = self.config.options.scrub_s.saturating_mul(1_000) / PASSES;
-        let ms = match *weighed {
-            _ if pass.trial == LearnerCheck::Running => 0,
+        let pass_ms = self.node.config.options.scrub_s.saturating_mul(1_000) / PASSES;
+        let ms = match *last_cost {
+            _ if pass.learner_check == LearnerCheck::Running => 0,
             None => pass_ms.min(START_MS),
-            Some(weight) => {
-                (u128::from(pass_ms) * u128::from(weight) / u128::from(pass.weight.max(weight)))
-                    as u64
+            Some(cost) => {
+                (u128::from(pass_ms) * u128::from(cost) / u128::from(pass.cost.max(cost))) as u64
             }
         };
-        Tick(given.0 + ms / TICK_MS)
+        Tick(started.0 + ms / TICK_MS)
     }
 
     pub(super) fn scrubbed(&mut self, checked: &Checked) {
-        let unix_s = self.own_unix_s();
-        let Scrub { pass, weighed, .. } = &mut self.maintenance.scrub;
+        let unix_s = self.node.unix_s();
+        let Scrub {
+            pass, last_cost, ..
+        } = &mut self.maintenance.scrub;
         pass.next = checked.last.next();
-        pass.read += *weighed.insert(checked.bytes + (pass.next.0 - checked.first.0) * ENTRY_BYTES);
+        pass.read +=
+            *last_cost.insert(checked.bytes + (pass.next.0 - checked.first.0) * ENTRY_BYTES);
         if pass.next >= pass.to {
-            (pass.read, pass.ended, pass.ended_unix_s) = (pass.weight, pass.ended + 1, unix_s);
-            if pass.trial == LearnerCheck::Running {
-                pass.trial = LearnerCheck::Passed;
+            (pass.read, pass.ended, pass.ended_unix_s) = (pass.cost, pass.ended + 1, unix_s);
+            if pass.learner_check == LearnerCheck::Running {
+                pass.learner_check = LearnerCheck::Passed;
             }
         }
-        self.maintenance.save_by(self.now.after_ms(SAVE_SCRUB_MS));
-    }
-
-    /// Whether this node has verified the data that it received as a learner, and knows of no
-    /// corruption.
-    pub(crate) fn is_checked(&self) -> bool {
-        self.maintenance.scrub.pass.trial == LearnerCheck::Passed
-            && self.maintenance.flaws.count() == 0
-    }
-
-    pub(crate) fn scrub_status(&self) -> ScrubStatus {
-        let pass = &self.maintenance.scrub.pass;
-        ScrubStatus {
-            within_s: self.config.options.scrub_s,
-            percent: (pass.read * 100 / pass.weight.max(1)).min(100),
-            passes: pass.ended,
-            ended_unix_s: pass.ended_unix_s,
-        }
+        self.maintenance
+            .save_by(self.node.now.after_ms(SAVE_SCRUB_MS));
     }
 }

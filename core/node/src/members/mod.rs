@@ -1,8 +1,115 @@
-//! Manages cluster membership: configuration changes, node identity and the cluster version.
+//! Manages cluster membership: configuration changes, rejoining and the cluster version.
 
-pub(super) mod alone;
-pub(super) mod reconfigure;
+mod cluster_version;
+mod reconfigure;
 pub mod rejoin;
-pub(super) mod stranger;
-pub(super) mod versions;
-pub(super) mod wiped;
+
+use kingbus_api::states::NodeRole;
+use kingbus_base::types::Index;
+use kingbus_log::members::Role;
+use serde::Serialize;
+
+use self::cluster_version::VersionUpgrade;
+use self::reconfigure::PendingChange;
+use crate::admin::{RequestHandler, Requests};
+use crate::consensus::envelope::Envelope;
+use crate::consensus::{Consensus, RaftRole};
+use crate::health::Health;
+use crate::io::Effect;
+use crate::peers::Peers;
+use crate::state::{Effects, NodeState};
+
+/// This node's state for membership changes.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Membership {
+    /// Whether the shell still has to be notified of the membership.
+    unpublished: bool,
+    /// Index of the last applied membership change.
+    changed_at: Index,
+    /// A leader reported that this node is not a member, and no leader has contacted it since.
+    removed: bool,
+    /// The request for the change in progress.
+    pending: Option<PendingChange>,
+    /// Whether an operator has asked this node to rejoin under a new node ID.
+    may_rejoin: bool,
+    version: VersionUpgrade,
+}
+
+impl Membership {
+    pub(crate) fn new() -> Membership {
+        Membership {
+            unpublished: true,
+            ..Membership::default()
+        }
+    }
+
+    /// Records that the entry or snapshot at `index` has replaced the membership.
+    pub(crate) fn changed_at(&mut self, index: Index) {
+        self.unpublished = true;
+        self.changed_at = index;
+    }
+
+    /// Whether a leader has reported that this node is not a member.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.removed
+    }
+
+    /// Records contact with a leader, which contacts only its members.
+    pub(crate) fn confirm(&mut self) {
+        self.removed = false;
+    }
+
+    /// Records a leader's notice that this node is not a member, unless that leader is out of date.
+    pub(crate) fn record_removal(&mut self, node: &NodeState, envelope: &Envelope) {
+        self.removed |= envelope.gone && envelope.leader_commit >= node.applied.index;
+    }
+
+    /// Reports the membership to the shell if it has changed, and returns whether it has.
+    pub(crate) fn publish_members(&mut self, node: &NodeState, out: &mut Effects) -> bool {
+        let has_changed = std::mem::take(&mut self.unpublished);
+        if has_changed {
+            out.push_back(Effect::Members(node.members().clone()));
+        }
+        has_changed
+    }
+
+    pub(crate) fn role(&self, node: &NodeState, consensus: &Consensus) -> NodeRole {
+        match consensus.role() {
+            // A corrupt node neither votes nor leads, whatever its Raft role was.
+            _ if node.disk.corrupt.is_some() => NodeRole::Corrupt,
+            _ if self.removed => NodeRole::Outside,
+            RaftRole::Leader => NodeRole::Leader,
+            RaftRole::Follower => match node.members().get(node.config.id) {
+                None => NodeRole::Outside,
+                Some(member) if member.role == Role::Learner && !member.outgoing => {
+                    NodeRole::Learner
+                }
+                Some(_) => NodeRole::Follower,
+            },
+            RaftRole::Candidate => NodeRole::Candidate,
+        }
+    }
+}
+
+/// Proposes membership changes and cluster version upgrades.
+pub(crate) struct MembershipHandler<'a> {
+    pub(crate) membership: &'a mut Membership,
+    pub(crate) node: &'a NodeState,
+    pub(crate) consensus: &'a mut Consensus,
+    pub(crate) peers: &'a Peers,
+    pub(crate) health: &'a Health,
+    pub(crate) requests: &'a mut Requests,
+    pub(crate) out: &'a mut Effects,
+}
+
+impl MembershipHandler<'_> {
+    fn request_handler(&mut self) -> RequestHandler<'_> {
+        RequestHandler {
+            requests: self.requests,
+            node: self.node,
+            consensus: self.consensus,
+            peers: self.peers,
+            out: self.out,
+        }
+    }
+}

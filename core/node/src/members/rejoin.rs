@@ -3,9 +3,9 @@
 //! change.
 //!
 //! ```text
-//! leader ──Missed(2, its disk ID)──> node 2, which has an empty log and may rejoin
-//! leader <─Emptied(2)─────────────── node 2     one change removes 2 and adds learner 1002
-//! leader ──Missed(1002)────────────> node 2     the shell restarts as node 1002
+//! leader ──MemberUnreachable(2, its disk ID)──> node 2   which has an empty log and may rejoin
+//! leader <─DiskReplaced(2)───────────────────── node 2   one change removes 2 and adds learner 1002
+//! leader ──MemberUnreachable(1002)────────────> node 2   the shell restarts as node 1002
 //! ```
 //!
 //! The same change records whether the learner is to become a voter, so a crash cannot cost the
@@ -18,9 +18,9 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_log::members::{MemberChange, Role};
 
-use crate::Node;
-use crate::port::{AdminEffect, Effect};
-use crate::words::ControlMessage;
+use super::MembershipHandler;
+use crate::io::{AdminEffect, Effect};
+use crate::peers::control_message::ControlMessage;
 
 /// The amount added to a node ID on each rejoin.
 pub const REJOIN_STEP: u64 = 1_000;
@@ -30,73 +30,96 @@ pub fn configured(id: NodeId) -> NodeId {
     NodeId(id.0 % REJOIN_STEP)
 }
 
-impl Node {
+impl MembershipHandler<'_> {
     /// Handles an admin request for this node to rejoin its cluster.
-    pub(crate) fn rejoin_asked(&mut self, token: u64) {
-        if self.applied.index > Index(0) {
+    pub(crate) fn request_rejoin(&mut self, token: u64) {
+        if self.node.applied.index > Index(0) {
             let text = "this node has a log. If its disk cannot be trusted and the other nodes are a \
                         majority, stop it, move its data folder aside, and start it again first";
-            return self.refuse_request(token, ErrorCode::Rejected, text);
+            return self
+                .request_handler()
+                .refuse(token, ErrorCode::Rejected, text);
         }
-        self.is_asked_to_rejoin = true;
-        self.answer_done(token);
+        self.membership.may_rejoin = true;
+        self.request_handler().answer_done(token);
     }
 
     /// On the leader, sends `ControlMessage::MemberUnreachable` to each unreachable member.
-    pub(crate) fn call_the_missed(&mut self) {
-        if !self.leads_with_all_applied() {
+    pub(crate) fn notify_unreachable(&mut self) {
+        if !self.consensus.leads_with_all_applied() {
             return;
         }
-        let missed = self
+        let unreachable = self
+            .node
             .members()
             .iter()
-            .filter(|member| self.is_missed(member.id));
-        for member in missed.map(|member| member.id).collect::<Vec<_>>() {
-            let disk = self.disk_of(member);
-            let word = ControlMessage::MemberUnreachable { member, disk };
-            self.say(&word, self.may_run_as(member));
+            .filter(|member| self.is_unreachable(member.id));
+        for member in unreachable.map(|member| member.id).collect::<Vec<_>>() {
+            let disk = self.peers.disk_id(self.node, self.consensus, member);
+            let message = ControlMessage::MemberUnreachable { member, disk };
+            self.peers.send_control(
+                self.node,
+                self.consensus,
+                self.out,
+                &message,
+                self.possible_ids(member),
+            );
         }
     }
 
     /// Returns the IDs under which a member's process may be running: its current ID, the
     /// configured one, or the previous one.
-    fn may_run_as(&self, member: NodeId) -> BTreeSet<NodeId> {
-        let before = member.0.checked_sub(self.config.options.rejoin_step);
-        let former = [self.configured(member)]
+    fn possible_ids(&self, member: NodeId) -> BTreeSet<NodeId> {
+        let before = member.0.checked_sub(self.node.config.options.rejoin_step);
+        let former = [self.configured_id(member)]
             .into_iter()
             .chain(before.map(NodeId));
-        let former = former.filter(|id| self.members().get(*id).is_none());
+        let former = former.filter(|id| self.node.members().get(*id).is_none());
         former.chain([member]).collect()
     }
 
-    fn is_missed(&self, id: NodeId) -> bool {
-        !self.is_heard(id) && !self.answers(id) && self.configured(id) != NodeId(0)
+    fn is_unreachable(&self, id: NodeId) -> bool {
+        !self.health.is_reachable(self.node, id)
+            && !self.consensus.is_active(id)
+            && self.configured_id(id) != NodeId(0)
     }
 
-    fn configured(&self, id: NodeId) -> NodeId {
-        NodeId(id.0 % self.config.options.rejoin_step)
+    fn configured_id(&self, id: NodeId) -> NodeId {
+        NodeId(id.0 % self.node.config.options.rejoin_step)
     }
 
-    pub(crate) fn hear_missed(&mut self, leader: NodeId, member: NodeId, disk: Option<DiskId>) {
-        let may = self.is_asked_to_rejoin || self.config.options.rejoins;
-        let is_meant = self.configured(member) == self.configured(self.config.id);
-        if !may || !is_meant || self.applied.index > Index(0) {
+    pub(crate) fn handle_member_unreachable(
+        &mut self,
+        leader: NodeId,
+        member: NodeId,
+        disk: Option<DiskId>,
+    ) {
+        let may = self.membership.may_rejoin || self.node.config.options.rejoins;
+        let is_meant = self.configured_id(member) == self.configured_id(self.node.config.id);
+        if !may || !is_meant || self.node.applied.index > Index(0) {
             return;
         }
         // The log does not record a learner's disk ID, so a new leader may not know it.
-        let knows_itself = member == self.config.id && self.disks.is_wiped;
-        if knows_itself || disk.is_some() && disk != self.writer.disk() {
-            self.say(&ControlMessage::DiskReplaced(member), [leader]);
-        } else if disk.is_none() && member > self.config.id {
+        let knows_itself = member == self.node.config.id && self.peers.is_own_disk_wiped();
+        if knows_itself || disk.is_some() && disk != self.node.disk.id {
+            self.peers.send_control(
+                self.node,
+                self.consensus,
+                self.out,
+                &ControlMessage::DiskReplaced(member),
+                [leader],
+            );
+        } else if disk.is_none() && member > self.node.config.id {
             self.out
                 .push_back(Effect::Admin(AdminEffect::Renumber { node: member }));
         }
     }
 
-    pub(crate) fn hear_emptied(&mut self, from: NodeId, old: NodeId) {
-        let is_its = self.configured(from) == self.configured(old) && self.is_missed(old);
-        if let Some(member) = self.members().get(old).filter(|_| is_its) {
-            let id = NodeId(old.0.saturating_add(self.config.options.rejoin_step));
+    pub(crate) fn handle_disk_replaced(&mut self, from: NodeId, old: NodeId) {
+        let is_its =
+            self.configured_id(from) == self.configured_id(old) && self.is_unreachable(old);
+        if let Some(member) = self.node.members().get(old).filter(|_| is_its) {
+            let id = NodeId(old.0.saturating_add(self.node.config.options.rejoin_step));
             let address = member.address.clone();
             let votes = member.role == Role::Voter || member.becomes_voter;
             let comes = match votes && !injected(Bug::RejoinLosesVote) {

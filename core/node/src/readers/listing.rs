@@ -9,9 +9,11 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Content, Row};
 use serde::Serialize;
 
-use crate::Node;
+use crate::admin::refuse;
 use crate::config::{FILES_READ_MAX, REQUESTS_MAX};
-use crate::port::{AdminEffect, DiskEffect, Effect, ListedFile};
+use crate::disk_reads::Reads;
+use crate::io::{AdminEffect, DiskEffect, Effect, ListedFile};
+use crate::state::{Effects, NodeState};
 
 /// Number of entries at the end of a file that are searched for its last commit.
 const LAST_ROWS: u64 = 8;
@@ -39,84 +41,93 @@ impl Listings {
     }
 }
 
-impl Node {
-    pub(crate) fn list_files(&mut self, token: u64, from: Index) {
-        if let Some(text) = self.lacks_index() {
-            return self.refuse_request(token, ErrorCode::Unavailable, &text);
-        }
+/// Advances binlog file listings.
+pub(crate) struct ListingHandler<'a> {
+    pub(crate) listings: &'a mut Listings,
+    pub(crate) node: &'a NodeState,
+    pub(crate) reads: &'a mut Reads,
+    pub(crate) out: &'a mut Effects,
+}
+
+impl ListingHandler<'_> {
+    pub(crate) fn start(&mut self, token: u64, from: Index) {
         if self.listings.count() >= REQUESTS_MAX {
-            return self.refuse_request(
+            return refuse(
+                self.out,
                 token,
                 ErrorCode::TooManyRequests,
                 "too many lists are being made; try again later",
             );
         }
         self.listings.0.insert(token, Listing::default());
-        let from = from.max(self.applied.first());
-        self.ask_for_listing(token, |question| DiskEffect::ReadFiles {
-            token: question,
-            from,
-            files_max: FILES_READ_MAX,
-        });
+        let from = from.max(self.node.applied.first());
+        self.reads
+            .read_for_listing(self.out, token, |read| DiskEffect::ReadFiles {
+                token: read,
+                from,
+                files_max: FILES_READ_MAX,
+            });
     }
 
-    pub(crate) fn listing_found(&mut self, token: u64, mut files: Vec<BinlogFile>) {
+    pub(crate) fn files_read(&mut self, token: u64, mut files: Vec<BinlogFile>) {
         // After a restart, the index may extend beyond what is known to be committed.
-        files.retain(|file| file.first <= self.applied.index);
-        let begins = self.applied.base.as_ref().map(|base| base.first());
+        files.retain(|file| file.first <= self.node.applied.index);
+        let begins = self.node.applied.base.as_ref().map(|base| base.first());
         let Some(listing) = self.listings.0.get_mut(&token) else {
             return;
         };
         listing.left = files.into();
         let Some(first) = listing.left.front().map(|file| file.first) else {
-            return self.end_listing(token);
+            return self.finish(token);
         };
         if Some(first) == begins {
-            listing.before = Some(self.applied.purged.clone());
-            return self.ask_commits(token);
+            listing.before = Some(self.node.applied.purged.clone());
+            return self.read_last_rows(token);
         }
-        self.ask_state(token, first);
+        self.read_checkpoint(token, first);
     }
 
     /// Reads the checkpoint at the boundary between a file and the previous one.
-    fn ask_state(&mut self, token: u64, begins: Index) {
+    fn read_checkpoint(&mut self, token: u64, begins: Index) {
         let at = Index(begins.0 - 1);
-        self.ask_for_listing(token, |question| DiskEffect::ReadCheckpoint {
-            token: question,
-            at,
-        });
+        self.reads
+            .read_for_listing(self.out, token, |read| DiskEffect::ReadCheckpoint {
+                token: read,
+                at,
+            });
     }
 
     /// Reads the last entries of the first remaining file.
-    fn ask_commits(&mut self, token: u64) {
+    fn read_last_rows(&mut self, token: u64) {
         let listing = &self.listings.0[&token];
         let Some(file) = listing.left.front() else {
-            return self.end_listing(token);
+            return self.finish(token);
         };
         let next = listing.left.get(1).map(|next| next.first);
         if next.is_none() && !self.is_last(file) {
             // The last file of a full page becomes the first of the next page.
-            return self.end_listing(token);
+            return self.finish(token);
         }
-        let to = next.unwrap_or_else(|| self.applied.visible().next());
+        let to = next.unwrap_or_else(|| self.node.applied.visible().next());
         let from = Index(to.0.saturating_sub(LAST_ROWS)).max(file.first);
         if from >= to {
-            return self.commits_found(token, &[]);
+            return self.rows_read(token, &[]);
         }
-        self.ask_for_listing(token, |question| DiskEffect::ReadRows {
-            token: question,
-            from,
-            to,
-            rows_max: LAST_ROWS as usize,
-        });
+        self.reads
+            .read_for_listing(self.out, token, |read| DiskEffect::ReadRows {
+                token: read,
+                from,
+                to,
+                rows_max: LAST_ROWS as usize,
+            });
     }
 
     fn is_last(&self, file: &BinlogFile) -> bool {
-        let end = self.applied.file.as_ref();
+        let end = self.node.applied.file.as_ref();
         end.is_some_and(|end| end.ordinal == file.ordinal)
     }
 
-    pub(crate) fn commits_found(&mut self, token: u64, rows: &[Row]) {
+    pub(crate) fn rows_read(&mut self, token: u64, rows: &[Row]) {
         let Some(listing) = self.listings.0.get_mut(&token) else {
             return;
         };
@@ -126,43 +137,43 @@ impl Node {
         });
         listing.last_commit_us = commits.max().filter(|us| *us > 0);
         match listing.left.get(1).map(|next| next.first) {
-            Some(next) => self.ask_state(token, next),
+            Some(next) => self.read_checkpoint(token, next),
             // Another file has started in the meantime. The next page lists both.
-            None if !self.is_last(&self.listings.0[&token].left[0]) => self.end_listing(token),
+            None if !self.is_last(&self.listings.0[&token].left[0]) => self.finish(token),
             None => {
                 let (position, executed) = (
-                    self.applied.complete_position(),
-                    self.applied.executed.clone(),
+                    self.node.applied.complete_position(),
+                    self.node.applied.executed.clone(),
                 );
-                self.list(token, position, &executed);
-                self.end_listing(token);
+                self.add_file(token, position, &executed);
+                self.finish(token);
             }
         }
     }
 
-    pub(crate) fn state_listed(&mut self, token: u64, state: Option<Box<Checkpoint>>) {
+    pub(crate) fn checkpoint_read(&mut self, token: u64, state: Option<Box<Checkpoint>>) {
         let Some(listing) = self.listings.0.get_mut(&token) else {
             return;
         };
         match (state, &listing.before) {
             (Some(state), None) => listing.before = Some(state.applied.executed),
             (Some(state), Some(_)) => {
-                self.list(token, state.applied.position, &state.applied.executed);
+                self.add_file(token, state.applied.position, &state.applied.executed);
             }
             // The file was purged in the meantime.
-            (None, None) => listing.before = Some(self.applied.purged.clone()),
+            (None, None) => listing.before = Some(self.node.applied.purged.clone()),
             (None, Some(_)) => {
                 listing.left.pop_front();
-                listing.before = Some(self.applied.purged.clone());
+                listing.before = Some(self.node.applied.purged.clone());
             }
         }
-        self.ask_commits(token);
+        self.read_last_rows(token);
     }
 
     /// Adds the first remaining file to the page, given its end position and the executed GTIDs at
     /// that point.
-    fn list(&mut self, token: u64, position: u64, executed: &GtidSet) {
-        let skipped = self.applied.skipped.clone();
+    fn add_file(&mut self, token: u64, position: u64, executed: &GtidSet) {
+        let skipped = self.node.applied.skipped.clone();
         let listing = self.listings.0.get_mut(&token).expect("it is being made");
         let before = listing.before.replace(executed.clone()).unwrap_or_default();
         let mut gtids = executed.minus(&before);
@@ -176,7 +187,7 @@ impl Node {
         });
     }
 
-    fn end_listing(&mut self, token: u64) {
+    fn finish(&mut self, token: u64) {
         let listing = self.listings.0.remove(&token).expect("it is being made");
         if injected(Bug::ListingKept) {
             self.listings.0.insert(token, Listing::default());

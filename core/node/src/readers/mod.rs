@@ -1,10 +1,24 @@
-//! Serves binlog dumps: tracks each client's position, selects what it is sent, and decides whether
-//! the node may serve.
+//! Serves the stored binlog: dumps for replicas, and searches and file listings for operators.
 
-pub(super) mod announce;
-pub(super) mod cursor;
-pub(super) mod fetch;
-pub(super) mod find;
-pub(super) mod listing;
-pub(super) mod replicas;
-pub(super) mod serving;
+pub(crate) mod cursor;
+mod dump_status;
+pub(crate) mod dumps;
+pub(crate) mod freshness;
+pub(crate) mod listing;
+pub(crate) mod search;
+
+use serde::Serialize;
+
+use self::dumps::Replicas;
+use self::freshness::Freshness;
+use self::listing::Listings;
+use self::search::Searches;
+
+/// The components that read the log.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Readers {
+    pub(crate) freshness: Freshness,
+    pub(crate) replicas: Replicas,
+    pub(crate) searches: Searches,
+    pub(crate) listings: Listings,
+}

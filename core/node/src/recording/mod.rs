@@ -27,7 +27,7 @@ pub use self::reader::{Read, RecordingReader, Unreadable};
 pub use self::recorder::Recorder;
 pub use self::replay::{Difference, Replay};
 use crate::Config;
-use crate::port::Input;
+use crate::io::Input;
 
 /// Inputs between two state fingerprints.
 pub const STATE_INPUTS: u64 = 1_000;

@@ -6,7 +6,7 @@ use kingbus_log::Recovered;
 use serde::Serialize;
 
 use super::{HEADER_LEN, MAGIC, STATE_INPUTS, State, VERSION, program};
-use crate::port::{Effect, Input};
+use crate::io::{Effect, Input};
 use crate::{Config, Node};
 
 /// Kinds of frames.

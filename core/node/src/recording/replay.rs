@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{Begin, Part, RecordedInput, Recorder, State};
 use crate::Node;
-use crate::port::Input;
+use crate::io::Input;
 
 /// Maximum characters of an input shown in a difference.
 const INPUT_CHARS_MAX: usize = 400;

@@ -8,15 +8,13 @@
 use bytes::Bytes;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
-use kingbus_base::types::{TICK_MS, Tick};
 use kingbus_binlog::event::Header;
 use kingbus_log::state::index::BinlogFile;
 use serde::Serialize;
 
-use super::{PurgeRequest, Stage};
-use crate::Node;
+use super::{PurgeRequest, RetentionHandler, Stage};
 use crate::config::FILES_READ_MAX;
-use crate::port::DiskEffect;
+use crate::io::DiskEffect;
 
 /// File ages are checked ten times per retention period, within these bounds.
 const PAUSE_MS_MAX: u64 = 60_000;
@@ -29,14 +27,10 @@ pub(super) fn pause_ms(seconds: u64) -> u64 {
         .clamp(PAUSE_MS_MIN, PAUSE_MS_MAX)
 }
 
-/// The last wall clock reading in Unix seconds, and the tick at which it was taken.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Clock(Option<(u64, Tick)>);
-
 /// A binary search over the files by age.
 #[derive(Debug, Serialize)]
 pub(super) struct AgeSearch {
-    pub(super) wish: PurgeRequest,
+    pub(super) request: PurgeRequest,
     /// Token of the pending read.
     token: u64,
     files: Vec<BinlogFile>,
@@ -44,70 +38,57 @@ pub(super) struct AgeSearch {
     low: usize,
     high: usize,
     /// Whether a file would be purged if it were not pinned.
-    held: bool,
+    pinned: bool,
 }
 
-impl Node {
-    /// Records a wall clock reading, in Unix seconds.
-    pub(crate) fn clock_says(&mut self, unix_s: u64) {
-        self.retention.clock = Clock(Some((unix_s, self.now)));
-    }
-
-    /// Returns this node's current wall clock time in Unix seconds, as reported to the other nodes.
-    pub(crate) fn own_unix_s(&self) -> Option<u64> {
-        let (unix_s, at) = self.retention.clock.0?;
-        Some(unix_s + self.seconds_since(at))
-    }
-
-    fn seconds_since(&self, at: Tick) -> u64 {
-        (self.now.0 - at.0) * TICK_MS / 1_000
-    }
-
+impl RetentionHandler<'_> {
     /// Returns a safe lower bound for the current time in Unix seconds, if there is one.
-    fn certain_unix_s(&self) -> Option<u64> {
-        let others = self.reports_of_others();
+    fn safe_unix_s(&self) -> Option<u64> {
+        let others = self.health.reports_of_others(self.node);
         let others =
-            others.filter_map(|(at, report)| Some(report.unix_s? + self.seconds_since(at)));
-        let mut clocks: Vec<u64> = others.chain(self.own_unix_s()).collect();
+            others.filter_map(|(at, report)| Some(report.unix_s? + self.node.seconds_since(at)));
+        let mut clocks: Vec<u64> = others.chain(self.node.unix_s()).collect();
         clocks.sort_unstable();
         let most = clocks.get(clocks.len().saturating_sub(1) / 2).copied()?;
         let last = self
             .ingest
-            .last_commit
-            .map(|(us, at)| us / 1_000_000 + self.seconds_since(at));
+            .last_commit()
+            .map(|(us, at)| us / 1_000_000 + self.node.seconds_since(at));
         // After a restart, this node may know only its own clock. Before MySQL 8.0, commits carry
         // no timestamp, so a single node never gets a second clock.
-        let identity = self.applied.catalog.identity.as_ref();
+        let identity = self.node.applied.catalog.identity.as_ref();
         let is_only_clock =
-            self.is_only_voter() && identity.is_none_or(|of| of.version.starts_with("5."));
+            self.node.is_only_voter() && identity.is_none_or(|of| of.version.starts_with("5."));
         let is_confirmed =
             clocks.len() > 1 || last.is_some() || is_only_clock || injected(Bug::OneClockBelieved);
         is_confirmed.then(|| last.map_or(most, |last| last.min(most)))
     }
 
     /// Starts the search for the files that are old enough to purge.
-    pub(super) fn ask_ages(&mut self, wish: PurgeRequest, files: Vec<BinlogFile>) {
+    pub(super) fn start_age_search(&mut self, request: PurgeRequest, files: Vec<BinlogFile>) {
         let ages = AgeSearch {
-            wish,
+            request,
             token: 0,
             low: 0,
             high: files.len(),
             files,
-            held: false,
+            pinned: false,
         };
-        self.ask_age(Box::new(ages));
+        self.read_next_header(Box::new(ages));
     }
 
-    fn ask_age(&mut self, mut ages: Box<AgeSearch>) {
+    fn read_next_header(&mut self, mut ages: Box<AgeSearch>) {
         if ages.low == ages.high {
-            return self.ages_known(*ages);
+            return self.finish_age_search(*ages);
         }
         let span = ages.files[usize::midpoint(ages.low, ages.high)].span;
-        ages.token = self.ask_for_retention(|token| DiskEffect::ReadBody { token, span });
+        ages.token = self
+            .reads
+            .read_for_retention(self.out, |token| DiskEffect::ReadBody { token, span });
         self.retention.stage = Stage::AgeSearch(ages);
     }
 
-    pub(crate) fn age_found(&mut self, answered: u64, body: &Bytes) {
+    pub(crate) fn header_read(&mut self, answered: u64, body: &Bytes) {
         match &self.retention.stage {
             Stage::AgeSearch(ages) if ages.token == answered => {}
             Stage::Idle
@@ -123,61 +104,60 @@ impl Node {
         let file = &ages.files[middle];
         let head = Header::parse(file.header_in(body).0).expect("a file begins with an event");
         let begun = u64::from(head.timestamp);
-        let goes = match &ages.wish {
+        let is_expired = match &ages.request {
             PurgeRequest::Time { unix_s, .. } => begun <= *unix_s,
             PurgeRequest::Limit(_) | PurgeRequest::File { .. } => {
-                let limits = self.limits();
+                let limits = self.node.limits();
                 let age = self
-                    .certain_unix_s()
+                    .safe_unix_s()
                     .map_or(0, |now| now.saturating_sub(begun));
                 let least = limits.seconds.unwrap_or(u64::MAX);
-                let is_held =
-                    file.first > self.needed() && age < least.saturating_add(limits.held_seconds);
-                ages.held |= age >= least && is_held;
-                age >= least && !is_held
+                let is_pinned = file.first > self.first_pinned()
+                    && age < least.saturating_add(limits.held_seconds);
+                ages.pinned |= age >= least && is_pinned;
+                age >= least && !is_pinned
             }
         };
-        match goes {
+        match is_expired {
             true => ages.low = middle + 1,
             false => ages.high = middle,
         }
-        self.ask_age(ages);
+        self.read_next_header(ages);
     }
 
     /// Handles an unreadable file header. An automatic purge skips the file, since corruption would
     /// otherwise let the disks fill up.
-    pub(crate) fn age_unreadable(&mut self, why: &str) {
+    pub(crate) fn header_unreadable(&mut self, why: &str) {
         match std::mem::take(&mut self.retention.stage) {
-            Stage::AgeSearch(mut ages) if matches!(ages.wish, PurgeRequest::Limit(_)) => {
+            Stage::AgeSearch(mut ages) if matches!(ages.request, PurgeRequest::Limit(_)) => {
                 ages.files.remove(usize::midpoint(ages.low, ages.high));
                 ages.high -= 1;
-                self.ask_age(ages);
+                self.read_next_header(ages);
             }
-            Stage::AgeSearch(ages) => self.refuse_wish(ages.wish, ErrorCode::Rejected, why),
+            Stage::AgeSearch(ages) => self.fail(ages.request, ErrorCode::Rejected, why),
             other => self.retention.stage = other,
         }
     }
 
     /// Purges the files that were found to be old enough.
-    fn ages_known(&mut self, mut ages: AgeSearch) {
+    fn finish_age_search(&mut self, mut ages: AgeSearch) {
         if injected(Bug::YoungFilePurged) && ages.low < ages.files.len() {
             ages.low += 1;
         }
         let last = ages.low.checked_sub(1).map(|at| ages.files.swap_remove(at));
-        match (ages.wish, last) {
-            (wish @ PurgeRequest::Limit(_), Some(file)) => self.ask_state_before(wish, file),
-            (PurgeRequest::Limit(limit), None) => self.is_held(limit, ages.held),
-            (
-                PurgeRequest::Time {
-                    request, unix_s, ..
-                },
-                Some(file),
-            ) if ages.low == FILES_READ_MAX => {
+        match (ages.request, last) {
+            (request @ PurgeRequest::Limit(_), Some(file)) => {
+                self.read_checkpoint_before(request, file)
+            }
+            (PurgeRequest::Limit(limit), None) => self.record_pinned(limit, ages.pinned),
+            (PurgeRequest::Time { token, unix_s, .. }, Some(file))
+                if ages.low == FILES_READ_MAX =>
+            {
                 let (from, last) = (file.first.next(), Some(Box::new(file)));
-                self.ask_files(
+                self.read_files(
                     from,
                     PurgeRequest::Time {
-                        request,
+                        token,
                         unix_s,
                         last,
                     },
@@ -185,7 +165,7 @@ impl Node {
             }
             (
                 PurgeRequest::Time {
-                    request,
+                    token,
                     unix_s,
                     last,
                 },
@@ -193,16 +173,16 @@ impl Node {
             ) => match file.or(last.map(|last| *last)) {
                 Some(file) => {
                     let last = None;
-                    self.purge_wished(
+                    self.purge_unless_pinned(
                         PurgeRequest::Time {
-                            request,
+                            token,
                             unix_s,
                             last,
                         },
                         file,
                     );
                 }
-                None => self.answer_done(request),
+                None => self.request_handler().answer_done(token),
             },
             (PurgeRequest::File { .. }, _) => unreachable!("it is found by its name"),
         }

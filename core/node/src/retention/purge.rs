@@ -13,8 +13,10 @@ use kingbus_base::types::{Index, SegmentId};
 use kingbus_log::state::index::{BinlogFile, IndexOp};
 use serde::Serialize;
 
-use crate::Node;
-use crate::port::{DiskEffect, Effect};
+use crate::consensus::{Consensus, Replication};
+use crate::disk_reads::Reads;
+use crate::io::{DiskEffect, Effect};
+use crate::state::{Effects, NodeState};
 
 /// The progress of the local purge.
 #[derive(Debug, Default, Serialize)]
@@ -29,7 +31,7 @@ enum Stage {
     #[default]
     Idle,
     /// Reading the location of the log's first entry from the index.
-    Asking { token: u64 },
+    Locating { token: u64 },
     /// A new segment must be started to record that the log begins with segment `first`, which
     /// contains entry `located`.
     Rotating { first: SegmentId, located: Index },
@@ -63,14 +65,14 @@ impl Purge {
     pub(crate) fn first_segment(&self, now: SegmentId) -> SegmentId {
         match self.stage {
             Stage::Rotating { first, .. } => first,
-            Stage::Idle | Stage::Asking { .. } | Stage::Begun { .. } => now,
+            Stage::Idle | Stage::Locating { .. } | Stage::Begun { .. } => now,
         }
     }
 
     /// Restarts a pending lookup after an index rebuild, since the new index may start later than
     /// the requested entry.
     pub(crate) fn restart_lookup(&mut self) {
-        if let Stage::Asking { .. } = self.stage {
+        if let Stage::Locating { .. } = self.stage {
             self.stage = Stage::Idle;
         }
     }
@@ -79,7 +81,7 @@ impl Purge {
     pub(crate) fn begun(&mut self, seq: u64, below: Index) {
         let located = match self.stage {
             Stage::Rotating { located, .. } if !injected(Bug::SecondPurgeMissed) => located,
-            Stage::Idle | Stage::Asking { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {
+            Stage::Idle | Stage::Locating { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {
                 below
             }
         };
@@ -91,47 +93,64 @@ impl Purge {
     }
 }
 
-impl Node {
+/// Deletes the segments and index rows of a committed purge.
+pub(crate) struct PurgeHandler<'a> {
+    pub(crate) purge: &'a mut Purge,
+    pub(crate) node: &'a NodeState,
+    pub(crate) consensus: &'a Consensus,
+    pub(crate) replication: &'a mut Replication,
+    pub(crate) reads: &'a mut Reads,
+    pub(crate) out: &'a mut Effects,
+}
+
+impl PurgeHandler<'_> {
     /// At startup, deletes the index rows that a crash restored or that were not deleted in time.
-    pub(crate) fn finish_purge(&mut self, first: Index) {
+    pub(crate) fn resume(&mut self, first: Index) {
         if first > Index(1) {
-            self.forget_rows(first);
+            self.delete_rows(first);
         }
     }
 
     /// Performs the next step of the purge, if possible.
-    pub(crate) fn carry_out_purge(&mut self) {
-        if self.disk.corrupt.is_some() {
+    pub(crate) fn advance(&mut self) {
+        if self.node.disk.corrupt.is_some() {
             return;
         }
         match self.purge.stage {
             Stage::Idle => {
-                let first = self.applied.first();
+                let first = self.node.applied.first();
                 // Right after a snapshot, the first entry has not arrived yet.
-                if first > self.purge.done.max(Index(1)) && first <= self.applied.index {
-                    let token =
-                        self.ask_for_purge(|token| DiskEffect::ReadFile { token, at: first });
-                    self.purge.stage = Stage::Asking { token };
+                if first > self.purge.done.max(Index(1)) && first <= self.node.applied.index {
+                    let token = self
+                        .reads
+                        .read_for_purge(self.out, |token| DiskEffect::ReadFile {
+                            token,
+                            at: first,
+                        });
+                    self.purge.stage = Stage::Locating { token };
                 }
             }
-            Stage::Rotating { .. } => self.rotate(),
-            Stage::Asking { .. } | Stage::Begun { .. } => {}
+            Stage::Rotating { .. } => {
+                self.replication
+                    .rotate(self.node, self.consensus, self.purge, self.out)
+            }
+            Stage::Locating { .. } | Stage::Begun { .. } => {}
         }
     }
 
     /// Handles the lookup of the log's first binlog file, whose segment is the first one to keep.
-    pub(crate) fn purge_located(&mut self, answered: u64, file: Option<BinlogFile>) {
+    pub(crate) fn first_file_read(&mut self, answered: u64, file: Option<BinlogFile>) {
         match self.purge.stage {
-            Stage::Asking { token } if token == answered => {}
-            Stage::Idle | Stage::Asking { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {
+            Stage::Locating { token } if token == answered => {}
+            Stage::Idle | Stage::Locating { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {
                 return;
             }
         }
         let file = file.expect("the index knows the first file once its entry is applied");
         let first = file.span.segment;
-        self.purge.stage = if first > self.writer.first_segment() {
+        self.purge.stage = if first > self.replication.writer().first_segment() {
             if injected(Bug::DeletedEarly) {
-                self.forget_segments(first);
+                self.delete_segments(first);
             }
             Stage::Rotating {
                 first,
@@ -144,7 +163,7 @@ impl Node {
     }
 
     /// Continues the purge now that all writes up to `seq` are durable.
-    pub(crate) fn purge_durable(&mut self, seq: u64) {
+    pub(crate) fn written(&mut self, seq: u64) {
         match self.purge.stage {
             Stage::Begun {
                 seq: due,
@@ -153,14 +172,15 @@ impl Node {
             } if due <= seq => {
                 self.purge.stage = Stage::Idle;
                 self.purge.done = self.purge.done.max(located);
-                self.forget_rows(below);
-                self.forget_segments(self.writer.first_segment());
+                self.delete_rows(below);
+                self.delete_segments(self.replication.writer().first_segment());
             }
-            Stage::Idle | Stage::Asking { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {}
+            Stage::Idle | Stage::Locating { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {
+            }
         }
     }
 
-    fn forget_rows(&mut self, below: Index) {
+    fn delete_rows(&mut self, below: Index) {
         let below = match injected(Bug::PurgeOneTooFar) {
             true => below.next(),
             false => below,
@@ -169,7 +189,7 @@ impl Node {
         self.out.push_back(Effect::Disk(forget));
     }
 
-    fn forget_segments(&mut self, before: SegmentId) {
+    fn delete_segments(&mut self, before: SegmentId) {
         let forget = DiskEffect::Forget { before };
         self.out.push_back(Effect::Disk(forget));
     }

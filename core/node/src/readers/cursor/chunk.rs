@@ -18,7 +18,7 @@ impl Cursor {
         span: Span,
         chunk: &ChunkRow,
         view: &View<'_>,
-        acts: &mut Vec<CursorEffect>,
+        effects: &mut Vec<CursorEffect>,
     ) -> Step {
         if let Some((ordinal, file)) = &self.begins_in
             && *ordinal == chunk.file_ordinal
@@ -27,7 +27,7 @@ impl Cursor {
             && !self.request.over_holes
         {
             let file = file.clone();
-            self.refuse_hole(&file, chunk.start_position, acts);
+            self.refuse_hole(&file, chunk.start_position, effects);
             return Step::Wait;
         }
         let inside = self
@@ -46,16 +46,16 @@ impl Cursor {
         };
         let new_file = chunk.begins_file && self.announced.is_some();
         if nothing_new && !new_file {
-            return self.skip_chunk(chunk, view, acts);
+            return self.skip_chunk(chunk, view, effects);
         }
         let some_known = chunk.part == Part::Whole
             && self.remaining.intersects(&chunk.gtids)
             && !injected(Bug::KnownSentInChunk);
         if some_known && self.table.is_none() {
-            return self.ask(ReadRequest::Table(span), acts);
+            return self.ask(ReadRequest::Table(span), effects);
         }
         let start = chunk.start_position;
-        let Some(announcement) = self.announce(chunk.file_ordinal, start, view, acts) else {
+        let Some(announcement) = self.announce(chunk.file_ordinal, start, view, effects) else {
             return Step::Wait;
         };
         let before = inside.map_or(0, |(_, position)| position - start) as u32;
@@ -63,7 +63,7 @@ impl Cursor {
         // Nothing has been skipped in a file that starts here.
         self.skipped &= !chunk.begins_file;
         self.position = chunk.end_position;
-        self.undrained.at(self.next);
+        self.in_flight.at(self.next);
         for slice in self.slices(span, chunk) {
             self.skipped |= slice.from > chunk.events_from && !injected(Bug::SkipInChunkUntold);
             // The announcement may already contain the file's header.
@@ -91,11 +91,11 @@ impl Cursor {
                     std::mem::take(&mut head),
                     Some(Slice { from, ..slice }),
                     view,
-                    acts,
+                    effects,
                 );
             }
         }
-        self.send(head, None, view, acts);
+        self.send(head, None, view, effects);
         self.rotated = chunk.rotates;
         let is_all = self.table.take().is_none();
         self.count(chunk);
@@ -119,14 +119,14 @@ impl Cursor {
         &mut self,
         chunk: &ChunkRow,
         view: &View<'_>,
-        acts: &mut Vec<CursorEffect>,
+        effects: &mut Vec<CursorEffect>,
     ) -> Step {
         if self.announced.is_some() {
             let start = chunk.start_position;
-            let Some(announcement) = self.announce(chunk.file_ordinal, start, view, acts) else {
+            let Some(announcement) = self.announce(chunk.file_ordinal, start, view, effects) else {
                 return Step::Wait;
             };
-            self.send(announcement.head, None, view, acts);
+            self.send(announcement.head, None, view, effects);
         }
         self.skipped = true;
         self.position = chunk.end_position;
@@ -209,14 +209,14 @@ impl Cursor {
         head: Bytes,
         body: Option<Slice>,
         view: &View<'_>,
-        acts: &mut Vec<CursorEffect>,
+        effects: &mut Vec<CursorEffect>,
     ) {
         let len = head.len() as i64 + body.map_or(0, |body| i64::from(body.len()));
         if len > 0 {
             self.credit -= len;
-            self.undrained.sent(len as u64);
+            self.in_flight.sent(len as u64);
             self.last_sent = view.now;
-            acts.push(CursorEffect::Send { head, body });
+            effects.push(CursorEffect::Send { head, body });
         }
     }
 }

@@ -4,13 +4,14 @@
 //! until none of them can occur any more. At the start, and after skipping many consecutive rows,
 //! it looks up the last checkpoint up to which the replica has everything, and jumps there.
 
+mod announce;
 mod chunk;
-mod held;
-mod parts;
-mod place;
-mod question;
-mod sent;
-mod undrained;
+mod disk_reads;
+mod in_flight;
+mod large_transactions;
+mod sent_gtids;
+mod start_position;
+mod usage;
 
 use std::collections::VecDeque;
 
@@ -28,14 +29,16 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::index::{BinlogFile, Content, Row};
 use serde::Serialize;
 
-pub(crate) use self::held::CursorUsage;
-pub(crate) use self::place::FIRST_POSITION;
-use self::place::Start;
-pub(crate) use self::question::ReadRequest;
-use self::sent::Sent;
-use self::undrained::Undrained;
+pub(crate) use self::disk_reads::ReadRequest;
+use self::in_flight::InFlight;
+use self::sent_gtids::Sent;
+pub(crate) use self::start_position::FIRST_POSITION;
+use self::start_position::Start;
+pub(crate) use self::usage::CursorUsage;
 use crate::config::{CONTACT_LOST_MS, CURSOR_SKIPPED_ROWS_MAX, REPLICA_CREDIT_BYTES};
-use crate::raft::raft_log::RaftLog;
+use crate::consensus::{Consensus, RaftLog};
+use crate::ingest::Ingest;
+use crate::state::NodeState;
 
 /// A cursor's read-only view of its node.
 pub(crate) struct View<'a> {
@@ -44,12 +47,27 @@ pub(crate) struct View<'a> {
     pub(crate) now: Tick,
     pub(crate) server_id: u32,
     /// Whether this node is the leader.
-    pub(crate) leads: bool,
+    pub(crate) is_leader: bool,
     /// The transactions of its own that the source has, and when it was queried.
-    pub(crate) source_has: Option<(&'a GtidSet, Tick)>,
+    pub(crate) source_gtids: Option<(&'a GtidSet, Tick)>,
 }
 
-impl View<'_> {
+impl<'a> View<'a> {
+    pub(crate) fn new(
+        node: &'a NodeState,
+        consensus: &'a Consensus,
+        ingest: &'a Ingest,
+    ) -> View<'a> {
+        View {
+            applied: &node.applied,
+            log: consensus.log(),
+            now: node.now,
+            server_id: node.config.server_id,
+            is_leader: consensus.is_leader(),
+            source_gtids: ingest.source_gtids(),
+        }
+    }
+
     /// Returns the GTIDs with the source's UUID that a client has and the cluster does not. Empty
     /// before cluster version 2, which introduced querying the source.
     fn ahead(&self, executed: &GtidSet) -> GtidSet {
@@ -132,7 +150,7 @@ pub(crate) struct Cursor {
     /// The transactions of the entry at `next`, if some of them must be skipped.
     pub(crate) table: Option<Vec<Transaction>>,
     credit: i64,
-    undrained: Undrained,
+    in_flight: InFlight,
     /// The GTIDs sent in this dump, if it started from a GTID set.
     sent: Option<Sent>,
     /// More entries followed the last send.
@@ -147,7 +165,7 @@ pub(crate) struct Cursor {
     asked: Option<ReadRequest>,
     /// How long the disk read has been pending.
     asked_ticks: u64,
-    pub(super) ended: bool,
+    pub(crate) ended: bool,
 }
 
 /// Whether the cursor made progress.
@@ -180,7 +198,7 @@ impl Cursor {
             told: None,
             table: None,
             credit: REPLICA_CREDIT_BYTES as i64,
-            undrained: Undrained::default(),
+            in_flight: InFlight::default(),
             sent: Some(Sent::default()),
             lacks: false,
             caught_up: false,
@@ -241,8 +259,8 @@ impl Cursor {
     /// Returns the first entry that must be retained. Data still in flight is read again if the
     /// connection is lost.
     pub(crate) fn needs(&self) -> Index {
-        let undrained = self.undrained.first(self.caught_up);
-        undrained.map_or(self.reads(), |entry| entry.min(self.reads()))
+        let in_flight = self.in_flight.first(self.caught_up);
+        in_flight.map_or(self.reads(), |entry| entry.min(self.reads()))
     }
 
     pub(crate) fn state(&self, view: &View<'_>) -> ReplicaState {
@@ -281,13 +299,13 @@ impl Cursor {
 
     pub(crate) fn drained(&mut self, bytes: u64) {
         self.credit = (self.credit + bytes as i64).min(REPLICA_CREDIT_BYTES as i64);
-        self.undrained.drained(bytes);
+        self.in_flight.drained(bytes);
     }
 
     /// Advances as far as the credit and the loaded data allow.
-    pub(crate) fn advance(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) {
+    pub(crate) fn advance(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) {
         while self.asked.is_none() && !self.ended {
-            match self.step(view, acts) {
+            match self.step(view, effects) {
                 Step::Progressed => {}
                 Step::Wait => break,
             }
@@ -297,7 +315,7 @@ impl Cursor {
     /// Sends a heartbeat if nothing has been sent for the period that the replica requested. No
     /// heartbeat is sent while a disk read is pending, so that a replica times out and tries
     /// another node if the read never completes.
-    pub(crate) fn tick(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) {
+    pub(crate) fn tick(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) {
         self.caught_up = self.at_end(view);
         if self.caught_up {
             self.caught_up_at = view.now;
@@ -314,29 +332,29 @@ impl Cursor {
         let inside = self.next <= self.complete_until;
         if due && !inside && self.announced.is_some() && !self.ended && self.credit > 0 {
             let head = self.heartbeat(self.position, view);
-            self.send(head, None, view, acts);
+            self.send(head, None, view, effects);
         }
     }
 
-    fn step(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) -> Step {
+    fn step(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) -> Step {
         if self.credit <= 0 && !injected(Bug::CreditIgnored) {
             return Step::Wait;
         }
         if !matches!(self.start, Start::Found) {
-            return self.find_start(view, acts);
+            return self.find_start(view, effects);
         }
         if self.next > view.visible() {
-            return self.end_step(view, acts);
+            return self.end_step(view, effects);
         }
         if self.skipped_rows == CURSOR_SKIPPED_ROWS_MAX {
-            return self.ask_ahead(view, acts);
+            return self.ask_ahead(view, effects);
         }
         if self.probe.is_some() {
             // The loaded rows are those of the look-ahead and do not include `next`.
-            return self.probe_step(view, acts);
+            return self.probe_step(view, effects);
         }
         let Some(row) = self.row(self.next, view) else {
-            return self.ask_rows(self.next, view, acts);
+            return self.ask_rows(self.next, view, effects);
         };
         let Content::Chunk(chunk) = &row.content else {
             return self.skip_row();
@@ -348,15 +366,15 @@ impl Cursor {
         match chunk.part {
             Part::Whole => {}
             Part::First | Part::Middle | Part::Last if self.next <= self.complete_until => {}
-            Part::First => return self.probe_step(view, acts),
+            Part::First => return self.probe_step(view, effects),
             // The remainder of an abandoned transaction.
             Part::Middle | Part::Last => return self.skip_row(),
         }
-        self.chunk_step(span, &chunk, view, acts)
+        self.chunk_step(span, &chunk, view, effects)
     }
 
     /// Handles the end of the stream. The replica is still told the current file and position.
-    fn end_step(&mut self, view: &View<'_>, acts: &mut Vec<CursorEffect>) -> Step {
+    fn end_step(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) -> Step {
         if !self.rows.is_empty() {
             self.rows = VecDeque::new();
         }
@@ -364,27 +382,27 @@ impl Cursor {
             return Step::Wait;
         };
         let position = view.applied.complete_position();
-        let Some(announcement) = self.announce(file.ordinal, position, view, acts) else {
+        let Some(announcement) = self.announce(file.ordinal, position, view, effects) else {
             return Step::Wait;
         };
         self.position = position;
-        self.send(announcement.head, None, view, acts);
+        self.send(announcement.head, None, view, effects);
         let clock = self.clock(file.ordinal, 0, view);
-        self.send(clock, None, view, acts);
+        self.send(clock, None, view, effects);
         if self.skipped {
             self.skipped = false;
             let head = self.heartbeat(self.position, view);
-            self.send(head, None, view, acts);
+            self.send(head, None, view, effects);
         }
-        if std::mem::take(&mut self.lacks) && acts.is_empty() {
+        if std::mem::take(&mut self.lacks) && effects.is_empty() {
             // The remaining entries held nothing for a replica. Tell its connection that it is
             // caught up.
             let (head, body) = (Bytes::new(), None);
-            acts.push(CursorEffect::Send { head, body });
+            effects.push(CursorEffect::Send { head, body });
         }
         if self.request.non_block {
             self.ended = true;
-            acts.push(CursorEffect::Eof);
+            effects.push(CursorEffect::Eof);
         }
         Step::Wait
     }

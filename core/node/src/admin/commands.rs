@@ -1,0 +1,85 @@
+//! Validates the admin requests that change the source, the retention limits or the consumers, and
+//! proposes their commands.
+
+use kingbus_api::refusal::ErrorCode;
+use kingbus_api::retention::Limits;
+use kingbus_base::version::Version;
+use kingbus_log::state::catalog::{Command, SourceDefinition};
+use kingbus_log::state::consumers::ConsumerChange;
+use kingbus_protocol::encryption::Encryption;
+
+use super::RequestHandler;
+
+impl RequestHandler<'_> {
+    pub(crate) fn set_source(&mut self, token: u64, mut definition: Option<SourceDefinition>) {
+        if let Some(definition) = &mut definition
+            && self.node.applied.cluster_version == Version::FIRST
+            && definition.encryption == Encryption::default()
+        {
+            // The first cluster version cannot store any other setting.
+            definition.encryption = Encryption::v1_default();
+        }
+        if definition.as_ref().map(SourceDefinition::version)
+            > Some(self.node.applied.cluster_version)
+        {
+            let text = "a compressed connection to the source needs that all members run this version of \
+                        kingbus: upgrade those that `kingbus status` names, or try again in a moment";
+            return self.refuse(token, ErrorCode::UpgradeRequired, text);
+        }
+        let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
+        let command = Command::SetSource {
+            by,
+            number,
+            definition,
+        };
+        self.propose(token, number, &command);
+    }
+
+    pub(crate) fn set_following(&mut self, token: u64, follow: bool) {
+        if self.node.applied.cluster_version < Version::SECOND {
+            let text =
+                "a node of the cluster runs an older version, which cannot pause: upgrade it first";
+            return self.refuse(token, ErrorCode::UpgradeRequired, text);
+        }
+        if self.node.applied.catalog.source.is_none() {
+            let text = "no source is named: kingbus source set names one";
+            return self.refuse(token, ErrorCode::Rejected, text);
+        }
+        let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
+        self.propose(token, number, &Command::Follow { by, number, follow });
+    }
+
+    pub(crate) fn set_limits(&mut self, token: u64, limits: Option<Limits>) {
+        if self.node.applied.cluster_version < Version::SECOND {
+            let text = "a node of the cluster runs an older version, which keeps binlog as its own \
+                        configuration says: upgrade it first";
+            return self.refuse(token, ErrorCode::UpgradeRequired, text);
+        }
+        let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
+        let command = Command::SetRetention { by, number, limits };
+        self.propose(token, number, &command);
+    }
+
+    pub(crate) fn change_consumer(&mut self, token: u64, change: ConsumerChange) {
+        let consumers = &self.node.applied.catalog.consumers;
+        let (code, text) = match &change {
+            _ if self.node.applied.cluster_version < Version::SECOND => (
+                ErrorCode::UpgradeRequired,
+                "a node of the cluster runs an older version, which knows no consumers: upgrade it first",
+            ),
+            ConsumerChange::Is(one) if !consumers.has_capacity_for(&one.name) => (
+                ErrorCode::Rejected,
+                "there are 256 consumers, and no more can be: remove those that are gone",
+            ),
+            ConsumerChange::Remove(name) if consumers.get(name).is_none() => {
+                (ErrorCode::NotFound, "there is no consumer of this name")
+            }
+            ConsumerChange::Is(_) | ConsumerChange::Remove(_) => {
+                let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
+                let command = Command::Consume { by, number, change };
+                return self.propose(token, number, &command);
+            }
+        };
+        self.refuse(token, code, text);
+    }
+}

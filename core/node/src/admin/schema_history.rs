@@ -1,0 +1,33 @@
+//! Handles admin requests for the schema history.
+
+use kingbus_api::refusal::ErrorCode;
+use kingbus_base::version::Version;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::schemas::{NewSchemas, Schemas};
+
+use super::RequestHandler;
+use crate::io::{AdminEffect, Effect};
+
+impl RequestHandler<'_> {
+    pub(crate) fn get_schemas(&mut self, token: u64) {
+        let applied = &self.node.applied;
+        let is_before = |entry| applied.schemas.is_some_and(|kept| kept.needs < entry);
+        let schemas = Box::new(Schemas {
+            kept: applied.schemas,
+            is_lost: is_before(applied.first()),
+            is_due: self.node.is_schema_history_old() && self.consensus.leads_with_all_applied(),
+            source: applied.catalog.source.clone(),
+        });
+        self.out
+            .push_back(Effect::Admin(AdminEffect::Schemas { token, schemas }));
+    }
+
+    pub(crate) fn set_schemas(&mut self, token: u64, new: Option<NewSchemas>) {
+        if self.node.applied.cluster_version < Version::SECOND {
+            let text = "a node of the cluster runs an older version, which keeps no schema: upgrade it first";
+            return self.refuse(token, ErrorCode::UpgradeRequired, text);
+        }
+        let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
+        self.propose(token, number, &Command::Schemas { by, number, new });
+    }
+}

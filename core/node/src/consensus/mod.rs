@@ -1,0 +1,282 @@
+//! Wraps raft-rs. No other module names its types.
+//!
+//! [`Consensus`] answers questions about the Raft state and accepts proposals.
+//! [`Replication`] is the write path: it turns Raft's ready states into messages and log writes.
+
+mod conf_change;
+mod disk_stall;
+mod election;
+pub mod envelope;
+mod fingerprint;
+mod follower_commit;
+mod force_new_cluster;
+mod learner_throttle;
+mod log_writes;
+mod proposals;
+mod receive;
+mod replication;
+mod send;
+mod snapshot;
+mod storage;
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::injected::{Bug, injected};
+use kingbus_base::types::{Index, NodeId, SegmentId, Span, Term, Tick};
+use kingbus_log::Recovered;
+use kingbus_log::state::index::Row;
+use kingbus_log::state::meta::Meta;
+use raft::eraftpb::HardState as RaftHardState;
+use raft::{RawNode, StateRole};
+use serde::Serialize;
+
+pub(crate) use self::election::SPREAD_TICKS_MAX;
+use self::election::Votes;
+pub use self::force_new_cluster::force_new_cluster;
+pub(crate) use self::replication::{Replication, ReplicationHandler};
+use self::snapshot::snapshot_of;
+pub(crate) use self::storage::{FETCH_ROWS_MAX, FetchContext, MESSAGE_BYTES_MAX, RaftLog, Wanted};
+use crate::config::{
+    COMMITTED_BYTES_MAX, Config, ELECTION_TICKS, HEARTBEAT_TICKS, INFLIGHT_MESSAGES_MAX,
+};
+use crate::state::NodeState;
+
+/// This node's Raft state machine.
+#[derive(Serialize)]
+pub(crate) struct Consensus {
+    #[serde(serialize_with = "fingerprint::raft")]
+    raft: RawNode<RaftLog>,
+    /// Range of the randomized election timeout, in ticks.
+    election_spread: usize,
+    votes: Votes,
+    /// The term and last index most recently acknowledged to a leader.
+    acknowledged: (Term, Index),
+}
+
+/// A node's role in the Raft protocol. A learner is a follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RaftRole {
+    Leader,
+    Follower,
+    Candidate,
+}
+
+/// The leader's view of how far a member has replicated.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Progress {
+    /// The last entry that the member has acknowledged.
+    pub(crate) matched: Index,
+    /// The commit index that the member has reported.
+    pub(crate) committed: Index,
+    /// Whether the member has responded within the last election timeout.
+    pub(crate) recent_active: bool,
+}
+
+impl Progress {
+    fn of(progress: &raft::Progress) -> Progress {
+        Progress {
+            matched: Index(progress.matched),
+            committed: Index(progress.committed_index),
+            recent_active: progress.recent_active,
+        }
+    }
+}
+
+impl Consensus {
+    pub(crate) fn new(config: &Config, recovered: Recovered) -> Consensus {
+        Consensus {
+            raft: raft_node(config, recovered),
+            election_spread: ELECTION_TICKS,
+            votes: Votes::default(),
+            acknowledged: (Term(0), Index(0)),
+        }
+    }
+
+    /// Advances the election and heartbeat timers.
+    pub(crate) fn tick(&mut self) {
+        self.raft.tick();
+    }
+
+    pub(crate) fn role(&self) -> RaftRole {
+        match self.raft.raft.state {
+            StateRole::Leader => RaftRole::Leader,
+            StateRole::Follower => RaftRole::Follower,
+            StateRole::Candidate | StateRole::PreCandidate => RaftRole::Candidate,
+        }
+    }
+
+    /// Returns the leader of the current term, if it is known.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        Some(NodeId(self.raft.raft.leader_id)).filter(|id| id.0 != raft::INVALID_ID)
+    }
+
+    /// Returns the commit index. The entry may not be applied yet.
+    pub(crate) fn commit(&self) -> Index {
+        Index(self.raft.raft.raft_log.committed)
+    }
+
+    /// Returns the last index, including entries that have not been written yet.
+    pub(crate) fn last_index(&self) -> Index {
+        Index(self.raft.raft.raft_log.last_index())
+    }
+
+    /// Returns a member's replication progress, which is meaningful only on the leader.
+    pub(crate) fn progress(&self, id: NodeId) -> Option<Progress> {
+        self.raft.raft.prs().get(id.0).map(Progress::of)
+    }
+
+    /// Returns the progress of all members, including this node.
+    pub(crate) fn all_progress(&self) -> impl Iterator<Item = (NodeId, Progress)> {
+        let all = self.raft.raft.prs().iter();
+        all.map(|(id, progress)| (NodeId(*id), Progress::of(progress)))
+    }
+
+    /// Asks a quorum to confirm that this node is still the leader. The confirmation echoes `now`.
+    pub(crate) fn confirm_leadership(&mut self, now: Tick) {
+        // Responses to earlier requests are stale, and would accumulate while no `Ready` is taken.
+        self.raft.raft.read_states.clear();
+        self.raft.read_index(now.0.to_le_bytes().to_vec());
+    }
+
+    /// Returns the metadata of the entry being applied, so that its row can be marked void,
+    /// together with the terms.
+    pub(crate) fn being_applied(&mut self, index: Index) -> (&mut Meta, &[(Index, Term)]) {
+        self.raft.mut_store().being_applied(index)
+    }
+
+    /// Evicts the metadata of all but the newest `keep` applied entries.
+    pub(crate) fn evict_applied(&mut self, applied: Index, keep: usize) {
+        self.raft.mut_store().forget(applied, keep);
+    }
+
+    /// Passes older entries that were read from the index to Raft. No rows means that they were
+    /// purged in the meantime, and Raft then sends a snapshot.
+    pub(crate) fn entries_fetched(&mut self, context: FetchContext, rows: Vec<Row>) {
+        self.raft.mut_store().offer(rows);
+        self.raft.on_entries_fetched(context.0);
+        self.raft.mut_store().offer(Vec::new());
+    }
+
+    /// Returns the number of messages that wait for the next `Ready`.
+    pub(crate) fn queued_messages(&self) -> usize {
+        self.raft.raft.msgs.len()
+    }
+
+    /// Returns the payload length of each entry that has not been written yet.
+    pub(crate) fn unwritten_lens(&self) -> impl ExactSizeIterator<Item = usize> {
+        let unstable = self.raft.raft.raft_log.unstable_entries();
+        unstable.iter().map(|entry| entry.data.len())
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.raft.raft.state == StateRole::Leader
+    }
+
+    /// Whether this node is the leader and has applied everything that earlier leaders committed.
+    pub(crate) fn leads_with_all_applied(&self) -> bool {
+        self.is_leader() && self.raft.raft.apply_to_current_term()
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.raft.raft.term
+    }
+
+    /// Returns the error that redirects a request to the leader.
+    pub(crate) fn not_leader_error(&self, node: &NodeState) -> Refusal {
+        match self.raft.raft.leader_id {
+            leader if leader != 0 && leader != node.config.id.0 => {
+                Refusal::new(ErrorCode::NotLeader, format!("node {leader} leads; ask it"))
+            }
+            _ => Refusal::new(ErrorCode::NoLeader, "no leader is ready now; try again"),
+        }
+    }
+
+    /// Whether a node has responded to the leader recently. Its first health report may still be a
+    /// second away.
+    pub(crate) fn is_active(&self, id: NodeId) -> bool {
+        let progress = self.progress(id);
+        progress.is_some_and(|progress| progress.recent_active)
+    }
+
+    pub(crate) fn log(&self) -> &RaftLog {
+        self.raft.store()
+    }
+
+    /// Returns the log entries that are not applied yet.
+    pub(crate) fn unapplied(&self, node: &NodeState) -> impl Iterator<Item = &Meta> + use<'_> {
+        let log = self.log();
+        (node.applied.index.next().0..=log.last().0).filter_map(|index| log.meta(Index(index)))
+    }
+
+    /// Returns the metadata of an unapplied entry. If the entry is not in a segment yet, only the
+    /// length of its span is valid.
+    pub(crate) fn unapplied_meta(&self, node: &NodeState, index: Index) -> Meta {
+        let unstable = &self.raft.raft.raft_log.unstable;
+        let Some(at) = index.0.checked_sub(unstable.offset) else {
+            let meta = self.log().meta(index);
+            return meta.expect("what is not applied stays in memory").clone();
+        };
+        let entry = &unstable.entries[at as usize];
+        let span = Span {
+            segment: SegmentId(0),
+            offset: 0,
+            len: entry.data.len() as u32,
+        };
+        Meta::of(entry, span, node.config.supported_version)
+            .expect("an entry is checked before Raft sees it")
+    }
+
+    /// Whether Raft's last entry, written or not, has been applied.
+    pub(crate) fn is_all_applied(&self, node: &NodeState) -> bool {
+        node.applied.index == self.last_index()
+            || injected(Bug::RepeatedGtidCounted)
+            || injected(Bug::RefusedEpochForgotten)
+    }
+
+    /// Returns the leader, unless none is known or this node has withdrawn from the cluster.
+    pub(crate) fn known_leader(&self, node: &NodeState) -> Option<u64> {
+        self.leader()
+            .filter(|_| node.disk.corrupt.is_none())
+            .map(|id| id.0)
+    }
+}
+
+/// Creates the Raft node from the recovered log.
+fn raft_node(config: &Config, recovered: Recovered) -> RawNode<RaftLog> {
+    let settings = raft::Config {
+        id: config.id.0,
+        election_tick: ELECTION_TICKS,
+        heartbeat_tick: HEARTBEAT_TICKS,
+        max_election_tick: ELECTION_TICKS + SPREAD_TICKS_MAX,
+        applied: recovered.applied.index.0,
+        max_size_per_msg: MESSAGE_BYTES_MAX,
+        max_inflight_msgs: INFLIGHT_MESSAGES_MAX,
+        check_quorum: true,
+        pre_vote: true,
+        // Followers determine the commit index themselves, or are notified explicitly.
+        skip_bcast_commit: true,
+        // Uncommitted payload is bounded by the credit of the source's session; Raft sees spans.
+        max_uncommitted_size: u64::MAX,
+        max_committed_size_per_ready: COMMITTED_BYTES_MAX,
+        ..raft::Config::default()
+    };
+    let mut hard = RaftHardState::default();
+    (hard.term, hard.vote, hard.commit) =
+        (recovered.hard.term, recovered.hard.vote, recovered.commit.0);
+    let members = if recovered.applied.members.is_empty() {
+        &config.members
+    } else {
+        &recovered.applied.members
+    };
+    let base = recovered.applied.base.as_deref();
+    let base = base.map(snapshot_of);
+    let log = RaftLog::new(
+        hard,
+        members.conf_state(),
+        recovered.terms,
+        recovered.applied.index,
+        recovered.metas,
+        base,
+    );
+    let logger = slog::Logger::root(slog::Discard, slog::o!());
+    RawNode::new(&settings, log, &logger).expect("the settings are valid")
+}

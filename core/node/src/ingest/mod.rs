@@ -1,0 +1,237 @@
+//! Replicates from the source. Only the leader does this, and only after it has applied everything
+//! committed earlier. Chunks are proposed in order and acknowledged to the session when they are
+//! committed.
+
+mod chunks;
+mod connection;
+mod early_ack;
+mod source_lag;
+mod source_reachability;
+mod source_validation;
+mod status;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::injected::{Bug, injected};
+use kingbus_base::types::{Epoch, Index, TICK_MS, Term, Tick};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::{Identity, Refusal};
+use serde::Serialize;
+
+use self::source_reachability::{PROBE, SourceReachability};
+use crate::consensus::Consensus;
+use crate::io::SourceInput;
+use crate::peers::Peers;
+use crate::state::{Effects, NodeState};
+
+/// The leader's state for the source connection.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Ingest {
+    state: State,
+    /// Identifies the current or most recent connection.
+    epoch: Epoch,
+    /// Chunks not yet proposed, in order; bounded by the session's credit.
+    queue: VecDeque<(u64, Bytes)>,
+    /// Chunks proposed but not yet acknowledged: index, term and sequence number within the
+    /// session.
+    proposed: VecDeque<(Index, Term, u64)>,
+    /// The state after the committed entries that are not on this node's disk yet.
+    ahead: Option<Applied>,
+    /// Delay before the next connection attempt.
+    retry_ms: u64,
+    /// Why the last connection ended. Cleared when a connection delivers a transaction or has
+    /// streamed for a while.
+    error: Option<String>,
+    /// The source's server UUID.
+    server_uuid: Option<Uuid>,
+    /// The source's `gtid_purged` at connection time.
+    source_purged: GtidSet,
+    /// When the source's state was last queried.
+    probed_at: Tick,
+    /// The cluster's executed GTIDs at the time of that query.
+    executed_at_probe: GtidSet,
+    /// GTIDs that the source reported as purged and the cluster was missing, and when.
+    purged: Option<(Tick, GtidSet)>,
+    /// Why the source is refused, until the refusal has been written to the log.
+    refusal: Option<Refusal>,
+    /// The transactions of its own that the source has, and when it was queried.
+    source_gtids: Option<(GtidSet, Tick)>,
+    /// Whether the connection uses semi-sync.
+    semi_sync: bool,
+    /// Whether the source requested an acknowledgement for its most recent transaction.
+    waits: Option<bool>,
+    /// The time and the result of a query for the source's executed GTIDs, as long as the cluster
+    /// is missing some of them.
+    lagging: Option<(Tick, GtidSet)>,
+    /// Since when the cluster has been caught up with the source.
+    caught_up_since: Option<Tick>,
+    /// Since when the source has not been waiting for acknowledgements although the cluster is
+    /// caught up.
+    not_waiting_since: Option<Tick>,
+    /// Whether the connection is encrypted.
+    encrypted: bool,
+    /// The source's commit timestamp of the latest transaction, in Unix microseconds, and when it
+    /// arrived.
+    last_commit: Option<(u64, Tick)>,
+    /// Whether the source has started sending.
+    is_sending: bool,
+    /// The source could not resend the cluster's last transaction, so the next dump does not
+    /// request it.
+    last_is_unavailable: bool,
+    /// Since when connection attempts have been failing.
+    unreachable_since: Option<Tick>,
+    /// Whether the source was read-only when last queried.
+    read_only: bool,
+    /// Whether the cluster was caught up at the end of the last connection for which that was
+    /// known.
+    was_caught_up: Option<bool>,
+    /// Whether the most recent source supported semi-sync.
+    was_semi_sync: Option<bool>,
+    reachability: SourceReachability,
+}
+
+/// The state of the source connection.
+#[derive(Debug, Default, Serialize)]
+enum State {
+    /// This node is not the leader, or no source is configured.
+    #[default]
+    None,
+    /// The last connection failed; the next attempt is at this tick.
+    Waiting(Tick),
+    /// The source is refused until an operator configures a source again.
+    Refused,
+    /// Waiting, since this tick, for a quorum to confirm that this node is still the leader.
+    Confirming(Tick),
+    /// Leadership was confirmed at this tick. A node that was suspended reads stale responses
+    /// before it learns what has happened since, so it waits a moment before connecting.
+    Confirmed(Tick),
+    /// The session is logging in.
+    Connecting,
+    /// Logged in, and waiting until the entries from earlier connections are applied. They may come
+    /// from another source that has more transactions, and would otherwise be requested again.
+    AwaitingApply(Box<SourceFacts>),
+    /// The catalog is being updated to match the source's facts.
+    UpdatingCatalog {
+        /// The identity that the catalog must contain before the dump starts.
+        identity: Identity,
+    },
+    /// Binlog has been streaming since this tick.
+    Streaming(Tick),
+}
+
+impl Ingest {
+    /// Returns the size in bytes of the chunks that have not been proposed yet.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.queue.iter().map(|(_, body)| body.len()).sum()
+    }
+
+    /// Returns the number of chunks that are proposed but not yet acknowledged.
+    pub(crate) fn proposed(&self) -> usize {
+        self.proposed.len()
+    }
+
+    /// Whether the source has been asked for its binlog on the current connection.
+    pub(crate) fn is_dumping(&self) -> bool {
+        matches!(self.state, State::Streaming(_))
+    }
+
+    /// Returns since when connection attempts have been failing.
+    pub(crate) fn unreachable_since(&self) -> Option<Tick> {
+        self.unreachable_since
+    }
+
+    /// Whether the connection uses semi-sync.
+    pub(crate) fn semi_sync(&self) -> bool {
+        self.semi_sync
+    }
+
+    /// Whether the source was read-only when last queried.
+    pub(crate) fn read_only(&self) -> bool {
+        self.read_only
+    }
+
+    /// Returns the commit timestamp of the latest transaction, in Unix microseconds, and when it
+    /// arrived.
+    pub(crate) fn last_commit(&self) -> Option<(u64, Tick)> {
+        self.last_commit
+    }
+
+    /// Returns the transactions of its own that the source has, and when it was queried.
+    pub(crate) fn source_gtids(&self) -> Option<(&GtidSet, Tick)> {
+        self.source_gtids.as_ref().map(|(gtids, at)| (gtids, *at))
+    }
+
+    /// Drops a refusal that is not in the log, after a snapshot. An operator may have configured a
+    /// source in the skipped entries. If not, the source is validated again.
+    pub(crate) fn forget_refusal(&mut self) {
+        self.refusal = None;
+    }
+
+    fn is_current(&self, epoch: Epoch) -> bool {
+        let connected = match self.state {
+            State::None
+            | State::Waiting(_)
+            | State::Refused
+            | State::Confirming(_)
+            | State::Confirmed(_) => false,
+            State::Connecting
+            | State::AwaitingApply(_)
+            | State::UpdatingCatalog { .. }
+            | State::Streaming(_) => true,
+        };
+        connected && (epoch == self.epoch || epoch != PROBE && injected(Bug::OldConnectionHeard))
+    }
+
+    fn is_streaming(&self, epoch: Epoch) -> bool {
+        matches!(self.state, State::Streaming(_)) && epoch == self.epoch
+    }
+}
+
+/// Drives the source connection and proposes its chunks.
+pub(crate) struct IngestHandler<'a> {
+    pub(crate) ingest: &'a mut Ingest,
+    pub(crate) node: &'a NodeState,
+    pub(crate) consensus: &'a mut Consensus,
+    pub(crate) peers: &'a Peers,
+    pub(crate) out: &'a mut Effects,
+}
+
+impl IngestHandler<'_> {
+    pub(crate) fn handle_input(&mut self, input: SourceInput) {
+        match input {
+            SourceInput::Established { epoch, facts } if self.ingest.is_current(epoch) => {
+                self.ingest.state = State::AwaitingApply(Box::new(facts));
+            }
+            SourceInput::Probed { epoch, facts } if self.ingest.is_current(epoch) => {
+                let asked = self.ingest.probed_at;
+                self.record_latency((self.node.now.0 - asked.0) * TICK_MS);
+                self.probed(&facts);
+            }
+            SourceInput::Probed { epoch: PROBE, .. } => self.probe_answered(),
+            SourceInput::Begun { epoch } if self.ingest.is_current(epoch) => {
+                self.ingest.is_sending = true
+            }
+            SourceInput::Waits { epoch, waits } if self.ingest.is_current(epoch) => {
+                self.ingest.waits = Some(waits);
+            }
+            SourceInput::Chunk { epoch, seq, body } if self.ingest.is_current(epoch) => {
+                self.ingest.queue.push_back((seq, body));
+                self.ingest.check_source_waits(self.node);
+            }
+            SourceInput::Failed { epoch, failure } if self.ingest.is_current(epoch) => {
+                self.source_failed(failure);
+            }
+
+            SourceInput::Established { .. }
+            | SourceInput::Probed { .. }
+            | SourceInput::Begun { .. }
+            | SourceInput::Waits { .. }
+            | SourceInput::Chunk { .. }
+            | SourceInput::Failed { .. } => {}
+            SourceInput::Executed { .. } => unreachable!("the node routes it to failover"),
+        }
+    }
+}

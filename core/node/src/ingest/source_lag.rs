@@ -1,0 +1,87 @@
+//! Measures the cluster's lag behind the source, and detects when the source does not wait for
+//! semi-sync acknowledgements.
+//!
+//! No clocks are compared. The source is periodically asked for its executed GTIDs, and the cluster
+//! is lagging until it has all of them.
+
+use kingbus_api::alert::Kind;
+use kingbus_base::types::Tick;
+
+use super::Ingest;
+use crate::health::Health;
+use crate::state::NodeState;
+
+/// Lag above this raises an alert.
+const SOURCE_LAG_MS_MAX: u64 = 30_000;
+
+/// A cluster that lags for this long is no longer considered caught up.
+const CAUGHT_UP_LAG_MS_MAX: u64 = 5_000;
+
+/// Once the cluster has been caught up for this long, the source is expected to wait for
+/// acknowledgements.
+const SETTLED_MS: u64 = 10_000;
+
+impl Ingest {
+    /// Checks whether the cluster now has the GTIDs that the source had when it was last queried.
+    pub(crate) fn update_lag(&mut self, node: &NodeState) {
+        let Some((asked, has)) = &self.lagging else {
+            return;
+        };
+        if node.applied.executed.contains_set(has) {
+            self.lagging = None;
+            self.caught_up_since.get_or_insert(node.now);
+        } else if asked.after_ms(CAUGHT_UP_LAG_MS_MAX) <= node.now {
+            self.caught_up_since = None;
+        }
+    }
+
+    /// Called when a transaction arrives. Records whether the source failed to wait for us although
+    /// we are caught up.
+    pub(super) fn check_source_waits(&mut self, node: &NodeState) {
+        let settled = |since: Tick| since.after_ms(SETTLED_MS) <= node.now;
+        let ingest = self;
+        match ingest.waits {
+            Some(false) if ingest.caught_up_since.is_some_and(settled) => {
+                ingest.not_waiting_since.get_or_insert(node.now);
+            }
+            Some(_) | None => ingest.not_waiting_since = None,
+        }
+    }
+
+    /// Returns the lag behind the source in milliseconds, or `None` if unknown.
+    pub(super) fn lag_ms(&self, node: &NodeState) -> Option<u64> {
+        match &self.lagging {
+            Some((asked, _)) => Some(node.ms_since(*asked)),
+            None => self.caught_up_since.map(|_| 0),
+        }
+    }
+
+    /// Whether the source supported semi-sync when the cluster last replicated from it.
+    pub(crate) fn had_semi_sync_source(&self, health: &Health) -> bool {
+        let reported = || Some(health.reported_failover_status()?.had_semi_sync);
+        self.was_semi_sync.or_else(reported).unwrap_or(false)
+    }
+
+    /// Whether the cluster was caught up with the source when this node or another leader last had
+    /// contact with it.
+    pub(crate) fn was_caught_up(&self, node: &NodeState, health: &Health) -> bool {
+        let now = self.lag_ms(node).map(|_| self.caught_up_since.is_some());
+        let reported = || Some(health.reported_failover_status()?.had_all);
+        let known = now.or(self.was_caught_up).or_else(reported);
+        known.unwrap_or(false)
+    }
+
+    /// Returns the alert conditions of a source that is streaming.
+    pub(crate) fn stream_alerts(&self, node: &NodeState, address: &str) -> Vec<(Kind, String)> {
+        let mut all = Vec::new();
+        if self.lag_ms(node).is_some_and(|ms| ms > SOURCE_LAG_MS_MAX) {
+            let text = format!("the store is behind the source {address}");
+            all.push((Kind::SourceLag, text));
+        }
+        if self.not_waiting_since.is_some() {
+            let text = format!("the source {address} commits without waiting for the store");
+            all.push((Kind::SourceDoesNotWait, text));
+        }
+        all
+    }
+}

@@ -1,0 +1,225 @@
+//! Validates that the cluster can replicate from a source: there must be no gap, no errant
+//! transaction, and the same history that the cluster already has from it.
+//!
+//! A source that is missing its own transactions has lost them, and will reuse their GTIDs for
+//! other transactions. GTIDs can then no longer distinguish the two histories, so the source stays
+//! refused on every node until an operator configures a source again.
+
+use kingbus_api::facts::SourceFacts;
+use kingbus_base::injected::{Bug, injected};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::applied::Applied;
+use kingbus_log::state::catalog::{Command, Identity, Refusal, Start};
+use kingbus_log::state::meta::Change;
+use kingbus_source::{Failure, HistoryMismatch, lost_text, purged_text};
+
+use super::{Ingest, IngestHandler, State};
+use crate::config::PURGED_GTIDS_GRACE_MS;
+use crate::state::NodeState;
+
+impl Ingest {
+    /// Returns the refusal that stops replication until an operator configures a source again.
+    pub(crate) fn refusal<'a>(&'a self, node: &'a NodeState) -> Option<&'a Refusal> {
+        let logged = node.applied.catalog.refusal.as_ref();
+        logged.or(self.refusal.as_ref())
+    }
+
+    /// Describes that refusal for operators.
+    pub(super) fn refusal_text(&self, node: &NodeState) -> Option<String> {
+        let refusal = self.refusal(node)?;
+        Some(node.with_source_address(&lost_text(&refusal.lost)))
+    }
+}
+
+impl IngestHandler<'_> {
+    fn source_start(&self) -> Start {
+        let source = self.node.applied.catalog.source.as_ref();
+        source.map_or(Start::Earliest, |source| source.start.clone())
+    }
+
+    /// Returns the GTIDs that precede the start of the stored binlog, if they still have to be
+    /// recorded. As long as nothing is stored, the starting point can move, because the source
+    /// purges or is replaced.
+    pub(super) fn initial_purged(&self, facts: &SourceFacts) -> Option<GtidSet> {
+        let Applied { executed, file, .. } = &self.node.applied;
+        if file.is_some() {
+            return None;
+        }
+        let purged = match self.source_start() {
+            Start::Earliest => facts.purged.clone(),
+            Start::Now
+                if self.node.applied.catalog.begun && check_can_resume(executed, facts).is_ok() =>
+            {
+                return None;
+            }
+            Start::Now => facts.executed.clone(),
+            Start::After(set) => set,
+        };
+        let is_recorded = self.node.applied.catalog.begun && *executed == purged;
+        (!is_recorded).then_some(purged)
+    }
+
+    /// Returns the GTIDs that the source has purged and the cluster is missing, but that the
+    /// operator chose to skip by configuring a start position after them.
+    pub(super) fn skipped_gtids(&self, facts: &SourceFacts) -> GtidSet {
+        match self.source_start() {
+            Start::After(set)
+                if self.node.applied.file.is_some()
+                    && self.node.applied.cluster_version >= Version::SECOND =>
+            {
+                let missing = facts.purged.minus(&self.node.applied.executed);
+                missing.minus(&missing.minus(&set))
+            }
+            Start::After(_) | Start::Earliest | Start::Now => GtidSet::new(),
+        }
+    }
+
+    /// Checks that the cluster can resume replication from this source. GTIDs that the source has
+    /// purged and the cluster is missing may never have been in its binlog; the binlog files show
+    /// whether they were.
+    pub(super) fn validate(&self, facts: &SourceFacts) -> Result<(), Failure> {
+        match (self.source_start(), &self.node.applied.file) {
+            (_, Some(_)) if self.node.applied.cluster_version >= Version::SECOND => {
+                check_has_all(&self.node.applied.executed, facts)
+            }
+            (_, Some(_)) => check_can_resume(&self.node.applied.executed, facts),
+            (Start::After(set), None) => check_can_resume(&set, facts),
+            (Start::Earliest | Start::Now, None) => Ok(()),
+        }
+    }
+
+    /// Handles the result of a query to the source during streaming. GTIDs added to its
+    /// `gtid_purged` appear in no event, so a new connection has to determine what they are.
+    pub(super) fn probed(&mut self, facts: &SourceFacts) {
+        let mut lost = std::mem::take(&mut self.ingest.executed_at_probe).minus(&facts.executed);
+        lost.subtract(&facts.owned);
+        if !lost.of_uuid(facts.server_uuid).is_empty() {
+            // The source's binlog was reset while connected. The next connection determines the
+            // consequences.
+            return self.disconnect(State::None);
+        }
+        let missing = facts.purged.minus(&self.node.applied.executed);
+        if !missing.is_empty() && self.ingest.purged.is_none() {
+            self.ingest.purged = Some((self.node.now, missing));
+        }
+        self.ingest.read_only = facts.read_only;
+        let mut has = facts.executed.of_uuid(facts.server_uuid);
+        has.union(&facts.owned);
+        self.ingest.source_gtids = Some((has, self.ingest.probed_at));
+        if self.ingest.lagging.is_none() {
+            self.ingest.lagging = Some((self.ingest.probed_at, facts.executed.clone()));
+            self.ingest.update_lag(self.node);
+        }
+        self.update_identity(facts);
+    }
+
+    /// Records changes to the source's binlog settings since the connection was made. Its version
+    /// cannot change while connected, and the checksum setting is taken from the most recent file.
+    fn update_identity(&mut self, facts: &SourceFacts) {
+        let known = self.node.applied.catalog.identity.as_ref();
+        let known = known.filter(|known| known.variables != facts.variables);
+        if let Some(known) = known.filter(|_| !self.has_unapplied_file()) {
+            let command = Command::Identify(Identity {
+                variables: facts.variables.clone(),
+                ..known.clone()
+            });
+            // If the proposal is dropped, the next query detects the same change.
+            self.consensus.propose_command(self.node, &command);
+        }
+    }
+
+    /// Whether an unapplied entry starts a binlog file, which may use a different checksum setting.
+    fn has_unapplied_file(&self) -> bool {
+        self.consensus
+            .unapplied(self.node)
+            .any(|meta| matches!(meta.change, Change::File { .. }))
+    }
+
+    /// Whether the cluster is still missing GTIDs that the source purged a while ago. Anything that
+    /// was in flight has arrived by then.
+    pub(super) fn is_missing_purged(&mut self) -> bool {
+        let Some((since, gtids)) = &self.ingest.purged else {
+            return false;
+        };
+        if since.after_ms(PURGED_GTIDS_GRACE_MS) > self.node.now {
+            return false;
+        }
+        let mut states = self.ingest.ahead.iter().chain([&self.node.applied]);
+        let lacks = !states.any(|state| state.executed.contains_set(gtids));
+        self.ingest.purged = None;
+        lacks
+    }
+
+    /// Acts on a problem that a source connection detected.
+    pub(super) fn handle_mismatch(&mut self, alert: HistoryMismatch) {
+        match alert {
+            HistoryMismatch::Lost(_) if injected(Bug::RefusalForgotten) => {}
+            HistoryMismatch::Lost(lost) => {
+                let source = self.ingest.server_uuid.unwrap_or_default();
+                self.ingest.refusal = Some(Refusal { source, lost });
+                self.disconnect(State::Refused);
+            }
+            HistoryMismatch::LastIsGone => self.ingest.last_is_unavailable = true,
+            HistoryMismatch::NeverSent(gtids) => {
+                let command = Command::Skip(gtids);
+                if self.node.applied.cluster_version >= Version::SECOND && command.fits() {
+                    // If the proposal is dropped, the next connection detects the same GTIDs.
+                    self.consensus.propose_command(self.node, &command);
+                }
+            }
+        }
+    }
+
+    /// Writes the refusal to the log, so that the other nodes refuse the source too.
+    pub(super) fn propose_refusal(&mut self) {
+        let Some(refusal) = self.ingest.refusal.clone() else {
+            return;
+        };
+        // Earlier admin commands must be applied first.
+        if self.node.applied.cluster_version < Version::SECOND
+            || !self.consensus.is_all_applied(self.node)
+        {
+            return;
+        }
+        let mut command = Command::Refuse(refusal.clone());
+        if !command.fits() {
+            let lost = GtidSet::new();
+            command = Command::Refuse(Refusal { lost, ..refusal });
+        }
+        self.consensus.propose_command(self.node, &command);
+    }
+}
+
+/// Checks that a cluster with the GTIDs `have` can resume from the source and needs nothing that
+/// the source has purged.
+fn check_can_resume(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
+    let missing = facts.purged.minus(have);
+    if !missing.is_empty() && !injected(Bug::PurgedSourceAccepted) {
+        return Err(purged_text(&missing).into());
+    }
+    check_has_all(have, facts)
+}
+
+/// Checks that the source has all GTIDs in `have`.
+fn check_has_all(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
+    let mut errant = have.minus(&facts.executed);
+    if !injected(Bug::OwnedIgnored) {
+        errant.subtract(&facts.owned);
+    }
+    if errant.is_empty() || injected(Bug::LackingSourceAccepted) {
+        return Ok(());
+    }
+    let lost = errant.of_uuid(facts.server_uuid);
+    if !lost.is_empty() {
+        return Err(Failure {
+            alert: Some(HistoryMismatch::Lost(lost.clone())),
+            ..lost_text(&lost).into()
+        });
+    }
+    let text = format!(
+        "the source lacks transactions that the store has: {errant}. Take the source that they came \
+         from, or one that has replicated them"
+    );
+    Err(text.into())
+}

@@ -1,0 +1,65 @@
+//! Reports the state of the source connection.
+
+use kingbus_api::states::SourceState;
+use kingbus_api::status::SourceStatus;
+
+use super::{Ingest, State};
+use crate::config::STEADY_MS;
+use crate::consensus::Consensus;
+use crate::state::NodeState;
+
+impl Ingest {
+    /// Returns the status of the source, without that of failover.
+    pub(crate) fn status(&self, node: &NodeState, consensus: &Consensus) -> SourceStatus {
+        let catalog = &node.applied.catalog;
+        let source = catalog.source.as_ref();
+        SourceStatus {
+            state: self.source_state(node, consensus),
+            host: source.map(|s| s.host.clone()),
+            port: source.map(|s| s.port),
+            user: source.map(|s| s.user.clone()),
+            version: catalog.identity.as_ref().map(|i| i.version.clone()),
+            error: self.source_error(node, consensus),
+            refused: self.refusal(node).is_some(),
+            semi_sync: self.semi_sync,
+            encrypted: self.encrypted,
+            waits: self.waits,
+            behind_ms: self.lag_ms(node),
+            failover_state: None,
+        }
+    }
+
+    pub(crate) fn source_state(&self, node: &NodeState, consensus: &Consensus) -> SourceState {
+        let catalog = &node.applied.catalog;
+        let leads = consensus.is_leader() && node.disk.corrupt.is_none();
+        match (&self.state, &catalog.source) {
+            (_, None) => SourceState::Unconfigured,
+            (_, Some(_)) if catalog.paused => SourceState::Paused,
+            (_, Some(_)) if !leads => SourceState::OnLeader,
+            (State::None | State::Confirming(_) | State::Confirmed(_), Some(_))
+            | (State::Connecting | State::AwaitingApply(_), Some(_))
+            | (State::UpdatingCatalog { .. }, Some(_)) => SourceState::Connecting,
+            (State::Waiting(_) | State::Refused, Some(_)) => SourceState::Failed,
+            (State::Streaming(_), Some(_)) if !self.is_sending => SourceState::Connecting,
+            (State::Streaming(_), Some(_)) => SourceState::Streaming,
+        }
+    }
+
+    pub(crate) fn source_error(&self, node: &NodeState, consensus: &Consensus) -> Option<String> {
+        let leads = consensus.is_leader() && node.disk.corrupt.is_none();
+        self.refusal_text(node)
+            .or_else(|| self.error.clone().filter(|_| leads))
+            .or_else(|| self.slow_start_text(node))
+    }
+
+    /// Explains the delay if the source has been asked for its binlog but has not started sending.
+    fn slow_start_text(&self, node: &NodeState) -> Option<String> {
+        let State::Streaming(since) = self.state else {
+            return None;
+        };
+        let text = "the source was asked for its binlog and looks for the place to begin at: with many or \
+                    large binlog files that takes it up to a minute";
+        let waits = !self.is_sending && since.after_ms(STEADY_MS) <= node.now;
+        waits.then(|| node.with_source_address(text))
+    }
+}

@@ -1,0 +1,123 @@
+//! Routes admin requests to the components that execute them.
+
+use kingbus_api::refusal::ErrorCode;
+
+use super::Node;
+use crate::admin::LeaderRequest;
+use crate::io::{AdminEffect, AdminInput, Effect};
+
+impl Node {
+    pub(super) fn admin_input(&mut self, input: AdminInput) {
+        match input {
+            AdminInput::Status { token } => {
+                let status = Box::new(self.reporter().status());
+                self.out
+                    .push_back(Effect::Admin(AdminEffect::Status { token, status }));
+            }
+            AdminInput::SetSource { token, definition } => {
+                self.request_handler().set_source(token, definition)
+            }
+            AdminInput::Follow { token, follow } => {
+                self.request_handler().set_following(token, follow)
+            }
+            AdminInput::ChangeAccount { token, change } => {
+                self.request_handler().change_account(token, change)
+            }
+            AdminInput::Files { token, from } => {
+                if self.require_index(token) {
+                    self.listing_handler().start(token, from);
+                }
+            }
+            AdminInput::Find { token, search_key } => {
+                if self.require_index(token) {
+                    self.search_handler().start(token, search_key);
+                }
+            }
+            AdminInput::ChangeMembers { token, changes } => {
+                self.execute_or_forward(token, LeaderRequest::ChangeMembers(changes));
+            }
+            AdminInput::Purge { token, to } => {
+                self.execute_or_forward(token, LeaderRequest::Purge(to))
+            }
+            AdminInput::TransferLeadership { token } => {
+                self.execute_or_forward(token, LeaderRequest::TransferLeadership)
+            }
+            AdminInput::StepDown { token } => {
+                // Recovery at the next start tolerates corruption that precedes a checkpoint and a
+                // hard state.
+                self.maintenance
+                    .checkpoint_now(&self.state, &self.consensus, &mut self.out);
+                self.replication_handler().write_commit_if_idle();
+                self.transfer_handler().request(token);
+            }
+            AdminInput::RepairCopies {
+                first,
+                repair_copies,
+            } => self
+                .maintenance
+                .receive_repair_copies(None, first, repair_copies),
+            AdminInput::Rejoin { token } => self.membership_handler().request_rejoin(token),
+            AdminInput::Configured { limits, options } => {
+                (self.state.config.limits, self.state.config.options) = (limits, options);
+            }
+            AdminInput::Archive { trouble } => self.health.set_archive_error(trouble),
+            AdminInput::PurgeBefore { token, unix_s } => {
+                self.execute_or_forward(token, LeaderRequest::PurgeBefore(unix_s));
+            }
+            AdminInput::SetLimits { token, limits } => {
+                self.request_handler().set_limits(token, limits)
+            }
+            AdminInput::Consume { token, change } => {
+                self.request_handler().change_consumer(token, change)
+            }
+            AdminInput::Schemas { token } => self.request_handler().get_schemas(token),
+            AdminInput::SetSchemas { token, new } => self.request_handler().set_schemas(token, new),
+            AdminInput::ChangeFailover { token, change } => {
+                self.failover_handler().change_failover(token, change);
+            }
+            AdminInput::SwitchSource { token, to } => {
+                self.execute_or_forward(token, LeaderRequest::SwitchSource(to));
+            }
+        }
+    }
+
+    /// Executes a leader-only request, or forwards it to the leader.
+    fn execute_or_forward(&mut self, token: u64, request: LeaderRequest) {
+        if let Some(request) = self.request_handler().forward(token, request) {
+            self.execute_on_leader(token, request);
+        }
+    }
+
+    /// Executes a leader-only request, or refuses it with a reason.
+    pub(super) fn execute_on_leader(&mut self, token: u64, request: LeaderRequest) {
+        match request {
+            LeaderRequest::ChangeMembers(changes) => {
+                self.membership_handler().request_change(token, &changes)
+            }
+            LeaderRequest::Purge(to) => {
+                let index_error = self.maintenance.index_error(&self.replication);
+                self.retention_handler()
+                    .request_purge_to(token, to, index_error);
+            }
+            LeaderRequest::PurgeBefore(unix_s) => {
+                let index_error = self.maintenance.index_error(&self.replication);
+                self.retention_handler()
+                    .request_purge_before(token, unix_s, index_error);
+            }
+            LeaderRequest::SwitchSource(to) => {
+                self.failover_handler().request_switchover(token, to)
+            }
+            LeaderRequest::TransferLeadership => self.transfer_handler().request(token),
+        }
+    }
+
+    /// Refuses a request if the index is unavailable, and returns whether it is available.
+    fn require_index(&mut self, token: u64) -> bool {
+        let error = self.maintenance.index_error(&self.replication);
+        if let Some(text) = &error {
+            self.request_handler()
+                .refuse(token, ErrorCode::Unavailable, text);
+        }
+        error.is_none()
+    }
+}

@@ -1,0 +1,64 @@
+//! Tracks the highest version that each member supports.
+
+use std::collections::BTreeMap;
+
+use kingbus_base::types::{NodeId, Tick};
+use kingbus_base::version::{Unreadable, Version};
+use serde::Serialize;
+
+use super::Peers;
+use crate::config::CONTACT_LOST_MS;
+use crate::consensus::envelope::Envelope;
+use crate::state::NodeState;
+
+/// The versions that the members support.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Versions {
+    /// The highest supported version that each other member last reported, and when.
+    known: BTreeMap<NodeId, (Version, Tick)>,
+    /// Describes data from a leader that this binary cannot read.
+    outdated: Option<String>,
+}
+
+impl Peers {
+    /// Returns a member's highest supported version, if it has been seen.
+    pub(crate) fn supported_version(&self, node: &NodeState, id: NodeId) -> Option<Version> {
+        match id == node.config.id {
+            true => Some(node.config.supported_version),
+            false => self
+                .versions
+                .known
+                .get(&id)
+                .map(|(supported_version, _)| *supported_version),
+        }
+    }
+
+    /// Whether a member has recently reported that it supports `version`. One that is offline now
+    /// may come back with its previous binary.
+    pub(crate) fn supports_now(&self, node: &NodeState, id: NodeId, version: Version) -> bool {
+        self.versions.known.get(&id).is_some_and(|(supported, at)| {
+            *supported >= version && at.after_ms(CONTACT_LOST_MS) >= node.now
+        })
+    }
+
+    pub(crate) fn record_version(&mut self, node: &NodeState, envelope: &Envelope) {
+        let reported = (envelope.supported_version, node.now);
+        let known = self.versions.known.insert(envelope.from, reported);
+        if known.is_none() {
+            let members = node.members();
+            let known = &mut self.versions.known;
+            known.retain(|id, _| members.get(*id).is_some());
+        }
+    }
+
+    /// Records that a leader sent data that only a newer binary can read. None of it is accepted.
+    pub(super) fn record_unreadable(&mut self, what: &Unreadable) {
+        let text = format!("this program is too old for its cluster, which sends {what}");
+        self.versions.outdated = Some(text);
+    }
+
+    /// Describes data from a leader that this binary cannot read.
+    pub(crate) fn outdated_reason(&self) -> Option<&str> {
+        self.versions.outdated.as_deref()
+    }
+}

@@ -1,0 +1,97 @@
+//! Determines which readers and nodes still pin old binlog.
+
+use kingbus_base::injected::{Bug, injected};
+use kingbus_base::types::Index;
+use kingbus_log::state::consumers::ARCHIVE;
+
+use super::{Limit, RetentionHandler};
+use crate::config::CONTACT_LOST_MS;
+
+impl RetentionHandler<'_> {
+    /// Returns the first entry that a live node is missing or that a reader on any node still
+    /// needs.
+    pub(super) fn first_pinned(&self) -> Index {
+        self.pins()
+            .map(|(needed, _)| needed)
+            .min()
+            .unwrap_or(Index(u64::MAX))
+    }
+
+    /// Returns the first unarchived entry, if archiving is required before a purge.
+    pub(super) fn unarchived(&self) -> Option<Index> {
+        let archive = self.node.applied.catalog.consumers.get(ARCHIVE);
+        let first = archive.map_or(Index(0), |archive| archive.entry);
+        self.node.config.options.requires_archive.then_some(first)
+    }
+
+    /// Records whether binlog beyond a limit is pinned, and by whom.
+    pub(super) fn record_pinned(&mut self, limit: Limit, pinned: bool) {
+        // A new leader does not know yet what the other nodes need.
+        let by = match pinned {
+            true => self.pins().min().and_then(|(_, by)| by),
+            false => None,
+        };
+        match by {
+            Some(by) => self.retention.blocked.insert(limit, by),
+            None => self.retention.blocked.remove(&limit),
+        };
+    }
+
+    /// Lists everything that pins the log, on this node and on the others, as the first entry
+    /// needed and a description of the holder. The description is `None` for a node that has not
+    /// reported its needs yet.
+    fn pins(&self) -> impl Iterator<Item = (Index, Option<String>)> {
+        let own = self.node.config.id;
+        let replicas = self.replicas.slowest_client().map(|(needs, client)| {
+            let text = format!("the replica {client} at node {own} still reads it");
+            (needs, Some(text))
+        });
+        let consumers = self.node.applied.catalog.consumers.iter();
+        let consumers = consumers
+            .filter(|_| !injected(Bug::ConsumerNotHeld))
+            .map(|consumer| {
+                let text = format!(
+                    "the consumer {} has read up to {}",
+                    consumer.name, consumer.scn
+                );
+                (consumer.entry, Some(text))
+            });
+        let others = self
+            .consensus
+            .all_progress()
+            .filter(move |(id, _)| *id != own);
+        let others = others.flat_map(|(id, progress)| {
+            // A node that has not reported to this new leader yet may be about to.
+            let (replicas, known) = match self.peers.recent_needs(self.node, id) {
+                Some(needs) => (needs, true),
+                None if self.retention.led_since.after_ms(CONTACT_LOST_MS) >= self.node.now => {
+                    (Index(0), false)
+                }
+                None => return [None, None],
+            };
+            let reads = known.then(|| format!("a replica at node {id} still reads it"));
+            let lacks = format!("node {id} lacks it");
+            [
+                Some((replicas, reads)),
+                Some((progress.matched.next(), Some(lacks)))
+                    .filter(|_| !self.node.is_excluded_for_space(id)),
+            ]
+        });
+        let schemas = self
+            .node
+            .applied
+            .schemas
+            .filter(|kept| kept.needs >= self.node.applied.first());
+        let schemas = schemas.map(|kept| {
+            (
+                kept.needs,
+                Some("the schema history has not read it yet".to_owned()),
+            )
+        });
+        let readers = replicas.into_iter().chain(consumers).chain(schemas);
+        let archive = self
+            .unarchived()
+            .map(|first| (first, Some("it is not archived yet".to_owned())));
+        readers.chain(archive).chain(others.flatten())
+    }
+}

@@ -1,0 +1,181 @@
+//! Evaluates this node's alert conditions.
+
+use kingbus_api::alert::Kind;
+use kingbus_api::states::{NodeRole, SourceState};
+
+use super::Reporter;
+
+/// Maximum number of alerts about replicas.
+const REPLICA_ALERTS_MAX: usize = 8;
+
+/// Maximum length of a GTID set in an alert.
+const SET_CHARS_MAX: usize = 200;
+
+impl Reporter<'_> {
+    /// Returns the current alert conditions: the kind, the replica or candidate concerned (if any),
+    /// and the text.
+    pub(crate) fn alert_conditions(&self) -> Vec<(Kind, String, String)> {
+        let mut all = Vec::new();
+        let mut add = |kind, text: String| all.push((kind, String::new(), text));
+        let id = self.node.config.id;
+        let corrupt = self.node.disk.corrupt.as_ref();
+        let has_leader = self.consensus.leader().is_some();
+        if let Some(text) = corrupt {
+            add(Kind::DiskCorrupt, format!("node {id}: {text}"));
+        } else if self.node.disk.full {
+            add(Kind::DiskFull, format!("the disk of node {id} is full"));
+        } else if self.node.is_nearly_full() {
+            add(
+                Kind::DiskNearlyFull,
+                format!("node {id}: {}", self.node.nearly_full_text()),
+            );
+        }
+        for (kind, is_lost) in [(Kind::DataCorrupt, false), (Kind::DataLost, true)] {
+            if let Some(text) = self.corruption(is_lost).filter(|_| corrupt.is_none()) {
+                add(kind, format!("node {id}: {text}"));
+            }
+        }
+        let outside = self.membership.role(self.node, self.consensus) == NodeRole::Outside;
+        if corrupt.is_none() && outside {
+            let text = format!("node {id} is not a member of the cluster");
+            add(Kind::NotAMember, text);
+        }
+        if corrupt.is_none() && !has_leader && !outside {
+            add(
+                Kind::NoLeader,
+                format!("no node leads, as far as node {id} knows"),
+            );
+        }
+        if corrupt.is_none() && has_leader && !outside {
+            let has_binlog = self.node.applied.catalog.identity.is_some();
+            if let Some(text) = self.freshness.refusal().filter(|_| has_binlog) {
+                add(
+                    Kind::NotServing,
+                    format!("node {id} serves no replicas: {text}"),
+                );
+            }
+        }
+        if let Some(text) = self.retention.blocked_reason() {
+            add(Kind::PurgeBlocked, text);
+        }
+        if let Some((_, text)) = self.peers.cluster_mismatch(self.node) {
+            add(Kind::ClusterMismatch, text);
+        }
+        if let Some(text) = self.peers.identity_mismatch(self.node) {
+            add(Kind::IdentityMismatch, text);
+        }
+        if corrupt.is_none() && self.consensus.leads_with_all_applied() {
+            for (kind, text) in self.source_alerts() {
+                add(kind, text);
+            }
+            if let Some(text) = self.older_members() {
+                add(Kind::OlderVersion, text);
+            }
+            if let Some(text) = self.health.archive_error() {
+                add(Kind::NotArchived, format!("the archive is behind: {text}"));
+            }
+            if let Some(text) = self
+                .failover
+                .blocked_reason(self.node, self.ingest, self.health)
+            {
+                add(Kind::FailoverBlocked, text);
+            }
+            all.extend(self.candidate_alerts());
+        }
+        all.extend(self.errant_gtid_alerts());
+        all
+    }
+
+    /// Describes the corrupt ranges that have no intact copy if `is_lost`, and the other ones
+    /// otherwise.
+    fn corruption(&self, is_lost: bool) -> Option<String> {
+        let mut all = self.maintenance.corrupt_ranges().status();
+        all.retain(|corruption| corruption.lost == is_lost);
+        let (first, others) = all.split_first()?;
+        let (mut text, mut gtids) = (first.to_string(), first.gtids.clone());
+        others.iter().for_each(|other| gtids.union(&other.gtids));
+        if !others.is_empty() {
+            text += &format!(", and {} more", others.len());
+        }
+        if !gtids.is_empty() {
+            text += &format!(
+                ". These transactions cannot be read: {}",
+                truncate_gtids(gtids.to_string())
+            );
+        }
+        Some(text)
+    }
+
+    fn source_alerts(&self) -> Vec<(Kind, String)> {
+        let status = self.ingest.status(self.node, self.consensus);
+        let address = match (&status.host, status.port) {
+            (Some(host), Some(port)) => format!("{host}:{port}"),
+            _ => return vec![(Kind::NoSource, "the cluster follows no source".to_owned())],
+        };
+        let error = status.error.as_deref().unwrap_or("it does not answer yet");
+        // Connection errors already start with the source's address.
+        let own = error
+            .strip_prefix(&address)
+            .and_then(|rest| rest.strip_prefix(": "));
+        let error = own.unwrap_or(error);
+        let kind = match status.state {
+            SourceState::Streaming => return self.ingest.stream_alerts(self.node, &address),
+            SourceState::Paused => {
+                let text = format!("the source {address} is not followed: an operator paused");
+                return vec![(Kind::SourcePaused, text)];
+            }
+            _ if status.refused => Kind::SourceRefused,
+            _ => Kind::SourceLost,
+        };
+        let text = format!("the source {address} is not followed: {error}");
+        vec![(kind, text)]
+    }
+
+    fn older_members(&self) -> Option<String> {
+        let supported_version = self.node.config.supported_version;
+        let older = self.node.members().iter().filter(|member| {
+            let known = self.peers.supported_version(self.node, member.id);
+            known.is_some_and(|known| known < supported_version)
+        });
+        let older: Vec<String> = older.map(|member| member.id.to_string()).collect();
+        (!older.is_empty()).then(|| format!("an older program runs on node {}", older.join(", ")))
+    }
+
+    fn candidate_alerts(&self) -> Vec<(Kind, String, String)> {
+        let found = self
+            .failover
+            .diverged_candidates(self.node)
+            .map(|(server, gtids)| {
+                let gtids = truncate_gtids(gtids);
+                let text = format!(
+                    "{server} has transactions that the store lacks, and lacks others: {gtids}"
+                );
+                (Kind::CandidateDiverged, server.to_string(), text)
+            });
+        found.collect()
+    }
+
+    /// Returns alerts for replicas that have been sent everything and have errant GTIDs.
+    fn errant_gtid_alerts(&self) -> Vec<(Kind, String, String)> {
+        let errant = self
+            .replicas
+            .with_errant_gtids(self.node, self.consensus, self.ingest)
+            .take(REPLICA_ALERTS_MAX);
+        let found = errant.map(|(client, gtids)| {
+            let gtids = truncate_gtids(gtids.to_string());
+            let text =
+                format!("the replica {client} has transactions that the store lacks: {gtids}");
+            (Kind::ErrantGtids, client, text)
+        });
+        found.collect()
+    }
+}
+
+/// Truncates a GTID set to fit into an alert.
+fn truncate_gtids(mut gtids: String) -> String {
+    if gtids.len() > SET_CHARS_MAX {
+        gtids.truncate(SET_CHARS_MAX);
+        gtids.push_str(" ... and more");
+    }
+    gtids
+}
