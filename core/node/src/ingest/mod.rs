@@ -185,6 +185,19 @@ impl Ingest {
         connected && (epoch == self.epoch || epoch != PROBE && injected(Bug::OldConnectionHeard))
     }
 
+    /// Whether an input belongs to a connection other than the current one.
+    pub(crate) fn is_stale(&self, input: &SourceInput) -> bool {
+        match input {
+            SourceInput::Established { epoch, .. }
+            | SourceInput::Probed { epoch, .. }
+            | SourceInput::Chunk { epoch, .. }
+            | SourceInput::Waits { epoch, .. }
+            | SourceInput::Begun { epoch }
+            | SourceInput::Failed { epoch, .. } => !self.is_current(*epoch),
+            SourceInput::Executed { .. } => false,
+        }
+    }
+
     fn is_streaming(&self, epoch: Epoch) -> bool {
         matches!(self.state, State::Streaming(_)) && epoch == self.epoch
     }

@@ -90,7 +90,11 @@ impl Node {
     pub fn step(&mut self, input: Input) {
         // A replica's acknowledgement triggers nothing, and every replica may send one per commit.
         let is_passive = matches!(input, Input::Replica(ReplicaInput::Acknowledged { .. }));
-        let cause = Cause::of(&input);
+        let cause = match (Cause::of(&input), &input) {
+            // An input from a closed connection must not change any state, not even that of events.
+            (Cause::Control, Input::Source(input)) if self.ingest.is_stale(input) => Cause::Traffic,
+            (cause, _) => cause,
+        };
         match input {
             Input::Tick => self.tick(),
             Input::Peer(PeerInput::Message(envelope)) => self.peer_message(envelope),
