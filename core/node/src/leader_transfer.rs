@@ -72,14 +72,14 @@ impl TransferHandler<'_> {
 
     /// Answers the request once this node knows of another leader, or when it times out.
     pub(crate) fn answer(&mut self) {
-        let Some(asked) = &self.transfer.pending else {
+        let Some(pending) = &self.transfer.pending else {
             return;
         };
-        let (token, leads) = (asked.token, self.consensus.is_leader());
+        let (token, leads) = (pending.token, self.consensus.is_leader());
         if !leads && (self.consensus.leader().is_some() || injected(Bug::HandedOverToNobody)) {
             self.transfer.pending = None;
             self.request_handler().answer_done(token);
-        } else if asked.deadline < self.node.now {
+        } else if pending.deadline < self.node.now {
             self.transfer.pending = None;
             self.request_handler().refuse(
                 token,

@@ -21,23 +21,27 @@ pub(super) struct Votes {
     term: u64,
     /// At most one per member.
     #[serde(serialize_with = "fingerprint::messages")]
-    held: Vec<Message>,
+    withheld: Vec<Message>,
 }
 
 impl Votes {
     fn hold(&mut self, vote: Message) {
         let (kind, term) = (vote.msg_type as i32, vote.term);
         if (self.kind, self.term) != (kind, term) {
-            let held = Vec::new();
-            *self = Votes { kind, term, held };
+            let withheld = Vec::new();
+            *self = Votes {
+                kind,
+                term,
+                withheld,
+            };
         }
         if !self.has_vote_of(NodeId(vote.from)) {
-            self.held.push(vote);
+            self.withheld.push(vote);
         }
     }
 
     fn has_vote_of(&self, id: NodeId) -> bool {
-        self.held.iter().any(|vote| vote.from == id.0)
+        self.withheld.iter().any(|vote| vote.from == id.0)
     }
 }
 
@@ -125,7 +129,7 @@ impl Consensus {
         let is_there = |id| id == node.config.id || self.votes.has_vote_of(id);
         let all = members.voters().all(is_there);
         if all {
-            for vote in std::mem::take(&mut self.votes.held) {
+            for vote in std::mem::take(&mut self.votes.withheld) {
                 let _ = self.raft.step(vote);
             }
         }

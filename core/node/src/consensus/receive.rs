@@ -64,11 +64,11 @@ impl ReplicationHandler<'_> {
     /// Whether a message from another node must be dropped.
     fn must_drop(&self, message: &Message) -> bool {
         let proposal = message.msg_type == MessageType::MsgPropose;
-        let stand = message.msg_type == MessageType::MsgTimeoutNow;
+        let campaign = message.msg_type == MessageType::MsgTimeoutNow;
         let append = message.msg_type == MessageType::MsgAppend && !message.entries.is_empty();
         self.replication.is_backlogged(self.consensus)
             || (proposal && self.consensus.is_log_full(self.node))
-            || (stand && self.replication.is_restoring())
+            || (campaign && self.replication.is_restoring())
             || (append
                 && (self.node.must_reserve_space(self.consensus.is_leader())
                     || self.node.is_index_backlogged()))

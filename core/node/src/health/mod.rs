@@ -179,8 +179,8 @@ impl Health {
     /// Whether `id` is this node or a member that has reported recently.
     pub(crate) fn is_reachable(&self, node: &NodeState, id: NodeId) -> bool {
         let last = self.reports.get(&id);
-        let lately = |at: Tick| node.ms_since(at) <= UNREACHABLE_AFTER_MS;
-        id == node.config.id || last.is_some_and(|(at, report)| report.is_some() && lately(*at))
+        let recent = |at: Tick| node.ms_since(at) <= UNREACHABLE_AFTER_MS;
+        id == node.config.id || last.is_some_and(|(at, report)| report.is_some() && recent(*at))
     }
 
     /// Returns a member's latest report.
@@ -194,8 +194,8 @@ impl Health {
         node: &'a NodeState,
     ) -> impl Iterator<Item = (Tick, &'a Report)> {
         let reports = self.reports.values();
-        let lately = reports.filter(|(at, _)| node.ms_since(*at) <= UNREACHABLE_AFTER_MS);
-        lately.filter_map(|(at, report)| Some((*at, report.as_ref()?)))
+        let recent = reports.filter(|(at, _)| node.ms_since(*at) <= UNREACHABLE_AFTER_MS);
+        recent.filter_map(|(at, report)| Some((*at, report.as_ref()?)))
     }
 
     /// Whether another member has recently reported that it is serving.

@@ -37,11 +37,11 @@ impl Maintenance {
             && std::mem::replace(&mut self.checkpointed, last) < last
             && let Some(meta) = consensus.log().meta(last)
         {
-            let place = CheckpointContext {
+            let context = CheckpointContext {
                 terms: consensus.log().terms(),
                 checkpoint_bytes: node.config.checkpoint_bytes,
             };
-            let checkpoint = place.checkpoint(&node.applied, meta.row.span);
+            let checkpoint = context.checkpoint(&node.applied, meta.row.span);
             out.push_back(Effect::Disk(DiskEffect::Index(vec![checkpoint])));
         }
     }

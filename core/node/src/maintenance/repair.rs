@@ -35,9 +35,9 @@ pub(super) struct Repair {
     checked: Option<Checked>,
     repair_copies: Vec<RepairCopy>,
     /// The members not asked yet, with the next one last. `None` is the archive.
-    unasked: Vec<Option<NodeId>>,
+    remaining: Vec<Option<NodeId>>,
     /// The member whose response is pending, and the deadline.
-    asked: Option<(Option<NodeId>, Tick)>,
+    pending: Option<(Option<NodeId>, Tick)>,
     /// Whether every member asked so far has responded.
     is_answered: bool,
     /// The log to patch as soon as this write is durable.
@@ -66,8 +66,8 @@ impl Maintenance {
             return;
         };
         if repair
-            .asked
-            .take_if(|(asked, _)| *asked == from && checked.first == first)
+            .pending
+            .take_if(|(pending, _)| *pending == from && checked.first == first)
             .is_some()
         {
             repair.is_answered &= repair_copies.is_some();
@@ -111,7 +111,7 @@ impl MaintenanceHandler<'_> {
             None => self.start_job(Purpose::Repair, log, Job::Check(first, last)),
             Some(checked)
                 if !checked.lacking.is_empty()
-                    && (repair.asked.is_some() || !repair.unasked.is_empty()) =>
+                    && (repair.pending.is_some() || !repair.remaining.is_empty()) =>
             {
                 self.request_repair_copies(&mut repair);
             }
@@ -167,11 +167,11 @@ impl MaintenanceHandler<'_> {
             known: known.clone(),
             checked: None,
             repair_copies: Vec::new(),
-            unasked: [None]
+            remaining: [None]
                 .into_iter()
                 .chain(others.into_iter().map(Some))
                 .collect(),
-            asked: None,
+            pending: None,
             // A lagging node may not know all members.
             is_answered: self.freshness.serves(),
             sealed: None,
@@ -179,9 +179,9 @@ impl MaintenanceHandler<'_> {
     }
 
     fn request_repair_copies(&mut self, repair: &mut Repair) {
-        if let Some((_, until)) = repair.asked {
+        if let Some((_, until)) = repair.pending {
             if until < self.node.now {
-                repair.asked = None;
+                repair.pending = None;
                 repair.is_answered &= injected(Bug::SilenceIsDenial);
             }
             return;
@@ -191,12 +191,12 @@ impl MaintenanceHandler<'_> {
             .as_ref()
             .expect("a repair begins with a check");
         let (first, last) = (checked.first, checked.last);
-        match (repair.unasked.pop().flatten(), &checked.file) {
+        match (repair.remaining.pop().flatten(), &checked.file) {
             (Some(_), _) if self.node.applied.cluster_version < Version::SECOND => {
                 repair.is_answered = false
             }
             (Some(member), _) => {
-                repair.asked = Some((
+                repair.pending = Some((
                     Some(member),
                     self.node.now.after_ms(repair.known.timeout_ms()),
                 ));
@@ -209,7 +209,7 @@ impl MaintenanceHandler<'_> {
                 );
             }
             (None, Some(file)) if !injected(Bug::ArchiveNotAsked) => {
-                repair.asked = Some((None, self.node.now.after_ms(ARCHIVE_MS)));
+                repair.pending = Some((None, self.node.now.after_ms(ARCHIVE_MS)));
                 let (file, rows) = (Box::new(file.clone()), checked.lacking.clone());
                 self.out
                     .push_back(Effect::Admin(AdminEffect::RequestRepairCopies {
@@ -277,7 +277,7 @@ impl MaintenanceHandler<'_> {
     fn end_repair(&mut self, repair: &Repair, left: &Checked) {
         let (known, maintenance) = (&repair.known, &mut *self.maintenance);
         let is_denied =
-            repair.is_answered && repair.unasked.is_empty() && repair.repair_copies.is_empty();
+            repair.is_answered && repair.remaining.is_empty() && repair.repair_copies.is_empty();
         maintenance.repair_ended = self.node.now;
         maintenance.corrupt_ranges.remove(left.first, left.last);
         for corrupt_range in &left.flaws {

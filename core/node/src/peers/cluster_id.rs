@@ -80,8 +80,8 @@ impl Peers {
         consensus: &Consensus,
         id: NodeId,
     ) -> bool {
-        let heard = self.founders.get(&id).copied().flatten();
-        node.applied.ancestors.is_empty() || heard == consensus.latest_members(node).founder()
+        let reported = self.founders.get(&id).copied().flatten();
+        node.applied.ancestors.is_empty() || reported == consensus.latest_members(node).founder()
     }
 
     /// Returns the founder to put in a message. A learner that still has an earlier founder is sent
@@ -92,9 +92,9 @@ impl Peers {
         consensus: &Consensus,
         to: NodeId,
     ) -> Option<DiskId> {
-        let heard = self.founders.get(&to).filter(|_| node.is_learner(to));
-        let heard = heard.copied().flatten();
-        let past = heard.filter(|heard| node.applied.ancestors.contains(heard));
+        let reported = self.founders.get(&to).filter(|_| node.is_learner(to));
+        let reported = reported.copied().flatten();
+        let past = reported.filter(|reported| node.applied.ancestors.contains(reported));
         past.or_else(|| consensus.latest_members(node).founder())
     }
 

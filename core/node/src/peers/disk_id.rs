@@ -55,8 +55,8 @@ impl Peers {
         let named = consensus.latest_members(node).get(id);
         let named = named.and_then(|member| member.disk);
         let is_now = self.disks.term == consensus.term();
-        let heard = self.disks.reported.get(&id).filter(|_| is_now);
-        named.or(heard.copied())
+        let reported = self.disks.reported.get(&id).filter(|_| is_now);
+        named.or(reported.copied())
     }
 
     /// Returns `members` with the voters' disk IDs filled in.

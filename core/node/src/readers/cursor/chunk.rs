@@ -105,10 +105,10 @@ impl Cursor {
                 view.applied.generation(chunk.file_ordinal),
                 self.transactions,
             );
-            self.told = is_all.then_some(scn);
+            self.announced_scn = is_all.then_some(scn);
         }
         self.next = self.next.next();
-        self.lacks = !self.at_end(view);
+        self.has_more = !self.at_end(view);
         self.skipped_rows = 0;
         Step::Progressed
     }
@@ -163,7 +163,7 @@ impl Cursor {
             return Bytes::new();
         }
         let scn = Scn::new(view.applied.generation(file), self.transactions + before);
-        if self.told.replace(scn) == Some(scn) {
+        if self.announced_scn.replace(scn) == Some(scn) {
             return Bytes::new();
         }
         make_scn_event(scn.0).into()

@@ -60,14 +60,14 @@ impl ReadRequest {
 
 impl Cursor {
     pub(crate) fn ask(&mut self, read: ReadRequest, effects: &mut Vec<CursorEffect>) -> Step {
-        self.asked = Some(read);
+        self.pending_read = Some(read);
         effects.push(CursorEffect::Read(read));
         Step::Wait
     }
 
     pub(super) fn answered(&mut self) -> Option<ReadRequest> {
-        self.asked_ticks = 0;
-        self.asked.take()
+        self.pending_ticks = 0;
+        self.pending_read.take()
     }
 
     pub(super) fn ask_ahead(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) -> Step {

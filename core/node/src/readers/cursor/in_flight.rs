@@ -55,9 +55,9 @@ impl InFlight {
     /// being sent for now, so the shell will not report the last drained bytes.
     pub(super) fn first(&self, at_end: bool) -> Option<Index> {
         let bytes = self.sent.saturating_sub(self.drained);
-        let told = if at_end { REPLICA_DRAINED_BYTES } else { 1 };
+        let threshold = if at_end { REPLICA_DRAINED_BYTES } else { 1 };
         let (entry, _) = self.entries.front()?;
-        (bytes >= told).then_some(*entry)
+        (bytes >= threshold).then_some(*entry)
     }
 }
 

@@ -114,7 +114,7 @@ pub(crate) struct Cursor {
     pub(crate) remaining: GtidSet,
     start: Start,
     /// When the dump was requested.
-    asked_at: Tick,
+    requested_at: Tick,
     /// The file ordinal and the position, if the client requested a position in the middle of a
     /// file.
     pub(crate) begins_inside: Option<(u64, u64)>,
@@ -146,7 +146,7 @@ pub(crate) struct Cursor {
     /// Number of transactions before `next`. Maintained only if the client requested SCNs.
     transactions: u64,
     /// The SCN that the client currently has, if it requested SCNs.
-    told: Option<Scn>,
+    announced_scn: Option<Scn>,
     /// The transactions of the entry at `next`, if some of them must be skipped.
     pub(crate) table: Option<Vec<Transaction>>,
     credit: i64,
@@ -154,7 +154,7 @@ pub(crate) struct Cursor {
     /// The GTIDs sent in this dump, if it started from a GTID set.
     sent: Option<Sent>,
     /// More entries followed the last send.
-    lacks: bool,
+    has_more: bool,
     /// The replica was caught up at the last tick.
     caught_up: bool,
     /// When the replica was last caught up, or when the dump started.
@@ -162,9 +162,9 @@ pub(crate) struct Cursor {
     /// The position that a semi-sync replica has acknowledged.
     pub(crate) acknowledged: Option<Coordinate>,
     last_sent: Tick,
-    asked: Option<ReadRequest>,
+    pending_read: Option<ReadRequest>,
     /// How long the disk read has been pending.
-    asked_ticks: u64,
+    pending_ticks: u64,
     pub(crate) ended: bool,
 }
 
@@ -180,7 +180,7 @@ impl Cursor {
         let mut cursor = Cursor {
             remaining: GtidSet::new(),
             start: Start::Found,
-            asked_at: view.now,
+            requested_at: view.now,
             begins_inside: None,
             begins_in: None,
             next: Index(1),
@@ -195,25 +195,25 @@ impl Cursor {
             position: 0,
             skipped: false,
             transactions: 0,
-            told: None,
+            announced_scn: None,
             table: None,
             credit: REPLICA_CREDIT_BYTES as i64,
             in_flight: InFlight::default(),
             sent: Some(Sent::default()),
-            lacks: false,
+            has_more: false,
             caught_up: false,
             caught_up_at: view.now,
             acknowledged: None,
             last_sent: view.now,
-            asked: None,
-            asked_ticks: 0,
+            pending_read: None,
+            pending_ticks: 0,
             ended: false,
             request,
         };
-        if let Some(place) = cursor.request.place.take() {
+        if let Some(coordinate) = cursor.request.place.take() {
             let from = view.applied.first();
             cursor.resume_after(Index(from.0 - 1), &GtidSet::new(), 0);
-            cursor.start = Start::Named { place, from };
+            cursor.start = Start::Named { coordinate, from };
             cursor.sent = None;
             return cursor;
         }
@@ -264,7 +264,8 @@ impl Cursor {
     }
 
     pub(crate) fn state(&self, view: &View<'_>) -> ReplicaState {
-        if matches!(self.asked, Some(ReadRequest::Ahead(..))) || !matches!(self.start, Start::Found)
+        if matches!(self.pending_read, Some(ReadRequest::Ahead(..)))
+            || !matches!(self.start, Start::Found)
         {
             ReplicaState::Locating
         } else if self.at_end(view) {
@@ -294,7 +295,7 @@ impl Cursor {
 
     /// Whether a disk read that the cursor needs has stalled.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.asked_ticks * TICK_MS > CONTACT_LOST_MS
+        self.pending_ticks * TICK_MS > CONTACT_LOST_MS
     }
 
     pub(crate) fn drained(&mut self, bytes: u64) {
@@ -304,7 +305,7 @@ impl Cursor {
 
     /// Advances as far as the credit and the loaded data allow.
     pub(crate) fn advance(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) {
-        while self.asked.is_none() && !self.ended {
+        while self.pending_read.is_none() && !self.ended {
             match self.step(view, effects) {
                 Step::Progressed => {}
                 Step::Wait => break,
@@ -320,12 +321,12 @@ impl Cursor {
         if self.caught_up {
             self.caught_up_at = view.now;
         }
-        if self.asked.is_some() {
-            self.asked_ticks += 1;
+        if self.pending_read.is_some() {
+            self.pending_ticks += 1;
             return;
         }
         let period = self.request.heartbeat_ms;
-        let ends = injected(Bug::HeartbeatsEnd) && self.asked_at.after_ms(30_000) < view.now;
+        let ends = injected(Bug::HeartbeatsEnd) && self.requested_at.after_ms(30_000) < view.now;
         let due = period > 0 && !ends && self.last_sent.after_ms(period) <= view.now;
         // A transaction can be split in the middle of an event, so nothing may be sent between its
         // parts.
@@ -394,7 +395,7 @@ impl Cursor {
             let head = self.heartbeat(self.position, view);
             self.send(head, None, view, effects);
         }
-        if std::mem::take(&mut self.lacks) && effects.is_empty() {
+        if std::mem::take(&mut self.has_more) && effects.is_empty() {
             // The remaining entries held nothing for a replica. Tell its connection that it is
             // caught up.
             let (head, body) = (Bytes::new(), None);

@@ -27,22 +27,22 @@ pub(super) enum Start {
     #[default]
     Found,
     /// Searching for the file by name, starting at entry `from`.
-    Named { place: Coordinate, from: Index },
+    Named { coordinate: Coordinate, from: Index },
     /// Searching for the position within the file.
     Inside(Box<Inside>),
     /// The client has transactions from the source that the cluster does not have. Check again at
     /// this tick.
     Ahead { again: Tick },
     /// The file does not exist.
-    NoSuchFile { place: Coordinate },
+    NoSuchFile { coordinate: Coordinate },
     /// The position does not exist, but this node may be lagging. Retry at this tick.
-    Later { place: Coordinate, again: Tick },
+    Later { coordinate: Coordinate, again: Tick },
 }
 
 /// The state of the search within a file.
 #[derive(Debug, Serialize)]
 pub(super) struct Inside {
-    place: Coordinate,
+    coordinate: Coordinate,
     ordinal: u64,
     /// This entry starts at or before the position.
     low: Index,
@@ -74,14 +74,14 @@ impl Cursor {
     pub(super) fn find_start(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) -> Step {
         match std::mem::take(&mut self.start) {
             Start::Found => Step::Progressed,
-            Start::Named { place, from } => {
+            Start::Named { coordinate, from } => {
                 // The index may not contain the latest file yet.
                 let last = view.applied.file.as_ref();
-                if let Some(last) = last.filter(|last| is_requested_file(last, &place, view)) {
-                    self.found_file(place, last, view);
+                if let Some(last) = last.filter(|last| is_requested_file(last, &coordinate, view)) {
+                    self.found_file(coordinate, last, view);
                     return Step::Progressed;
                 }
-                self.start = Start::Named { place, from };
+                self.start = Start::Named { coordinate, from };
                 self.ask(ReadRequest::Files(from), effects)
             }
             Start::Inside(inside) => self.find_inside(inside, view, effects),
@@ -90,22 +90,22 @@ impl Cursor {
                 Step::Wait
             }
             Start::Ahead { .. } => self.ahead_step(view, effects),
-            Start::NoSuchFile { place } => {
+            Start::NoSuchFile { coordinate } => {
                 self.position_not_found(
-                    place,
+                    coordinate,
                     (DumpError::NoSuchFile, NO_SUCH_FILE),
                     view,
                     effects,
                 );
                 Step::Progressed
             }
-            Start::Later { place, again } if again > view.now => {
-                self.start = Start::Later { place, again };
+            Start::Later { coordinate, again } if again > view.now => {
+                self.start = Start::Later { coordinate, again };
                 Step::Wait
             }
-            Start::Later { place, .. } => {
+            Start::Later { coordinate, .. } => {
                 let from = view.applied.first();
-                self.start = Start::Named { place, from };
+                self.start = Start::Named { coordinate, from };
                 Step::Progressed
             }
         }
@@ -121,9 +121,9 @@ impl Cursor {
             self.begin(view);
             return Step::Progressed;
         }
-        let source_lacks = view
-            .source_gtids
-            .is_some_and(|(has, asked)| asked > self.asked_at && !has.contains_set(&gtids));
+        let source_lacks = view.source_gtids.is_some_and(|(has, probed_at)| {
+            probed_at > self.requested_at && !has.contains_set(&gtids)
+        });
         if source_lacks {
             self.ended = true;
             effects.push(CursorEffect::Refuse(DumpError::ErrantGtids, format!(
@@ -131,7 +131,7 @@ impl Cursor {
                  source will give these numbers to other transactions. Commit empty transactions with these \
                  GTIDs on the source, or give the replica a new copy of the data"
             )));
-        } else if !view.is_leader && self.asked_at.after_ms(POSITION_WAIT_MS) <= view.now {
+        } else if !view.is_leader && self.requested_at.after_ms(POSITION_WAIT_MS) <= view.now {
             // Only the leader can query the source.
             self.ended = true;
             effects.push(CursorEffect::Close);
@@ -144,35 +144,35 @@ impl Cursor {
     }
 
     pub(crate) fn files_read(&mut self, files: Vec<BinlogFile>, view: &View<'_>) {
-        let (Some(ReadRequest::Files(_)), Start::Named { place, from }) =
+        let (Some(ReadRequest::Files(_)), Start::Named { coordinate, from }) =
             (self.answered(), std::mem::take(&mut self.start))
         else {
             return;
         };
         let found = files
             .iter()
-            .find(|file| is_requested_file(file, &place, view));
+            .find(|file| is_requested_file(file, &coordinate, view));
         match (found, files.last()) {
             // The file may have been purged during the read.
             (Some(file), _) if file.first >= view.applied.first() => {
-                self.found_file(place, file, view);
+                self.found_file(coordinate, file, view);
             }
             (None, Some(last)) if files.len() == FILES_READ_MAX => {
                 let from = from.max(last.first.next());
-                self.start = Start::Named { place, from };
+                self.start = Start::Named { coordinate, from };
             }
-            (Some(_) | None, _) => self.start = Start::NoSuchFile { place },
+            (Some(_) | None, _) => self.start = Start::NoSuchFile { coordinate },
         }
     }
 
-    fn found_file(&mut self, place: Coordinate, file: &BinlogFile, view: &View<'_>) {
+    fn found_file(&mut self, coordinate: Coordinate, file: &BinlogFile, view: &View<'_>) {
         self.next = file.first;
         self.begins_in = Some((file.ordinal, file.name.clone()));
-        if place.position == FIRST_POSITION {
+        if coordinate.position == FIRST_POSITION {
             return;
         }
         self.start = Start::Inside(Box::new(Inside {
-            place,
+            coordinate,
             ordinal: file.ordinal,
             low: file.first,
             high: view.visible().next(),
@@ -200,24 +200,24 @@ impl Cursor {
             Some(at) => match self.scan_events(&mut inside, at, view, effects) {
                 Ok(step) => step,
                 Err(ScanResult::Here) => {
-                    self.position = inside.place.position;
+                    self.position = inside.coordinate.position;
                     self.begins_inside = Some((inside.ordinal, self.position));
                     return Step::Progressed;
                 }
                 Err(ScanResult::InsideOfEvent(begins)) => {
                     self.ended = true;
-                    let Coordinate { file, position } = inside.place;
+                    let Coordinate { file, position } = inside.coordinate;
                     let text = inside_of_event_text(&file, position, begins);
                     effects.push(CursorEffect::Refuse(DumpError::InvalidPosition, text));
                     return Step::Wait;
                 }
                 Err(ScanResult::Hole(begins)) => {
-                    self.refuse_hole(&inside.place.file, begins, effects);
+                    self.refuse_hole(&inside.coordinate.file, begins, effects);
                     return Step::Wait;
                 }
                 Err(ScanResult::Beyond) => {
                     let error = (DumpError::InvalidPosition, POSITION_PAST_END);
-                    self.position_not_found(inside.place, error, view, effects);
+                    self.position_not_found(inside.coordinate, error, view, effects);
                     return Step::Progressed;
                 }
             },
@@ -235,7 +235,7 @@ impl Cursor {
     ) -> Step {
         let middle = inside.low.0.midpoint(inside.high.0);
         let mut at = inside.probe.take().unwrap_or(Index(middle));
-        let before = (inside.ordinal, inside.place.position);
+        let before = (inside.ordinal, inside.coordinate.position);
         while at < inside.high {
             let Some(row) = self.row(at, view) else {
                 inside.probe = Some(at);
@@ -263,7 +263,7 @@ impl Cursor {
         view: &View<'_>,
         effects: &mut Vec<CursorEffect>,
     ) -> Result<Step, ScanResult> {
-        let position = inside.place.position;
+        let position = inside.coordinate.position;
         let end = if position == at {
             ScanResult::Here
         } else {
@@ -361,21 +361,21 @@ impl Cursor {
     /// on the source, so it gets the error only after this node has had time to catch up.
     fn position_not_found(
         &mut self,
-        place: Coordinate,
+        coordinate: Coordinate,
         (reason, text): (DumpError, &str),
         view: &View<'_>,
         effects: &mut Vec<CursorEffect>,
     ) {
-        let until = self.asked_at.after_ms(POSITION_WAIT_MS);
+        let until = self.requested_at.after_ms(POSITION_WAIT_MS);
         let first = view.applied.first_file.as_deref().and_then(number);
-        let is_past = number(&place.file).is_some_and(|named| Some(named) < first);
+        let is_past = number(&coordinate.file).is_some_and(|named| Some(named) < first);
         if self.request.non_block || is_past || until <= view.now {
             self.ended = true;
             effects.push(CursorEffect::Refuse(reason, text.to_owned()));
         } else {
             self.next = view.applied.first();
             let again = view.now.after_ms(POSITION_RETRY_MS);
-            self.start = Start::Later { place, again };
+            self.start = Start::Later { coordinate, again };
         }
     }
 }
@@ -393,8 +393,8 @@ enum ScanResult {
 }
 
 /// Whether this is the requested file. An empty name means the first file.
-fn is_requested_file(file: &BinlogFile, place: &Coordinate, view: &View<'_>) -> bool {
-    match place.file.as_str() {
+fn is_requested_file(file: &BinlogFile, coordinate: &Coordinate, view: &View<'_>) -> bool {
+    match coordinate.file.as_str() {
         "" => view.applied.first_file.as_ref() == Some(&file.name),
         name => file.name == name,
     }
