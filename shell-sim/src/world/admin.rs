@@ -55,7 +55,7 @@ impl World {
             return;
         }
         self.admin.token += 1;
-        let (token, is_healed) = (self.admin.token, self.healed_us.is_some());
+        let (token, is_healed) = (self.admin.token, self.timeline.is_healed());
         let repairs = is_healed || self.admin.rng.chance(ASKS_PPM);
         let request = if repairs
             && status.role == NodeRole::Leader

@@ -36,7 +36,7 @@ impl World {
             };
             let mut found: Vec<RepairCopy> = rows.iter().filter(has).map(repair_copy).collect();
             let rng = &mut Rng::new(self.schedule.seed, "archive", self.now_us);
-            let is_unwell = self.healed_us.is_none();
+            let is_unwell = !self.timeline.is_healed();
             if let Some(right) = found.first().filter(|_| is_unwell && rng.chance(WRONG_PPM)) {
                 let body = right.body.slice(1..);
                 let crc = crc32c(&body);

@@ -184,7 +184,7 @@ impl World {
             }
         }
         request.changes.put_heartbeat(&mut lines);
-        let dies = self.healed_us.is_none() && consumer.rng.chance(KILLED_PPM);
+        let dies = !self.timeline.is_healed() && consumer.rng.chance(KILLED_PPM);
         if dies {
             lines.truncate(consumer.rng.below(lines.len() as u64 + 1) as usize);
         }

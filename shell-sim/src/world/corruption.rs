@@ -175,7 +175,7 @@ impl World {
             self.after(RESTART_US, Event::Restart { node, life });
             return Ok(());
         }
-        if self.healed_us.is_some() {
+        if self.timeline.is_healed() {
             self.probes.hit("damaged_node_mended");
             host.disk.segments.repair();
         }
@@ -221,7 +221,7 @@ impl World {
         {
             return Ok(());
         }
-        let mut since_us = host.syncing_us.max(self.disturbed_us);
+        let mut since_us = host.syncing_us.max(self.timeline.disturbed_us());
         if self.schedule.settings.link_kib_s > 0 {
             let members = self.oracles.members.of(node);
             let voters = members.voters().map(|id| id.0 as usize - 1);

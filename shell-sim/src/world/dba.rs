@@ -135,8 +135,9 @@ impl World {
         {
             self.dba_disconnects();
         }
-        let is_free =
-            self.schedule.settings.dba > 0 && self.healed_us.is_none() && self.dba.visit.is_none();
+        let is_free = self.schedule.settings.dba > 0
+            && !self.timeline.is_healed()
+            && self.dba.visit.is_none();
         if !is_free || !status.serving || self.dba.rng.chance(500_000) {
             return Ok(());
         }

@@ -1,6 +1,4 @@
-//! Defines the simulation's events and their ordering by time.
-
-use std::cmp::Ordering;
+//! Defines the simulation's events.
 
 use bytes::Bytes;
 use kingbus_core::base::types::{Epoch, ReplicaId, Span};
@@ -204,31 +202,3 @@ impl Event {
         }
     }
 }
-
-/// An event in the heap, ordered so that the earliest is the greatest.
-#[derive(Debug)]
-pub struct Timed {
-    pub(super) at_us: u64,
-    pub(super) sequence: u64,
-    pub(super) event: Event,
-}
-
-impl Ord for Timed {
-    fn cmp(&self, other: &Timed) -> Ordering {
-        (other.at_us, other.sequence).cmp(&(self.at_us, self.sequence))
-    }
-}
-
-impl PartialOrd for Timed {
-    fn partial_cmp(&self, other: &Timed) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Timed {
-    fn eq(&self, other: &Timed) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl Eq for Timed {}

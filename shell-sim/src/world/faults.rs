@@ -3,6 +3,7 @@
 use kingbus_core::base::version::Version;
 use kingbus_core::node::port::Input;
 
+use super::armed_cuts::ArmedCuts;
 use super::{Event, World};
 use crate::oracles::{QuorumAvailability, Violation};
 use crate::schedule::{Fault, IndexLoss, Moment, Sides, Target, What};
@@ -25,13 +26,13 @@ impl World {
     }
 
     pub(super) fn fault(&mut self, number: usize) -> Result<(), Violation> {
-        if self.healed_us.is_some() {
+        if self.timeline.is_healed() {
             return Ok(());
         }
         let Fault { for_ms, what, .. } = self.schedule.faults[number].clone();
         let text = self.schedule.faults[number].to_string();
         self.note(Note::Fault(text));
-        self.disturbed_us = self.now_us;
+        self.timeline.mark_disturbed(self.now_us);
         self.calm = QuorumAvailability::default();
         let lasts_us = for_ms * 1_000;
         match what {
@@ -91,7 +92,7 @@ impl World {
             }
             What::SourceCut {
                 moment: Moment::Inside,
-            } => self.armed_source = true,
+            } => self.cuts.arm_source(),
             What::SourceCut { .. } => (0..self.hosts.len()).for_each(|node| self.break_link(node)),
             What::SourceWall { target } => {
                 let node = self.resolve(target);
@@ -149,12 +150,12 @@ impl World {
         node: usize,
         peer: usize,
     ) -> Result<(), Violation> {
-        if self.healed_us.is_some() {
+        if self.timeline.is_healed() {
             return Ok(());
         }
         let what = self.schedule.faults[number].what.clone();
         self.note(Note::Fault(format!("over: {what}")));
-        self.disturbed_us = self.now_us;
+        self.timeline.mark_disturbed(self.now_us);
         match what {
             What::Pause { .. } => self.resume(node),
             What::Isolate { sides, .. } => self.isolate(node, sides, false),
@@ -231,7 +232,7 @@ impl World {
 
     /// Triggers an armed cut of the source connection in the middle of a transaction.
     pub(super) fn trigger_source_cut(&mut self, node: usize) {
-        if std::mem::take(&mut self.armed_source) {
+        if self.cuts.take_source() {
             self.probes.hit("source_cut_inside_a_transaction");
             self.break_link(node);
         }
@@ -242,7 +243,7 @@ impl World {
             return Ok(());
         };
         if moment == Moment::Inside {
-            self.armed_replicas.insert(replica);
+            self.cuts.arm_replica(replica);
             return Ok(());
         }
         match &self.replicas[replica].conn {
@@ -309,7 +310,7 @@ impl World {
         life: u64,
         fault: usize,
     ) -> Result<(), Violation> {
-        if !self.hosts[node].is(life) || self.healed_us.is_some() {
+        if !self.hosts[node].is(life) || self.timeline.is_healed() {
             return Ok(());
         }
         let Fault { for_ms, what, .. } = &self.schedule.faults[fault];
@@ -335,7 +336,7 @@ impl World {
 
     /// Clears the state of a node whose process has ended.
     pub(super) fn take_down(&mut self, node: usize) {
-        self.disturbed_us = self.now_us;
+        self.timeline.mark_disturbed(self.now_us);
         let host = &mut self.hosts[node];
         host.node = None;
         host.corrupt = false;
@@ -387,11 +388,10 @@ impl World {
 
     /// Ends all faults and starts everything. The cluster must then converge in time.
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
-        self.healed_us = Some(self.now_us);
+        self.timeline.mark_healed(self.now_us);
         self.note(Note::Healed);
         self.network.heal();
-        self.armed_source = false;
-        self.armed_replicas.clear();
+        self.cuts = ArmedCuts::default();
         for replica in &mut self.replicas {
             replica.slow_us = 0;
         }

@@ -17,6 +17,12 @@ const INPUTS_MAX: u64 = 8;
 /// A node that has not settled after this many no-op steps is considered busy.
 const STEPS_MAX: usize = 4;
 
+/// Counts the inputs delivered after their connection had closed.
+#[derive(Debug, Default)]
+pub(super) struct LateInputs {
+    delivered: u64,
+}
+
 impl World {
     /// Remembers the last input of each kind from a connection.
     pub(super) fn keep_for_later(&mut self, node: usize, input: &SourceInput) {
@@ -28,7 +34,10 @@ impl World {
                     ..
                 }
         );
-        if self.schedule.settings.admin > 0 && !is_of_none && self.late_inputs < INPUTS_MAX {
+        if self.schedule.settings.admin > 0
+            && !is_of_none
+            && self.late_inputs.delivered < INPUTS_MAX
+        {
             let kept = &mut self.hosts[node].process.of_source;
             kept.retain(|one| discriminant(one) != discriminant(input));
             kept.push(input.clone());
@@ -38,7 +47,7 @@ impl World {
     /// Schedules the remembered inputs when the node reconnects.
     pub(super) fn bring_late_inputs(&mut self, node: usize, life: u64) {
         for input in std::mem::take(&mut self.hosts[node].process.of_source) {
-            self.late_inputs += 1;
+            self.late_inputs.delivered += 1;
             let (us, input) = (self.hosts[node].rng.below(LATE_US_MAX), Box::new(input));
             self.after(us, Event::Late { node, life, input });
         }

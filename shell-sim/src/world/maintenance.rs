@@ -140,7 +140,7 @@ impl World {
         self.watch_losses(node, status)?;
         self.hosts[node].maintenance.is_unrepairable = !self.can_be_repaired(node, status);
         let host = &mut self.hosts[node];
-        let is_calm = self.healed_us.is_some() || self.schedule.faults.is_empty();
+        let is_calm = self.timeline.is_healed() || self.schedule.faults.is_empty();
         let is_free = is_calm && !host.disk.index_failed && status.role != NodeRole::Corrupt;
         let process = &mut host.process;
         process
@@ -155,7 +155,7 @@ impl World {
         {
             host.maintenance.knew_us = self.now_us;
         }
-        let Some(healed_us) = self.healed_us else {
+        let Some(healed_us) = self.timeline.healed_us() else {
             return Ok(());
         };
         let for_us = self.now_us - healed_us.max(host.started_us).max(host.maintenance.knew_us);
@@ -174,7 +174,7 @@ impl World {
         if healed_us + BACKUP_US < self.now_us && self.hosts[node].maintenance.is_unrepairable {
             self.probes.hit("last_copy_put_back");
             self.hosts[node].disk.segments.repair();
-            self.healed_us = Some(self.now_us);
+            self.timeline.mark_healed(self.now_us);
         }
         Ok(())
     }

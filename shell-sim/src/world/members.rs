@@ -13,6 +13,15 @@ use crate::trace::Note;
 /// The pause between attempts.
 const PAUSE_US: u64 = 200_000;
 
+/// The progress of membership changes.
+#[derive(Debug, Default)]
+pub(super) struct ReconfigurationState {
+    /// Whether the next membership change attempt is scheduled.
+    is_scheduled: bool,
+    /// The term and leader when the last joint configuration was entered.
+    joint_of: Option<(u64, usize)>,
+}
+
 impl World {
     /// Queues a membership change.
     pub(super) fn queue_member_change(&mut self, changes: &[(Change, Target)]) {
@@ -30,14 +39,14 @@ impl World {
     }
 
     fn try_soon(&mut self, us: u64) {
-        if !self.member_change_scheduled {
-            self.member_change_scheduled = true;
+        if !self.reconfiguration.is_scheduled {
+            self.reconfiguration.is_scheduled = true;
             self.after(us, Event::MemberChangeAttempt);
         }
     }
 
     pub(super) fn try_member_change(&mut self) -> Result<(), Violation> {
-        self.member_change_scheduled = false;
+        self.reconfiguration.is_scheduled = false;
         if self.member_changes.is_empty() {
             return Ok(());
         }
@@ -111,9 +120,12 @@ impl World {
             probes.hit("joint_entered");
             probes.hit_if(leaves, "leader_leaves");
             probes.hit_if(!kept, "all_voters_replaced");
-            self.joint_of = leader;
+            self.reconfiguration.joint_of = leader;
         } else if before.is_joint() {
-            probes.hit_if(leader != self.joint_of, "joint_left_by_another_leader");
+            probes.hit_if(
+                leader != self.reconfiguration.joint_of,
+                "joint_left_by_another_leader",
+            );
         }
     }
 }

@@ -3,11 +3,13 @@
 
 mod admin;
 mod archive;
+mod armed_cuts;
 mod consumer;
 mod corruption;
 mod dba;
 mod effects;
 mod event;
+mod event_queue;
 mod faults;
 mod hardware;
 mod host;
@@ -29,23 +31,28 @@ mod sources;
 mod standby;
 mod start;
 mod startup_corruption;
+mod timeline;
 mod upgrades;
 mod upstream;
 mod wipe;
-
-use std::collections::{BTreeSet, BinaryHeap};
 
 use kingbus_core::base::types::{Index, NodeId, TICK_MS};
 use kingbus_core::node::port::{AdminInput, DiskInput, Effect, Input, PeerInput, SourceInput};
 
 use self::admin::Admin;
+use self::armed_cuts::ArmedCuts;
 use self::consumer::Consumer;
 use self::dba::Dba;
 use self::event::Event;
-use self::event::Timed;
+use self::event_queue::EventQueue;
 use self::host::Host;
+use self::late_inputs::LateInputs;
+use self::members::ReconfigurationState;
+use self::operator::OperatorState;
 use self::peers::announced_commit;
 use self::recorded::Recorded;
+use self::standby::StandbySetup;
+use self::timeline::Timeline;
 use crate::model_bugs::ModelBug;
 use crate::network::Network;
 use crate::operator::{PendingMemberChanges, SourceSetup};
@@ -70,8 +77,7 @@ pub struct World {
     schedule: Schedule,
     plant: Option<ModelBug>,
     now_us: u64,
-    sequence: u64,
-    heap: BinaryHeap<Timed>,
+    queue: EventQueue,
     hosts: Vec<Host>,
     network: Network,
     sources: Sources,
@@ -81,37 +87,17 @@ pub struct World {
     dba: Dba,
     admin: Admin,
     purge_requests: PurgeRequests,
-    /// The number of inputs delivered after their connection had closed.
-    late_inputs: u64,
+    late_inputs: LateInputs,
     /// Recordings of the nodes' inputs, if enabled.
     recorded: Option<Recorded>,
     source_setup: SourceSetup,
-    /// The source was configured more than once.
-    source_reconfigured: bool,
-    /// The number of standby configuration requests that succeeded.
-    standby_requests_done: u64,
-    /// Whether the cluster-wide retention period has been set.
-    retention_period_set: bool,
+    operator: OperatorState,
+    standby: StandbySetup,
     member_changes: PendingMemberChanges,
-    /// Whether the next membership change attempt is scheduled.
-    member_change_scheduled: bool,
-    /// The term and leader when the last joint configuration was entered.
-    joint_of: Option<(u64, usize)>,
-    /// Cut the source connection as soon as it is in the middle of a transaction.
-    armed_source: bool,
-    /// The same for connections of these replicas.
-    armed_replicas: BTreeSet<usize>,
+    reconfiguration: ReconfigurationState,
+    cuts: ArmedCuts,
     oracles: Oracles,
-    /// When the last leader was elected.
-    led_since_us: u64,
-    /// The entry that had stopped replication from the old source when a server was last promoted.
-    promotes_for: Option<Index>,
-    healed_us: Option<u64>,
-    /// When a node last received new transactions.
-    advanced_us: u64,
-    /// When a fault last started or ended, or a node started or stopped.
-    disturbed_us: u64,
-    complete: bool,
+    timeline: Timeline,
     calm: QuorumAvailability,
     steady: Steady,
     rest: Option<idle::IdlePhase>,
@@ -149,8 +135,7 @@ impl World {
         let oracles = Oracles::new(nodes as usize, schedule.members());
         let mut world = World {
             now_us: 0,
-            sequence: 0,
-            heap: BinaryHeap::new(),
+            queue: EventQueue::with_faults(schedule.faults.iter().map(|fault| fault.at_ms * 1_000)),
             hosts: (1..=nodes)
                 .map(|number| Host {
                     is_absent: number > schedule.nodes,
@@ -164,27 +149,19 @@ impl World {
             recorded: None,
             consumer: Consumer::new(seed),
             source_setup: SourceSetup::default(),
-            source_reconfigured: false,
-            standby_requests_done: 0,
-            retention_period_set: false,
+            operator: OperatorState::default(),
+            standby: StandbySetup::default(),
             member_changes: PendingMemberChanges::default(),
-            member_change_scheduled: false,
-            joint_of: None,
-            armed_source: false,
-            armed_replicas: BTreeSet::new(),
+            reconfiguration: ReconfigurationState::default(),
+            cuts: ArmedCuts::default(),
             oracles,
-            led_since_us: 0,
-            promotes_for: None,
-            healed_us: None,
-            advanced_us: 0,
-            disturbed_us: 0,
-            complete: false,
+            timeline: Timeline::default(),
             calm: QuorumAvailability::default(),
             steady: Steady::new(world.steady > 0),
             dba: Dba::new(seed),
             admin: Admin::new(seed),
             purge_requests: PurgeRequests::default(),
-            late_inputs: 0,
+            late_inputs: LateInputs::default(),
             rest: None,
             steps: 0,
             acting: None,
@@ -207,15 +184,7 @@ impl World {
         self.after(50_000, Event::Operator);
         self.after(WATCH_US, Event::Watch);
         self.after(300_000, Event::Commit);
-        for (number, fault) in self.schedule.faults.iter().enumerate() {
-            let at_us = fault.at_ms * 1_000;
-            let sequence = number as u64;
-            self.heap.push(Timed {
-                at_us,
-                sequence,
-                event: Event::Fault(number),
-            });
-        }
+
         self.after(self.schedule.settings.faults_ms * 1_000, Event::Heal);
     }
 
@@ -225,13 +194,7 @@ impl World {
     }
 
     fn at(&mut self, at_us: u64, event: Event) {
-        self.sequence += 1;
-        let sequence = self.schedule.faults.len() as u64 + self.sequence;
-        self.heap.push(Timed {
-            at_us,
-            sequence,
-            event,
-        });
+        self.queue.push(at_us, event);
     }
 
     fn note(&mut self, note: Note) {
@@ -241,7 +204,7 @@ impl World {
 
     /// Processes the next event.
     pub fn step(&mut self) -> Result<Progress, Violation> {
-        let Timed { at_us, event, .. } = self.heap.pop().expect("watching never ends");
+        let (at_us, event) = self.queue.pop().expect("watching never ends");
         self.now_us = at_us;
         self.steps += 1;
         let host = event.node().map(|node| &mut self.hosts[node]);
@@ -250,8 +213,8 @@ impl World {
             return Ok(Progress::Going);
         }
         self.take(event)?;
-        Ok(match self.healed_us {
-            _ if self.complete => Progress::Complete,
+        Ok(match self.timeline.healed_us() {
+            _ if self.timeline.has_converged() => Progress::Complete,
             Some(at_us) if self.is_late(at_us) => Progress::TooLate,
             Some(_) | None => Progress::Going,
         })
@@ -268,7 +231,9 @@ impl World {
                 || settings.link_kib_s > 0
                 || settings.learner_kib_s < Settings::default().learner_kib_s
         };
-        is_over(healed_us) && self.rest.is_none() && (is_over(self.advanced_us) || !is_limited())
+        is_over(healed_us)
+            && self.rest.is_none()
+            && (is_over(self.timeline.advanced_us()) || !is_limited())
     }
 
     fn take(&mut self, event: Event) -> Result<(), Violation> {

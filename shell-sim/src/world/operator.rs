@@ -22,6 +22,21 @@ const RETRY_US: u64 = 1_000_000;
 /// A node counts as lagging far behind when another has applied this many more entries.
 const FAR_BEHIND: u64 = 100;
 
+/// What the operator has configured so far.
+#[derive(Debug, Default)]
+pub(super) struct OperatorState {
+    /// The source was configured more than once.
+    source_reconfigured: bool,
+    retention_period_set: bool,
+}
+
+impl OperatorState {
+    /// Whether the cluster-wide retention period has been set.
+    pub(super) fn has_set_retention_period(&self) -> bool {
+        self.retention_period_set
+    }
+}
+
 impl World {
     pub(super) fn operate(&mut self) -> Result<(), Violation> {
         self.after(RETRY_US, Event::Operator);
@@ -39,7 +54,7 @@ impl World {
     /// Marks the source as needing to be configured again.
     pub(super) fn mark_source_unconfigured(&mut self) {
         self.source_setup.again();
-        self.source_reconfigured = true;
+        self.operator.source_reconfigured = true;
     }
 
     pub(super) fn configure_source(&mut self) -> Result<(), Violation> {
@@ -76,7 +91,7 @@ impl World {
                 return Ok(());
             }
             RequestKind::Retention => {
-                self.retention_period_set |= done;
+                self.operator.retention_period_set |= done;
                 return Ok(());
             }
             RequestKind::Members => {
@@ -88,8 +103,10 @@ impl World {
         }
         self.probes.hit_if(!done, "operator_refused");
         let taken = self.source_setup.answered(token, done);
-        self.probes
-            .hit_if(taken && self.source_reconfigured, "source_named_again");
+        self.probes.hit_if(
+            taken && self.operator.source_reconfigured,
+            "source_named_again",
+        );
         self.note(Note::Operator {
             node: node as u64 + 1,
             done,
@@ -125,10 +142,10 @@ impl World {
             }
         }
         self.watch_quorum()?;
-        if self.healed_us.is_none() || self.lacks().is_some() {
+        if !self.timeline.is_healed() || self.lacks().is_some() {
             self.rest = None;
         } else if self.check_idle()? {
-            self.complete = true;
+            self.timeline.mark_converged();
             self.note(Note::Complete);
         }
         Ok(())
@@ -169,7 +186,7 @@ impl World {
             .is_told(status, &self.oracles.history.accounts)?;
         self.dba_on_status(node, life, status)?;
         if status.executed.count() > self.hosts[node].executed.count() {
-            self.advanced_us = self.now_us;
+            self.timeline.mark_advanced(self.now_us);
         }
         self.hosts[node].executed = status.executed.clone();
         self.hosts[node].applied = status.applied;

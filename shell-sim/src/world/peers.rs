@@ -44,7 +44,7 @@ impl World {
                 self.oracles
                     .leader_commits(node, envelope.leader_commit, term)?;
                 if first {
-                    self.led_since_us = self.now_us;
+                    self.timeline.mark_elected(self.now_us);
                     self.hosts[node].paced = Paced::default();
                     self.probes.hit("leader_elected");
                     self.note(Note::Leads {

@@ -427,7 +427,7 @@ impl World {
 
     /// Triggers a cut that is armed for the middle of a transaction.
     fn trigger_replica_cut(&mut self, replica: usize) -> Result<(), Violation> {
-        if self.armed_replicas.remove(&replica) {
+        if self.cuts.take_replica(replica) {
             let conn = self.replicas[replica]
                 .conn
                 .as_ref()
@@ -448,7 +448,7 @@ impl World {
             let silent = conn.heard_us + longest_us < self.now_us;
             let dead = !self.hosts[conn.node].is(conn.life);
             let number = conn.number;
-            if silent && (heartbeats || dead || self.healed_us.is_none()) {
+            if silent && (heartbeats || dead || !self.timeline.is_healed()) {
                 self.probes.hit("replica_heard_nothing");
                 self.replica_end(replica, number, "heard nothing")?;
             }

@@ -21,7 +21,7 @@ impl World {
     pub(super) fn set_retention_period(&mut self) -> Result<(), Violation> {
         let seconds = self.schedule.settings.retain_s;
         let node = self.runs_as((self.now_us / 1_000_000 % self.schedule.nodes) as usize);
-        if seconds == 0 || self.retention_period_set || self.hosts[node].paused > 0 {
+        if seconds == 0 || self.operator.has_set_retention_period() || self.hosts[node].paused > 0 {
             return Ok(());
         }
         let limits = Some(Limits {

@@ -40,7 +40,7 @@ impl World {
                 check_old_source_not_used(node, left)?;
                 // No node can detect that it was paused immediately after the confirmation.
                 let knew_us = self.hosts[node].confirmed_us.unwrap_or(self.now_us);
-                let leads_us = knew_us.saturating_sub(self.led_since_us);
+                let leads_us = knew_us.saturating_sub(self.timeline.elected_us());
                 let wall = self.hosts.iter().any(|host| host.source_unreachable)
                     && !self.hosts[node].source_unreachable;
                 self.probes.hit_if(wall, "led_by_who_reaches_the_source");
@@ -418,7 +418,7 @@ impl World {
     pub(super) fn commit(&mut self) -> Result<(), Violation> {
         let mean = self.schedule.settings.commit_us;
         let pause = self.commits.range(mean / 10, 2 * mean);
-        if self.healed_us.is_none() {
+        if !self.timeline.is_healed() {
             self.after(pause, Event::Commit);
             let now_us = self.now_us;
             let source = self.sources.primary_mut();

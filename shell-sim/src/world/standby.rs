@@ -1,6 +1,7 @@
 //! Simulates a failover candidate that replicates from the store, if the schedule has one, and
 //! executes the failover actions that nodes send to it and to the source.
 
+use kingbus_core::base::types::Index;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
 use kingbus_core::node::port::{Action, AdminInput, Input, Outcome, SourceInput};
@@ -21,11 +22,20 @@ const LAG_MAX: u64 = 3;
 /// The maximum delay of an action's result.
 const LATE_US_MAX: u64 = 4_000_000;
 
+/// The progress of configuring and promoting the standby.
+#[derive(Debug, Default)]
+pub(super) struct StandbySetup {
+    /// The number of standby configuration requests that succeeded.
+    requests_done: u64,
+    /// The entry that had stopped replication from the old source when a server was last promoted.
+    promotes_for: Option<Index>,
+}
+
 impl World {
     /// Adds the standby as a candidate and sets the failover policy, retrying until both succeed.
     pub(super) fn configure_standby(&mut self) -> Result<(), Violation> {
         let settings = &self.schedule.settings;
-        let done = self.standby_requests_done;
+        let done = self.standby.requests_done;
         if settings.standby == 0 || done > 1 || !self.source_setup.is_done() {
             return Ok(());
         }
@@ -65,8 +75,8 @@ impl World {
 
     /// Handles the reply to a standby configuration request.
     pub(super) fn standby_answered(&mut self, token: u64, done: bool) {
-        if done && token == FAILOVER_TOKEN + self.standby_requests_done {
-            self.standby_requests_done += 1;
+        if done && token == FAILOVER_TOKEN + self.standby.requests_done {
+            self.standby.requests_done += 1;
         }
     }
 
@@ -81,7 +91,7 @@ impl World {
         check_action_id_unique(node, number, self.hosts[node].process.orders.insert(number))?;
         let us = 4 * self.source_latency_us(node);
         if matches!(order, Action::Promote { .. }) {
-            self.promotes_for = self.oracles.history.left;
+            self.standby.promotes_for = self.oracles.history.left;
         }
         let server = match order {
             Action::Resolve => STANDBY,
@@ -112,10 +122,13 @@ impl World {
         let is_there = history.filter(|history| self.sources.history(*history).up);
         // An action cannot be recalled. An operator who configures a source in the meantime has to
         // fence the candidate.
-        let is_overruled = self.promotes_for.is_some() && self.oracles.history.left.is_none();
+        let is_overruled =
+            self.standby.promotes_for.is_some() && self.oracles.history.left.is_none();
         let trouble_ppm = self.schedule.settings.order_trouble_ppm;
         let mut has_error = || {
-            self.healed_us.is_none() && trouble_ppm > 0 && self.hosts[node].rng.chance(trouble_ppm)
+            !self.timeline.is_healed()
+                && trouble_ppm > 0
+                && self.hosts[node].rng.chance(trouble_ppm)
         };
         let (fails, is_late) = (has_error(), has_error());
         let result = match (is_there, order) {
@@ -153,7 +166,7 @@ impl World {
     /// during the fault phase.
     fn name_server_answers(&mut self) -> Result<Outcome, String> {
         let numbers: &[u64] = match self.commits.below(8) {
-            _ if self.healed_us.is_some() => &[STANDBY, 1],
+            _ if self.timeline.is_healed() => &[STANDBY, 1],
             0 => return Err("no answer in time".to_owned()),
             1 => &[STANDBY],
             _ => &[STANDBY, 1],

@@ -45,7 +45,7 @@ impl World {
         host.heard_us = self.now_us;
         host.disk.lies = self.plant == Some(ModelBug::WrittenBeforeDurable);
         host.started_us = self.now_us;
-        self.disturbed_us = self.now_us;
+        self.timeline.mark_disturbed(self.now_us);
         let checkpoint = host.disk.index.last_checkpoint().is_some();
         self.drill(node)?;
         let Some(opened) = self.open(node)? else {
@@ -160,7 +160,7 @@ impl World {
     /// Whether a node crashes after reading its log and before it runs. An armed crash may instead
     /// be deferred to its first effects.
     fn dies_starting(&mut self, node: usize) -> Result<bool, Violation> {
-        if self.hosts[node].armed.is_empty() || self.healed_us.is_some() {
+        if self.hosts[node].armed.is_empty() || self.timeline.is_healed() {
             return Ok(false);
         }
         let Some(fault) = self.take_armed(node, Moment::Starting) else {

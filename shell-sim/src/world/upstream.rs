@@ -193,7 +193,7 @@ impl World {
             .sources
             .primary()
             .lacks(self.oracles.history.executed());
-        if self.healed_us.is_some() && !lacking.is_empty() {
+        if self.timeline.is_healed() && !lacking.is_empty() {
             self.catch_up();
         }
     }
