@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 /// The severity of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(inline))]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Needs immediate attention: binlog is not being ingested or not being served.
@@ -335,8 +337,11 @@ impl Kind {
 
 /// An active alert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Finding"))]
 pub struct Alert {
     /// The type of alert.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub kind: Kind,
     /// ID of the affected node, or 0 for the whole cluster.
     pub node: u64,
@@ -348,6 +353,8 @@ pub struct Alert {
 
 /// An active alert, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "FindingStatus"))]
 pub struct AlertStatus {
     /// Name of the alert, as listed in the alert reference.
     pub name: String,

@@ -10,6 +10,7 @@ use crate::status::SourceStatus;
 
 /// A node's health report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Report {
     /// The node's role, with the same values as `role` in the status.
     pub role: NodeRole,
@@ -81,6 +82,7 @@ impl Report {
 
 /// A client that reads binlog from a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReplicaReport {
     /// User and address.
     pub client: String,
@@ -103,6 +105,7 @@ pub struct ReplicaReport {
 
 /// A member, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeReport {
     /// Node ID.
     pub node: u64,

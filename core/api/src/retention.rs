@@ -10,6 +10,7 @@ pub const GRACE_SECONDS_DEFAULT: u64 = 24 * 60 * 60;
 
 /// Retention limits. Whole binlog files that exceed any of them are purged automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Limits {
     /// Minimum bytes of log to retain; older data is purged. Null means no size limit.
     pub bytes: Option<u64>,

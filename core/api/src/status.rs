@@ -12,6 +12,7 @@ use super::states::{DiskState, MemberRole, NodeRole, ReplicaState, SourceState};
 
 /// The response of `GET /status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Status {
     /// This node's ID.
     pub node: u64,
@@ -96,6 +97,7 @@ pub struct Status {
 
 /// Status of the source, as seen by this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SourceStatus {
     /// `none`, `connecting`, `streaming`, `failed` (retried automatically), `paused` (by an
     /// operator) or `followed by the leader`.
@@ -134,6 +136,8 @@ pub struct SourceStatus {
 
 /// Status of failover and of the candidates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "SuccessionStatus"))]
 pub struct FailoverStatus {
     /// Milliseconds that the source must be unavailable before automatic failover. Null if
     /// automatic failover is disabled.
@@ -157,6 +161,7 @@ pub struct FailoverStatus {
 
 /// A failover candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CandidateStatus {
     /// Host name or IP address.
     pub host: String,
@@ -178,6 +183,7 @@ pub struct CandidateStatus {
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberStatus {
     /// Node ID.
     pub node: u64,
@@ -199,6 +205,7 @@ pub struct MemberStatus {
 
 /// A client that is reading binlog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReplicaStatus {
     /// User and address.
     pub client: String,
@@ -220,6 +227,7 @@ pub struct ReplicaStatus {
 
 /// A row change consumer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConsumerStatus {
     /// The consumer's name.
     pub name: String,
@@ -233,6 +241,7 @@ pub struct ConsumerStatus {
 
 /// Status of a node's disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskStatus {
     /// `ok`, `nearly full`, `full` or `damaged`.
     pub state: DiskState,
@@ -257,6 +266,8 @@ pub struct DiskStatus {
 
 /// A corrupt range of a node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "DamageStatus"))]
 pub struct CorruptionStatus {
     /// The segment of the first corrupt record.
     pub segment: u64,
@@ -290,6 +301,7 @@ impl std::fmt::Display for CorruptionStatus {
 
 /// Status of the scrub, which continuously verifies a node's whole log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScrubStatus {
     /// Any corruption is detected within this many seconds.
     pub within_s: u64,

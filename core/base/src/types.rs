@@ -131,6 +131,7 @@ impl Slice {
 
 /// A file and position in the source's binlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Coordinate {
     /// Name of the binlog file on the source.
     pub file: String,

@@ -8,7 +8,7 @@ mod file;
 mod hooks;
 mod log;
 pub(crate) mod new_source;
-mod sections;
+pub(crate) mod sections;
 mod token;
 pub(crate) mod units;
 pub(crate) mod user_input;

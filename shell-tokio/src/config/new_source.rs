@@ -10,6 +10,7 @@ use crate::tls;
 
 /// Body of `PUT /source`.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSource {
     /// Host name or IP address.
@@ -62,12 +63,6 @@ fn mysql_port() -> u16 {
 
 fn yes() -> bool {
     true
-}
-
-/// Parses the body of `PUT /source` and encrypts its password. Errors never contain the password.
-pub fn parse(body: &[u8], keys: &Keys) -> Result<SourceDefinition, String> {
-    let new = serde_json::from_slice(body).map_err(|error| without_values(&error))?;
-    definition(new, keys)
 }
 
 /// Describes a JSON error without quoting values, since the body may contain a password.
@@ -124,6 +119,11 @@ pub fn definition(new: NewSource, keys: &Keys) -> Result<SourceDefinition, Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(body: &[u8], keys: &Keys) -> Result<SourceDefinition, String> {
+        let new = serde_json::from_slice(body).map_err(|error| without_values(&error))?;
+        definition(new, keys)
+    }
 
     fn read(body: &str) -> Result<SourceDefinition, String> {
         parse(

@@ -9,10 +9,12 @@ use serde::Deserialize;
 
 /// Top-level keys:
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(super) struct File {
+pub(crate) struct File {
     /// Data directory, private to this node and created if missing. It holds the Raft log, its
     /// index and the node's identity.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) data: PathBuf,
     /// Size of a new log segment file, in MiB: 8 to 4096. The disk counts as nearly full when fewer
     /// than four segments fit.
@@ -21,9 +23,11 @@ pub(super) struct File {
     /// How much log to retain. Older binlog files are purged whole. Set the same value on every
     /// node.
     /// Default: unlimited
+    #[cfg_attr(test, schemars(with = "Option<String>", extend("format" = "size")))]
     pub(super) retain_bytes: Option<toml::Value>,
     /// How much extra to retain for a lagging replica or node. Set the same value on every node.
     /// Default: `"16GiB"`
+    #[cfg_attr(test, schemars(with = "Option<String>", extend("format" = "size")))]
     pub(super) retain_slack_bytes: Option<toml::Value>,
     /// How long to retain binlog, such as `"7d"` or `"12h"`. Files closed earlier are purged whole,
     /// unless a replica or node still needs them. Set the same value on every node, since the
@@ -33,6 +37,7 @@ pub(super) struct File {
     /// Maximum rate at which the log is sent to a new node while it is far behind. Set the same
     /// value on every node, since the leader's applies.
     /// Default: `"100MiB"`
+    #[cfg_attr(test, schemars(with = "Option<String>", extend("format" = "size")))]
     pub(super) join_bytes_per_second: Option<toml::Value>,
     /// Time within which this node detects any corruption on its disk. It scrubs its log three
     /// times in this period.
@@ -62,6 +67,7 @@ pub(super) struct File {
 /// `AWS_SECRET_ACCESS_KEY`, `GOOGLE_SERVICE_ACCOUNT`, or `AZURE_STORAGE_ACCOUNT_NAME` and
 /// `AZURE_STORAGE_ACCOUNT_KEY`.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct ArchiveSection {
     /// An existing directory, or `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or
@@ -80,6 +86,7 @@ pub(super) struct ArchiveSection {
     /// File of encryption keys, one per line, each 64 hexadecimal digits. The first key encrypts;
     /// all of them decrypt.
     /// Default: no encryption
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) key_file: Option<PathBuf>,
     /// How long files are kept after being archived, such as `"365d"`.
     /// Default: forever
@@ -92,6 +99,7 @@ pub(super) struct ArchiveSection {
 
 /// Hooks run on a failover or switchover.
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct HooksSection {
     /// Run by `/bin/sh` before and after the change, with `KINGBUS_EVENT` (`before` or `after`),
@@ -110,6 +118,7 @@ pub(super) struct HooksSection {
 
 /// The server log, which is written to standard error.
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct LogSection {
     /// Log level: `error`, `warn`, `info`, `debug` or `trace`, each including the previous ones.
@@ -123,6 +132,7 @@ pub(super) struct LogSection {
 
 /// The MySQL port, to which replicas and other clients connect.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReplicasSection {
     /// `HOST:PORT` to listen on, such as `0.0.0.0:3307`.
@@ -132,6 +142,7 @@ pub(super) struct ReplicasSection {
     /// The account's password.
     pub(super) password: Option<String>,
     /// File containing the password.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) password_file: Option<PathBuf>,
     /// Maximum number of concurrent client connections.
     /// Default: `1000`
@@ -142,10 +153,13 @@ pub(super) struct ReplicasSection {
     pub(super) compression_algorithms: Option<String>,
     /// File containing the server certificate.
     /// Default: issued by the cluster's own CA, `ca.pem` in the data directory
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_cert: Option<PathBuf>,
     /// File containing the certificate's private key.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_key: Option<PathBuf>,
     /// File containing the CAs for verifying client certificates.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_ca: Option<PathBuf>,
     /// Keep serving stored binlog while there is no leader. Replicas then receive nothing new and
     /// do not move to another node.
@@ -166,6 +180,7 @@ pub(super) struct ReplicasSection {
 /// An administrative account on the MySQL port, which can also purge, pause and configure the
 /// source, and manage accounts.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct OperatorSection {
     /// User name.
@@ -173,11 +188,13 @@ pub(super) struct OperatorSection {
     /// The account's password.
     pub(super) password: Option<String>,
     /// File containing the password.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) password_file: Option<PathBuf>,
 }
 
 /// The admin port, used by the command line and any other HTTP client.
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct AdminSection {
     /// `HOST:PORT` to listen on. Without a token it must be a loopback address.
@@ -186,11 +203,14 @@ pub(super) struct AdminSection {
     /// The token that requests must send as `Authorization: Bearer TOKEN`.
     pub(super) token: Option<String>,
     /// File containing the token. The node creates it if it is missing.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) token_file: Option<PathBuf>,
     /// File containing the server certificate for `https://`.
     /// Default: issued by the cluster's own CA, `ca.pem` in the data directory
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_cert: Option<PathBuf>,
     /// File containing the certificate's private key.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_key: Option<PathBuf>,
     /// Reject `http://` requests.
     /// Default: `false`
@@ -206,10 +226,12 @@ pub(super) struct AdminSection {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReaderEntry {
     pub(super) name: String,
     pub(super) token: Option<String>,
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) token_file: Option<PathBuf>,
     pub(super) tables: String,
 }
@@ -217,6 +239,7 @@ pub(super) struct ReaderEntry {
 /// The identity that the cluster presents to replicas and the source. If set, the values must be
 /// the same on every node and differ from those of every other server or cluster.
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct IdentitySection {
     /// `@@server_id`.
@@ -230,6 +253,7 @@ pub(super) struct IdentitySection {
 /// The initial source, used only while the store is empty and has no source. Change it later with
 /// `kingbus source set`.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct SourceSection {
     /// Host name or IP address.
@@ -243,6 +267,7 @@ pub(super) struct SourceSection {
     /// The account's password.
     pub(super) password: Option<String>,
     /// File containing the password.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) password_file: Option<PathBuf>,
     /// Where an empty store starts replicating: `"earliest"`, `"now"`, or after a GTID set.
     /// Default: `"earliest"`
@@ -264,21 +289,26 @@ pub(super) struct SourceSection {
     pub(super) ssl_mode: Option<String>,
     /// File containing the source's RSA public key (its `public_key.pem`), used to encrypt the
     /// password when TLS is not in use.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) public_key: Option<PathBuf>,
     /// Accept any RSA public key that the server sends. Use only on a trusted network.
     /// Default: `false`
     #[serde(default)]
     pub(super) get_public_key: bool,
     /// File containing the CAs for verifying the source's certificate.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_ca: Option<PathBuf>,
     /// File containing a client certificate, if the account on the source requires one.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_cert: Option<PathBuf>,
     /// File containing the certificate's private key.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_key: Option<PathBuf>,
 }
 
 /// Cluster settings. Without this section the node runs standalone.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClusterSection {
     /// This node's ID, 1 or greater.
@@ -290,18 +320,23 @@ pub(super) struct ClusterSection {
     /// every node.
     pub(super) secret: Option<String>,
     /// File containing the secret.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) secret_file: Option<PathBuf>,
     /// The previous secret, during a rotation.
     pub(super) secret_before: Option<String>,
     /// File containing the previous secret.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) secret_before_file: Option<PathBuf>,
     /// File containing the CA of the nodes' certificates. Set it together with the next two keys,
     /// or not at all.
     /// Default: each node generates its own certificate from the secret
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_ca: Option<PathBuf>,
     /// File containing this node's certificate, valid for its host in `nodes`.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_cert: Option<PathBuf>,
     /// File containing the certificate's private key.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) ssl_key: Option<PathBuf>,
     /// The initial members of a new cluster, including this node: `[{ id = 1, address =
     /// "10.0.0.1:7307" }, ...]`.
@@ -317,6 +352,7 @@ pub(super) struct ClusterSection {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct NodeEntry {
     pub(super) id: u64,

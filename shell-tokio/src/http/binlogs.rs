@@ -2,7 +2,7 @@
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::{Extension, Json};
 use kingbus_core::api::search::SearchKey;
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
@@ -11,11 +11,12 @@ use kingbus_core::node::port::ListedFile;
 use serde::{Deserialize, Serialize};
 
 use super::connections::ConnectionSlot;
-use super::{Port, error, refused};
+use super::{Port, bad_request, node_refusal, refused};
 use crate::os::timestamp;
 
 /// A stored binlog file.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Binlog {
     /// File name.
     pub name: String,
@@ -40,6 +41,7 @@ impl From<ListedFile> for Binlog {
 
 /// Query parameters of `GET /v1/transaction`. Exactly one is required.
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Wanted {
     /// The transaction with this GTID.
@@ -52,6 +54,7 @@ pub struct Wanted {
 
 /// The location of a transaction.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Place {
     /// Sequence change number, as used by `GET /v1/changes`.
     #[serde(default)]
@@ -70,52 +73,33 @@ pub struct Place {
     pub is_first: bool,
 }
 
-pub(super) async fn binlogs(State(port): State<Port>) -> Response {
-    let listed = match port.node().await {
-        Ok(requests) => requests.files().await,
-        Err(refusal) => Err(refusal),
-    };
-    match listed {
-        Ok(all) => {
-            let all: Vec<Binlog> = all.into_iter().map(Binlog::from).collect();
-            Json(all).into_response()
-        }
-        Err(refusal) => refused(StatusCode::SERVICE_UNAVAILABLE, refusal),
-    }
+pub(super) async fn binlogs(State(port): State<Port>) -> Result<Json<Vec<Binlog>>, Response> {
+    let node = port.node().await.map_err(node_refusal)?;
+    let all = node.files().await.map_err(node_refusal)?;
+    Ok(Json(all.into_iter().map(Binlog::from).collect()))
 }
 
 pub(super) async fn transaction(
     State(port): State<Port>,
     Extension(stay): Extension<ConnectionSlot>,
     wanted: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
-) -> Response {
-    let search_key = match wanted {
-        Ok(Query(wanted)) => wanted.search_key(),
-        Err(wrong) => Err(wrong.body_text()),
-    };
-    let search_key = match search_key {
-        Ok(search_key) => search_key,
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
-    let requests = match port.node().await {
-        Ok(requests) => requests,
-        Err(refusal) => return refused(StatusCode::SERVICE_UNAVAILABLE, refusal),
-    };
+) -> Result<Json<Place>, Response> {
+    let Query(wanted) = wanted.map_err(|rejection| bad_request(rejection.body_text()))?;
+    let search_key = wanted.search_key().map_err(bad_request)?;
+    let requests = port.node().await.map_err(node_refusal)?;
     // Archived files have no index and are scanned from the start.
     stay.remove_deadline();
-    match port.dumps.archive().find(&requests, search_key).await {
-        Ok(found) => Json(Place {
-            scn: found.scn,
-            gtid: found.gtid,
-            file: found.file,
-            position: found.position,
-            bytes: found.bytes,
-            committed: timestamp::text(found.committed_us),
-            is_first: found.is_first,
-        })
-        .into_response(),
-        Err(refusal) => refused(StatusCode::NOT_FOUND, refusal),
-    }
+    let found = port.dumps.archive().find(&requests, search_key).await;
+    let found = found.map_err(|refusal| refused(StatusCode::NOT_FOUND, refusal))?;
+    Ok(Json(Place {
+        scn: found.scn,
+        gtid: found.gtid,
+        file: found.file,
+        position: found.position,
+        bytes: found.bytes,
+        committed: timestamp::text(found.committed_us),
+        is_first: found.is_first,
+    }))
 }
 
 impl Wanted {

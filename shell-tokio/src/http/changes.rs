@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::{Buf, Bytes};
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::search::SearchKey;
@@ -28,6 +28,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::connections::ConnectionSlot;
+use super::signature::JsonLines;
 use super::streaming::StreamingBody;
 use super::{Port, error, refused};
 use crate::archive::Archive;
@@ -60,6 +61,7 @@ const EVENT_STREAM: &str = "text/event-stream";
 
 /// Query parameters of `GET /v1/changes`.
 #[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedChanges {
     /// Start after this position: the `scn` of a line, a GTID set, a time, `earliest` or `latest`.
@@ -90,7 +92,7 @@ pub(super) async fn changes(
     rights: Option<Extension<Filter>>,
     headers: HeaderMap,
     asked: Result<Query<WantedChanges>, QueryRejection>,
-) -> Result<Response, Response> {
+) -> Result<JsonLines, Response> {
     let wrong = |text: String| error(StatusCode::BAD_REQUEST, &text);
     let Query(mut asked) = asked.map_err(|rejection| wrong(rejection.body_text()))?;
     let said = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
@@ -118,7 +120,7 @@ pub(super) async fn changes(
         (header::CONTENT_TYPE, kind),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    Ok((head, Body::new(StreamingBody(lines))).into_response())
+    Ok(JsonLines::new((head, Body::new(StreamingBody(lines)))))
 }
 
 /// One reader's change stream.

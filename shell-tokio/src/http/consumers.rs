@@ -2,57 +2,48 @@
 //! Raft log, so every node knows them, and binlog is retained for them.
 
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::search::SearchKey;
-use kingbus_core::api::status::Status;
+use kingbus_core::api::status::{ConsumerStatus, Status};
 use kingbus_core::base::types::Index;
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::{CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
 use serde::{Deserialize, Serialize};
 
-use super::{Port, error};
+use super::signature::JsonBody;
+use super::{Done, Port, bad_request};
 use crate::node::handle::NodeHandle;
 use crate::os;
 
 /// Body of `PUT /v1/consumers/{name}`.
 #[derive(Debug, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewPlace {
     /// The `scn` of the last transaction that the consumer has processed.
     pub scn: u64,
 }
 
-pub(super) async fn list(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(status.consumers).into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn list(State(port): State<Port>) -> Result<Json<Vec<ConsumerStatus>>, Response> {
+    Ok(Json(port.status().await?.consumers))
 }
 
 pub(super) async fn put(
     State(port): State<Port>,
     Path(name): Path<String>,
-    body: Bytes,
-) -> Response {
+    body: JsonBody<NewPlace>,
+) -> Result<Json<Done>, Response> {
     let is_name = |byte: u8| byte.is_ascii_graphic() && byte != b'/';
     if name.is_empty() || name.len() > CONSUMER_NAME_BYTES_MAX || !name.bytes().all(is_name) {
         let text = format!(
             "`{name}` cannot be a name: take 1 to {CONSUMER_NAME_BYTES_MAX} letters, digits or signs"
         );
-        return error(StatusCode::BAD_REQUEST, &text);
+        return Err(bad_request(text));
     }
-    let new: NewPlace = match serde_json::from_slice(&body) {
-        Ok(new) => new,
-        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
-    };
-    let status = match port.status().await {
-        Ok(status) => status,
-        Err(response) => return response,
-    };
+    let new = body.parse().map_err(bad_request)?;
+    let status = port.status().await?;
     port.done(|requests| async move {
         let scn = Scn(new.scn);
         let entry = entry_of(&requests, &status, scn).await?;
@@ -88,7 +79,10 @@ async fn entry_of(requests: &NodeHandle, status: &Status, scn: Scn) -> Result<In
         .map(|found| found.entry)
 }
 
-pub(super) async fn delete(State(port): State<Port>, Path(name): Path<String>) -> Response {
+pub(super) async fn delete(
+    State(port): State<Port>,
+    Path(name): Path<String>,
+) -> Result<Json<Done>, Response> {
     port.done(|requests| async move { requests.consume(ConsumerChange::Remove(name)).await })
         .await
 }

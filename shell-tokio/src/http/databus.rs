@@ -3,14 +3,16 @@
 use axum::extract::{RawQuery, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use kingbus_core::binlog::scn::Scn;
 use serde::Serialize;
-use serde_json::json;
 
 use super::Port;
 use super::schema::tables;
+use super::signature::{Documented, Reply};
 
 /// A table in Databus's source list.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LogicalSource {
     /// `DATABASE.TABLE`.
     name: String,
@@ -18,40 +20,68 @@ pub struct LogicalSource {
     id: u64,
 }
 
+/// The totals of the stream, under Databus's names.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct InboundTotals {
+    /// SCN of the last transaction.
+    max_scn: Scn,
+    /// SCN of the first retained transaction.
+    min_scn: Scn,
+    /// Number of transactions.
+    num_data_events: u64,
+}
+
 pub(super) async fn sources(
     State(port): State<Port>,
     query: RawQuery,
-) -> Result<Response, Response> {
+) -> Result<DatabusJson<Vec<LogicalSource>>, Response> {
     let all = tables(&*port.schema().await?).into_iter().zip(1..);
     let all = all.map(|(one, id)| LogicalSource {
         name: format!("{}.{}", one.database, one.table),
         id,
     });
-    Ok(answer(&all.collect::<Vec<_>>(), query))
+    Ok(DatabusJson(all.collect(), query))
 }
 
 /// Reports transactions as events, because a node decodes rows only for readers.
 pub(super) async fn inbound(
     State(port): State<Port>,
     query: RawQuery,
-) -> Result<Response, Response> {
+) -> Result<DatabusJson<InboundTotals>, Response> {
     let status = port.status().await?;
-    let total = json!({
-        "numDataEvents": status.scn.number(), "minScn": status.first_scn, "maxScn": status.scn,
-    });
-    Ok(answer(&total, query))
+    let totals = InboundTotals {
+        max_scn: status.scn,
+        min_scn: status.first_scn,
+        num_data_events: status.scn.number(),
+    };
+    Ok(DatabusJson(totals, query))
 }
 
-/// With `?pretty`, prints one field per line as `"name" : value`, which existing scripts parse.
-fn answer(value: &impl Serialize, RawQuery(query): RawQuery) -> Response {
-    let text = match query.is_some_and(|query| query.contains("pretty")) {
-        true => serde_json::to_string_pretty(value).map(|text| {
-            text.split_inclusive('\n')
-                .map(|line| line.replacen("\": ", "\" : ", 1))
-                .collect()
-        }),
-        false => serde_json::to_string(value),
-    };
-    let text: String = text.expect("names and numbers");
-    ([(header::CONTENT_TYPE, "application/json")], text + "\n").into_response()
+/// A JSON reply. With `?pretty`, it has one field per line as `"name" : value`, which existing
+/// scripts parse.
+pub(super) struct DatabusJson<T>(T, RawQuery);
+
+impl<T: Documented + Serialize> Reply for DatabusJson<T> {
+    #[cfg(test)]
+    fn describe(endpoint: &mut super::signature::Description) {
+        axum::Json::<T>::describe(endpoint);
+    }
+}
+
+impl<T: Serialize> IntoResponse for DatabusJson<T> {
+    fn into_response(self) -> Response {
+        let DatabusJson(value, RawQuery(query)) = &self;
+        let text = match query.as_ref().is_some_and(|query| query.contains("pretty")) {
+            true => serde_json::to_string_pretty(value).map(|text| {
+                text.split_inclusive('\n')
+                    .map(|line| line.replacen("\": ", "\" : ", 1))
+                    .collect()
+            }),
+            false => serde_json::to_string(value),
+        };
+        let text: String = text.expect("names and numbers");
+        ([(header::CONTENT_TYPE, "application/json")], text + "\n").into_response()
+    }
 }

@@ -4,7 +4,28 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use serde_json::json;
+use serde::Serialize;
+
+/// The body of an error response.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "Error"))]
+pub struct ErrorBody {
+    /// Identifies the error for programs. Codes are stable across versions.
+    code: ErrorCode,
+    /// The reason and the recommended action. The wording may change in any version.
+    error: String,
+}
+
+/// Responds with status 400.
+pub(super) fn bad_request(text: String) -> Response {
+    error(StatusCode::BAD_REQUEST, &text)
+}
+
+/// Responds with a refusal of the node, which has status 503.
+pub(super) fn node_refusal(refusal: Refusal) -> Response {
+    refused(StatusCode::SERVICE_UNAVAILABLE, refusal)
+}
 
 /// Responds with an error that has no more specific code than its HTTP status implies.
 pub(super) fn error(status: StatusCode, text: &str) -> Response {
@@ -13,7 +34,10 @@ pub(super) fn error(status: StatusCode, text: &str) -> Response {
 
 /// Responds with a refusal. The HTTP status belongs to the route and does not depend on the code.
 pub(super) fn refused(status: StatusCode, refusal: Refusal) -> Response {
-    let body = json!({ "error": refusal.text, "code": refusal.code });
+    let body = ErrorBody {
+        code: refusal.code,
+        error: refusal.text,
+    };
     (status, Json(body)).into_response()
 }
 
@@ -35,7 +59,7 @@ pub(super) fn implied_code(status: StatusCode) -> ErrorCode {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     use super::*;
 

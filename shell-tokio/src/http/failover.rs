@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::states::SourceState;
 use kingbus_core::api::status::{FailoverStatus, SourceStatus};
@@ -15,8 +14,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use super::operations::Started;
+use super::signature::JsonBody;
 use super::source::leaders_source;
-use super::{Port, error};
+use super::{Done, Port, bad_request, error};
 use crate::config::new_source::{self, NewSource};
 use crate::config::user_input;
 
@@ -28,6 +29,7 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Body of `POST /v1/source/candidates`.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewCandidate {
     /// Same fields as in `PUT /source`.
@@ -39,6 +41,7 @@ pub struct NewCandidate {
 
 /// Body of `PUT /v1/source/failover`.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewFailover {
     /// Fail over automatically after this many milliseconds without a source. None: only on an
@@ -53,6 +56,7 @@ pub struct NewFailover {
 
 /// Body of `POST /v1/source/switch`.
 #[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSwitch {
     /// `HOST:PORT` of the new source; defaults to the best candidate.
@@ -73,30 +77,22 @@ pub fn server(text: &str) -> Result<Server, String> {
     Ok(Server { host, port })
 }
 
-pub(super) async fn candidates(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => {
-            let failover_state = leaders_source(&status).failover_state.clone();
-            Json::<FailoverStatus>(failover_state.unwrap_or_default()).into_response()
-        }
-        Err(response) => response,
-    }
+pub(super) async fn candidates(State(port): State<Port>) -> Result<Json<FailoverStatus>, Response> {
+    let status = port.status().await?;
+    let failover_state = leaders_source(&status).failover_state.clone();
+    Ok(Json(failover_state.unwrap_or_default()))
 }
 
-pub(super) async fn add(State(port): State<Port>, body: Bytes) -> Response {
-    let new = serde_json::from_slice::<NewCandidate>(&body);
-    let new = new.map_err(|error| new_source::without_values(&error));
-    let candidate = new.and_then(|new| {
-        Ok(Candidate {
-            definition: new_source::definition(new.server, &port.keys)?,
-            priority: new.priority,
-            named_by: None,
-        })
+pub(super) async fn add(
+    State(port): State<Port>,
+    body: JsonBody<NewCandidate>,
+) -> Result<Json<Done>, Response> {
+    let new = body.parse_redacted().map_err(bad_request)?;
+    let candidate = Box::new(Candidate {
+        definition: new_source::definition(new.server, &port.keys).map_err(bad_request)?,
+        priority: new.priority,
+        named_by: None,
     });
-    let candidate = match candidate {
-        Ok(candidate) => Box::new(candidate),
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
     info!(
         "an operator adds the candidate {}",
         candidate.definition.server()
@@ -104,45 +100,45 @@ pub(super) async fn add(State(port): State<Port>, body: Bytes) -> Response {
     change(&port, FailoverChange::Add(candidate)).await
 }
 
-pub(super) async fn remove(State(port): State<Port>, Path(named): Path<String>) -> Response {
-    let server = match server(&named) {
-        Ok(server) => server,
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
+pub(super) async fn remove(
+    State(port): State<Port>,
+    Path(named): Path<String>,
+) -> Result<Json<Done>, Response> {
+    let server = server(&named).map_err(bad_request)?;
     info!("an operator removes the candidate {server}");
     change(&port, FailoverChange::Remove(server)).await
 }
 
-pub(super) async fn failover(State(port): State<Port>, body: Bytes) -> Response {
-    let NewFailover { after_ms, promotes } = match serde_json::from_slice(&body) {
-        Ok(new) => new,
-        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
-    };
+pub(super) async fn failover(
+    State(port): State<Port>,
+    body: JsonBody<NewFailover>,
+) -> Result<Json<Done>, Response> {
+    let NewFailover { after_ms, promotes } = body.parse().map_err(bad_request)?;
     if after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
         let text =
             "after_ms must be 1000 or more: a source that is only started again stays the source";
-        return error(StatusCode::BAD_REQUEST, text);
+        return Err(error(StatusCode::BAD_REQUEST, text));
     }
     info!("an operator changes when the source is replaced by itself");
     let policy = Policy { after_ms, promotes };
     change(&port, FailoverChange::Policy(policy)).await
 }
 
-async fn change(port: &Port, change: FailoverChange) -> Response {
+async fn change(port: &Port, change: FailoverChange) -> Result<Json<Done>, Response> {
     port.done(|requests| async move { requests.change_failover(change).await })
         .await
 }
 
-pub(super) async fn switch(State(port): State<Port>, body: Bytes) -> Response {
+pub(super) async fn switch(
+    State(port): State<Port>,
+    body: JsonBody<NewSwitch>,
+) -> Result<Started, Response> {
     let new = match body.is_empty() {
         true => Ok(NewSwitch::default()),
-        false => serde_json::from_slice::<NewSwitch>(&body).map_err(|wrong| wrong.to_string()),
+        false => body.parse(),
     };
     let to = new.and_then(|new| new.to.as_deref().map(server).transpose());
-    let to = match to {
-        Ok(to) => to,
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
+    let to = to.map_err(bad_request)?;
     let what = match &to {
         Some(to) => format!("have {to} take the source's place"),
         None => "have the best candidate take the source's place".to_owned(),

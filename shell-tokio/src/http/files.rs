@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::{Extension, Json};
 use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use super::connections::ConnectionSlot;
+use super::signature::FileContent;
 use super::streaming::StreamingBody;
 use super::{Port, error, refused};
 use crate::archive::Download;
@@ -33,6 +34,7 @@ const BUFFERS_MAX: usize = 2;
 
 /// The state of the archive as last seen by this node.
 #[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ArchiveStatus {
     /// The archive's URL. None: no archive is configured on this node.
     pub url: Option<String>,
@@ -56,6 +58,7 @@ pub struct ArchiveStatus {
 
 /// A binlog file in the archive.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ArchivedFile {
     /// File name.
     pub name: String,
@@ -152,7 +155,7 @@ pub(super) async fn archived_bytes(
     State(port): State<Port>,
     Extension(stay): Extension<ConnectionSlot>,
     Path(name): Path<String>,
-) -> Result<Response, Response> {
+) -> Result<FileContent, Response> {
     stay.remove_deadline();
     let (archive, status) = (port.dumps.archive(), port.status().await?);
     let seen = match archive
@@ -176,7 +179,7 @@ pub(super) async fn bytes(
     State(port): State<Port>,
     Extension(stay): Extension<ConnectionSlot>,
     Path(name): Path<String>,
-) -> Result<Response, Response> {
+) -> Result<FileContent, Response> {
     if RetainedStart::from(&*port.status().await?).starts_after(&name)
         && port.dumps.archive().settings().is_some()
     {
@@ -210,7 +213,7 @@ impl File {
     }
 
     /// Streams the file. An error after the first block aborts the response.
-    async fn answer(mut self, name: String) -> Result<Response, Response> {
+    async fn answer(mut self, name: String) -> Result<FileContent, Response> {
         let counted = CountGuard::new(&SENT);
         if SENT.load(Ordering::Relaxed) > SENT_MAX {
             let text = format!("{SENT_MAX} files are being sent already: ask another node");
@@ -239,10 +242,9 @@ impl File {
             }
             Ok(())
         });
-        Ok((
+        Ok(FileContent::new((
             [(header::CONTENT_TYPE, "application/octet-stream")],
             Body::new(StreamingBody(buffers)),
-        )
-            .into_response())
+        )))
     }
 }

@@ -1,26 +1,29 @@
 //! Serves the endpoints for membership changes and leadership transfer.
 
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
+use kingbus_core::api::status::MemberStatus;
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::MemberChange;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::{Port, error};
+use super::operations::Started;
+use super::signature::JsonBody;
+use super::{Done, Port, bad_request};
 use crate::config;
 
 /// One change in the body of `POST /members`, for example `{"add": {"node": 4, "address": "h:7307"}}` or
 /// `{"promote": 4}`.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum Change {
     /// Adds a node as a learner.
     Add {
         /// The node's `cluster.id`.
+        #[cfg_attr(test, schemars(range(min = 1)))]
         node: u64,
         /// The node's peer address.
         address: String,
@@ -29,11 +32,11 @@ pub enum Change {
         voter: bool,
     },
     /// Promotes a learner to voter.
-    Promote(u64),
+    Promote(#[cfg_attr(test, schemars(range(min = 1)))] u64),
     /// Demotes a voter to learner.
-    Demote(u64),
+    Demote(#[cfg_attr(test, schemars(range(min = 1)))] u64),
     /// Removes a node.
-    Remove(u64),
+    Remove(#[cfg_attr(test, schemars(range(min = 1)))] u64),
 }
 
 impl From<Change> for MemberChange {
@@ -56,9 +59,8 @@ impl From<Change> for MemberChange {
 
 impl Port {
     /// Parses and validates the membership changes in a request body.
-    fn changes(&self, body: &[u8]) -> Result<Vec<MemberChange>, String> {
-        let changes: Vec<Change> =
-            serde_json::from_slice(body).map_err(|wrong| wrong.to_string())?;
+    fn changes(&self, body: &JsonBody<Vec<Change>>) -> Result<Vec<MemberChange>, String> {
+        let changes = body.parse()?;
         if !self.clustered {
             let text = "this node stands alone: its configuration has no [cluster]. Add one with this node, \
                         and restart it";
@@ -80,40 +82,36 @@ impl Port {
     }
 }
 
-pub(super) async fn members(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(status.members).into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn members(State(port): State<Port>) -> Result<Json<Vec<MemberStatus>>, Response> {
+    Ok(Json(port.status().await?.members))
 }
 
-pub(super) async fn post_members(State(port): State<Port>, body: Bytes) -> Response {
-    match port.changes(&body) {
-        Ok(changes) => {
-            port.done(|requests| async move { requests.change_members(changes).await })
-                .await
-        }
-        Err(text) => error(StatusCode::BAD_REQUEST, &text),
-    }
+pub(super) async fn post_members(
+    State(port): State<Port>,
+    body: JsonBody<Vec<Change>>,
+) -> Result<Json<Done>, Response> {
+    let changes = port.changes(&body).map_err(bad_request)?;
+    port.done(|requests| async move { requests.change_members(changes).await })
+        .await
 }
 
-pub(super) async fn rejoin(State(port): State<Port>) -> Response {
+pub(super) async fn rejoin(State(port): State<Port>) -> Result<Json<Done>, Response> {
     info!("an operator lets this node come back with a new disk");
     port.done(|requests| async move { requests.rejoin().await })
         .await
 }
 
-pub(super) async fn transfer_leadership(State(port): State<Port>) -> Response {
+pub(super) async fn transfer_leadership(State(port): State<Port>) -> Result<Json<Done>, Response> {
     info!("an operator has this node hand over");
     port.done(|requests| async move { requests.transfer_leadership().await })
         .await
 }
 
-pub(super) async fn begin_change(State(port): State<Port>, body: Bytes) -> Response {
-    let changes = match port.changes(&body) {
-        Ok(changes) => changes,
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
+pub(super) async fn begin_change(
+    State(port): State<Port>,
+    body: JsonBody<Vec<Change>>,
+) -> Result<Started, Response> {
+    let changes = port.changes(&body).map_err(bad_request)?;
     let this = port.clone();
     port.begin("change the members".to_owned(), async move {
         let requests = this.node().await?;
@@ -124,7 +122,7 @@ pub(super) async fn begin_change(State(port): State<Port>, body: Bytes) -> Respo
     })
 }
 
-pub(super) async fn begin_transfer(State(port): State<Port>) -> Response {
+pub(super) async fn begin_transfer(State(port): State<Port>) -> Result<Started, Response> {
     let this = port.clone();
     info!("an operator has another node lead");
     port.begin("hand over".to_owned(), async move {

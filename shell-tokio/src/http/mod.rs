@@ -8,7 +8,7 @@ pub mod connections;
 pub mod consumers;
 pub mod cross_site;
 mod databus;
-mod errors;
+pub mod errors;
 pub mod failover;
 pub mod files;
 pub mod legacy;
@@ -19,6 +19,7 @@ pub mod replicas;
 pub mod retention;
 pub mod routes;
 pub mod schema;
+pub mod signature;
 pub mod source;
 pub mod status;
 mod streaming;
@@ -30,19 +31,19 @@ use std::time::Duration;
 
 use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::{Json, middleware};
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::server::StoredAccounts;
-use serde_json::json;
+use serde::Serialize;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
 use self::auth::{Admission, admit};
 use self::connections::Connections;
-use self::errors::{error, refused};
+use self::errors::{bad_request, error, node_refusal, refused};
 use self::operations::Operations;
 use crate::node::handle::NodeHandle;
 use crate::node::serving::OPENING;
@@ -101,6 +102,16 @@ pub struct ReplicaIdentity {
     pub user: String,
 }
 
+/// Confirms a change.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(inline))]
+pub(super) struct Done {
+    /// Always true.
+    #[cfg_attr(test, schemars(extend("const" = true)))]
+    done: bool,
+}
+
 impl Port {
     /// Serves requests forever.
     pub async fn listen(self, listener: TcpListener) {
@@ -142,17 +153,15 @@ impl Port {
     }
 
     /// Sends a request to the node and turns the outcome into an HTTP response.
-    pub(super) async fn done<F>(&self, request: impl FnOnce(Arc<NodeHandle>) -> F) -> Response
+    pub(super) async fn done<F>(
+        &self,
+        request: impl FnOnce(Arc<NodeHandle>) -> F,
+    ) -> Result<Json<Done>, Response>
     where
         F: Future<Output = Result<(), Refusal>>,
     {
-        let done = match self.node().await {
-            Ok(requests) => request(requests).await,
-            Err(refusal) => Err(refusal),
-        };
-        match done {
-            Ok(()) => Json(json!({ "done": true })).into_response(),
-            Err(refusal) => refused(StatusCode::SERVICE_UNAVAILABLE, refusal),
-        }
+        let node = self.node().await.map_err(node_refusal)?;
+        request(node).await.map_err(node_refusal)?;
+        Ok(Json(Done { done: true }))
     }
 }

@@ -12,6 +12,7 @@ use kingbus_core::api::states::OperationState;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
+use super::signature::Reply;
 use super::{Port, error};
 use crate::os::{self, timestamp};
 
@@ -20,6 +21,7 @@ const REMEMBERED_MAX: usize = 128;
 
 /// A long-running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Operation {
     /// Identifies the operation on the node that started it, until that node restarts.
     pub id: String,
@@ -123,31 +125,46 @@ impl Operations {
 
 impl Port {
     /// Starts an operation and responds with its ID and location.
-    pub(super) fn begin<F>(&self, what: String, work: F) -> Response
+    pub(super) fn begin<F>(&self, what: String, work: F) -> Result<Started, Response>
     where
         F: Future<Output = Result<String, Refusal>> + Send + 'static,
     {
-        match self.operations.begin(what, work) {
-            Ok(operation) => {
-                let place = format!("/v1/operations/{}", operation.id);
-                let head = [(header::LOCATION, place)];
-                (StatusCode::ACCEPTED, head, Json(operation)).into_response()
-            }
-            Err(text) => error(StatusCode::TOO_MANY_REQUESTS, &text),
-        }
+        let started = self.operations.begin(what, work).map(Started);
+        started.map_err(|text| error(StatusCode::TOO_MANY_REQUESTS, &text))
     }
 }
 
-pub(super) async fn operations(State(port): State<Port>) -> Response {
-    Json(port.operations.all()).into_response()
+/// The reply to a request that has started an operation.
+pub(super) struct Started(Operation);
+
+impl IntoResponse for Started {
+    fn into_response(self) -> Response {
+        let head = [(header::LOCATION, format!("/v1/operations/{}", self.0.id))];
+        (StatusCode::ACCEPTED, head, Json(self.0)).into_response()
+    }
 }
 
-pub(super) async fn operation(State(port): State<Port>, Path(id): Path<String>) -> Response {
+impl Reply for Started {
+    #[cfg(test)]
+    fn describe(endpoint: &mut super::signature::Description) {
+        Json::<Operation>::describe(endpoint);
+        endpoint.is_accepted = true;
+    }
+}
+
+pub(super) async fn operations(State(port): State<Port>) -> Json<Vec<Operation>> {
+    Json(port.operations.all())
+}
+
+pub(super) async fn operation(
+    State(port): State<Port>,
+    Path(id): Path<String>,
+) -> Result<Json<Operation>, Response> {
     match port.operations.all().into_iter().find(|one| one.id == id) {
-        Some(operation) => Json(operation).into_response(),
+        Some(operation) => Ok(Json(operation)),
         None => {
             let text = format!("this node knows no operation {id}: ask the node that began it");
-            error(StatusCode::NOT_FOUND, &text)
+            Err(error(StatusCode::NOT_FOUND, &text))
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use kingbus_core::api::report::ReplicaReport;
 use kingbus_core::api::status::Status;
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,7 @@ use super::Port;
 
 /// A client that reads binlog from one of the nodes.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Replica {
     /// ID of the node that serves the client.
     pub node: u64,
@@ -34,9 +35,6 @@ pub fn all_replicas(status: &Status) -> Vec<Replica> {
     each.collect()
 }
 
-pub(super) async fn replicas(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(all_replicas(&status)).into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn replicas(State(port): State<Port>) -> Result<Json<Vec<Replica>>, Response> {
+    Ok(Json(all_replicas(&*port.status().await?)))
 }

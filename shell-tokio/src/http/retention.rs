@@ -1,19 +1,20 @@
 //! Shows and sets the cluster's binlog retention, and purges binlog files.
 
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::{Port, error};
+use super::operations::Started;
+use super::signature::JsonBody;
+use super::{Done, Port, bad_request};
 use crate::config::units;
 
 /// Body of `PUT /v1/retention`.
 #[derive(Debug, Default, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct NewRetention {
     /// Minimum bytes of log to retain; older files are purged. None: no size limit.
@@ -40,25 +41,22 @@ impl From<NewRetention> for Limits {
     }
 }
 
-pub(super) async fn get(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(status.retention).into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn get(State(port): State<Port>) -> Result<Json<Limits>, Response> {
+    Ok(Json(port.status().await?.retention))
 }
 
-pub(super) async fn put(State(port): State<Port>, body: Bytes) -> Response {
-    let new: NewRetention = match serde_json::from_slice(&body) {
-        Ok(new) => new,
-        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
-    };
+pub(super) async fn put(
+    State(port): State<Port>,
+    body: JsonBody<NewRetention>,
+) -> Result<Json<Done>, Response> {
+    let new = body.parse().map_err(bad_request)?;
     let limits = Limits::from(new);
     info!("an operator sets what is kept: {}", units::limits(&limits));
     port.done(|requests| async move { requests.set_limits(Some(limits)).await })
         .await
 }
 
-pub(super) async fn delete(State(port): State<Port>) -> Response {
+pub(super) async fn delete(State(port): State<Port>) -> Result<Json<Done>, Response> {
     info!("an operator has each leader keep what its configuration says");
     port.done(|requests| async move { requests.set_limits(None).await })
         .await
@@ -66,27 +64,28 @@ pub(super) async fn delete(State(port): State<Port>) -> Response {
 
 /// Body of `POST /purge`.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewPurge {
     /// Purge everything before this binlog file.
     pub to: String,
 }
 
-pub(super) async fn purge(State(port): State<Port>, body: Bytes) -> Response {
-    let new: NewPurge = match serde_json::from_slice(&body) {
-        Ok(new) => new,
-        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
-    };
+pub(super) async fn purge(
+    State(port): State<Port>,
+    body: JsonBody<NewPurge>,
+) -> Result<Json<Done>, Response> {
+    let new = body.parse().map_err(bad_request)?;
     info!("an operator purges what is before {}", new.to);
     port.done(|requests| async move { requests.purge(new.to).await })
         .await
 }
 
-pub(super) async fn begin_purge(State(port): State<Port>, body: Bytes) -> Response {
-    let new: NewPurge = match serde_json::from_slice(&body) {
-        Ok(new) => new,
-        Err(wrong) => return error(StatusCode::BAD_REQUEST, &wrong.to_string()),
-    };
+pub(super) async fn begin_purge(
+    State(port): State<Port>,
+    body: JsonBody<NewPurge>,
+) -> Result<Started, Response> {
+    let new = body.parse().map_err(bad_request)?;
     let (this, what) = (port.clone(), format!("purge before {}", new.to));
     info!("an operator begins: {what}");
     port.begin(what, async move {

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::rows::schema::History;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::{Port, error};
+use super::operations::Started;
+use super::{Done, Port, error};
 
 /// A table on the source.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct KnownTable {
     /// Database name.
     pub database: String,
@@ -51,14 +53,11 @@ impl Port {
     }
 }
 
-pub(super) async fn get(State(port): State<Port>) -> Response {
-    port.schema()
-        .await
-        .map(|history| Json(tables(&history)))
-        .into_response()
+pub(super) async fn get(State(port): State<Port>) -> Result<Json<Vec<KnownTable>>, Response> {
+    Ok(Json(tables(&*port.schema().await?)))
 }
 
-pub(super) async fn read(State(port): State<Port>) -> Response {
+pub(super) async fn read(State(port): State<Port>) -> Result<Started, Response> {
     info!("an operator has the source's tables read");
     let this = port.clone();
     port.begin("read the source's tables".to_owned(), async move {
@@ -73,7 +72,7 @@ pub(super) async fn read(State(port): State<Port>) -> Response {
     })
 }
 
-pub(super) async fn delete(State(port): State<Port>) -> Response {
+pub(super) async fn delete(State(port): State<Port>) -> Result<Json<Done>, Response> {
     info!("an operator ends the schema history");
     port.done(|requests| async move { requests.set_schemas(None).await })
         .await

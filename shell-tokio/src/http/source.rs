@@ -1,17 +1,17 @@
 //! Serves the endpoints that show, configure, pause and test the source.
 
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::{SourceStatus, Status};
 use kingbus_core::log::state::catalog::SourceDefinition;
 use tracing::info;
 
-use super::{Port, error};
-use crate::config::new_source;
+use super::operations::Started;
+use super::signature::JsonBody;
+use super::{Done, Port, bad_request};
+use crate::config::new_source::{self, NewSource};
 use crate::source::check;
 
 /// Returns the source status from a leader's report made after it applied `entry`.
@@ -29,24 +29,29 @@ pub fn leaders_source(status: &Status) -> &SourceStatus {
 }
 
 impl Port {
-    async fn set_source(&self, definition: Option<SourceDefinition>) -> Response {
+    /// Parses a source and encrypts its password. Errors never contain the password.
+    fn definition(&self, body: &JsonBody<NewSource>) -> Result<SourceDefinition, String> {
+        new_source::definition(body.parse_redacted()?, &self.keys)
+    }
+
+    async fn set_source(
+        &self,
+        definition: Option<SourceDefinition>,
+    ) -> Result<Json<Done>, Response> {
         self.done(|requests| async move { requests.set_source(definition).await })
             .await
     }
 }
 
-pub(super) async fn source(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json::<SourceStatus>(status.source).into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn source(State(port): State<Port>) -> Result<Json<SourceStatus>, Response> {
+    Ok(Json(port.status().await?.source))
 }
 
-pub(super) async fn put_source(State(port): State<Port>, body: Bytes) -> Response {
-    let definition = match new_source::parse(&body, &port.keys) {
-        Ok(definition) => definition,
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
+pub(super) async fn put_source(
+    State(port): State<Port>,
+    body: JsonBody<NewSource>,
+) -> Result<Json<Done>, Response> {
+    let definition = port.definition(&body).map_err(bad_request)?;
     info!(
         "an operator names the source {}:{}",
         definition.host, definition.port
@@ -54,35 +59,34 @@ pub(super) async fn put_source(State(port): State<Port>, body: Bytes) -> Respons
     port.set_source(Some(definition)).await
 }
 
-pub(super) async fn delete_source(State(port): State<Port>) -> Response {
+pub(super) async fn delete_source(State(port): State<Port>) -> Result<Json<Done>, Response> {
     info!("an operator ends the following of the source");
     port.set_source(None).await
 }
 
-pub(super) async fn pause(State(port): State<Port>) -> Response {
+pub(super) async fn pause(State(port): State<Port>) -> Result<Json<Done>, Response> {
     info!("an operator pauses the following of the source");
     port.done(|requests| async move { requests.follow(false).await })
         .await
 }
 
-pub(super) async fn resume(State(port): State<Port>) -> Response {
+pub(super) async fn resume(State(port): State<Port>) -> Result<Json<Done>, Response> {
     info!("an operator has the source followed again");
     port.done(|requests| async move { requests.follow(true).await })
         .await
 }
 
-pub(super) async fn source_of_leader(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(leaders_source(&status)).into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn source_of_leader(
+    State(port): State<Port>,
+) -> Result<Json<SourceStatus>, Response> {
+    Ok(Json(leaders_source(&*port.status().await?).clone()))
 }
 
-pub(super) async fn test_source(State(port): State<Port>, body: Bytes) -> Response {
-    let definition = match new_source::parse(&body, &port.keys) {
-        Ok(definition) => definition,
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
+pub(super) async fn test_source(
+    State(port): State<Port>,
+    body: JsonBody<NewSource>,
+) -> Result<Started, Response> {
+    let definition = port.definition(&body).map_err(bad_request)?;
     let what = format!("try the source {}:{}", definition.host, definition.port);
     let this = port.clone();
     port.begin(what, async move {

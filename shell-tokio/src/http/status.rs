@@ -6,11 +6,13 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
+use kingbus_core::api::alert::AlertStatus;
 use kingbus_core::api::status::Status;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::signature::Text;
 use super::{Backend, Port, error, metrics};
 use crate::metrics::history::Sample;
 
@@ -19,6 +21,7 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Response of `GET /status`.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeStatus {
     /// The node's status.
     #[serde(flatten)]
@@ -30,67 +33,55 @@ pub struct NodeStatus {
 
 /// Reports whether the process is alive. Cluster state is ignored, because a restart would not fix
 /// it.
-pub(super) async fn livez(State(port): State<Port>) -> Response {
+pub(super) async fn livez(State(port): State<Port>) -> Text {
     let Some(Backend::Node(requests)) = port.backend.get() else {
         // The node is opening its log, or can only report that the log is corrupt.
-        return "ok\n".into_response();
+        return Text::new("ok\n");
     };
     match timeout(LIVENESS_TIMEOUT, requests.status()).await {
-        Ok(Some(_)) => "ok\n".into_response(),
-        Ok(None) | Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "the node hangs\n").into_response(),
+        Ok(Some(_)) => Text::new("ok\n"),
+        Ok(None) | Err(_) => Text::new((StatusCode::SERVICE_UNAVAILABLE, "the node hangs\n")),
     }
 }
 
-pub(super) async fn healthz(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Err(response) => response,
-        Ok(status) if status.serving => "ok\n".into_response(),
-        Ok(status) => {
-            let because = status.not_serving_because;
-            let text = because.unwrap_or_else(|| "not serving replicas yet".to_owned());
-            (StatusCode::SERVICE_UNAVAILABLE, text + "\n").into_response()
-        }
+pub(super) async fn healthz(State(port): State<Port>) -> Result<Text, Response> {
+    let status = port.status().await?;
+    if status.serving {
+        return Ok(Text::new("ok\n"));
     }
+    let because = status.not_serving_because;
+    let text = because.unwrap_or_else(|| "not serving replicas yet".to_owned());
+    Ok(Text::new((StatusCode::SERVICE_UNAVAILABLE, text + "\n")))
 }
 
-pub(super) async fn status(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(NodeStatus {
-            status: *status,
-            admin_open: port.admission.open(),
-        })
-        .into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn status(State(port): State<Port>) -> Result<Json<NodeStatus>, Response> {
+    Ok(Json(NodeStatus {
+        status: *port.status().await?,
+        admin_open: port.admission.open(),
+    }))
 }
 
-pub(super) async fn history(State(port): State<Port>) -> Response {
+pub(super) async fn history(State(port): State<Port>) -> Result<Json<Vec<Sample>>, Response> {
     match port.backend().await {
-        Ok(Backend::Node(requests)) => Json(requests.history.all()).into_response(),
-        Ok(Backend::Corrupt(_)) => Json(Vec::<Sample>::new()).into_response(),
-        Err(text) => error(StatusCode::SERVICE_UNAVAILABLE, text),
+        Ok(Backend::Node(requests)) => Ok(Json(requests.history.all())),
+        Ok(Backend::Corrupt(_)) => Ok(Json(Vec::new())),
+        Err(text) => Err(error(StatusCode::SERVICE_UNAVAILABLE, text)),
     }
 }
 
-pub(super) async fn metrics(State(port): State<Port>) -> Response {
+pub(super) async fn metrics(State(port): State<Port>) -> Result<Text, Response> {
     let seen = match port.backend.get() {
         Some(Backend::Node(requests)) => requests.status_cache.get(requests).await,
         Some(Backend::Corrupt(_)) | None => None,
     };
     let status = match seen {
         Some(status) => status,
-        None => match port.status().await {
-            Ok(status) => Arc::from(status),
-            Err(response) => return response,
-        },
+        None => Arc::from(port.status().await?),
     };
     let form = [(header::CONTENT_TYPE, metrics::CONTENT_TYPE)];
-    (form, metrics::text(&status)).into_response()
+    Ok(Text::new((form, metrics::text(&status))))
 }
 
-pub(super) async fn alerts(State(port): State<Port>) -> Response {
-    match port.status().await {
-        Ok(status) => Json(status.alerts).into_response(),
-        Err(response) => response,
-    }
+pub(super) async fn alerts(State(port): State<Port>) -> Result<Json<Vec<AlertStatus>>, Response> {
+    Ok(Json(port.status().await?.alerts))
 }

@@ -1,10 +1,9 @@
 //! Serves the endpoints that manage the accounts stored in the Raft log.
 
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use kingbus_core::protocol::accounts::{
     Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
 };
@@ -12,7 +11,8 @@ use kingbus_core::protocol::auth::{Password, Plugin};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::{Port, error};
+use super::signature::JsonBody;
+use super::{Done, Port, bad_request, error};
 use crate::os;
 
 /// MySQL's maximum user name length.
@@ -20,6 +20,7 @@ const NAME_CHARACTERS_MAX: usize = 32;
 
 /// An account.
 #[derive(Debug, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct User {
     /// User name.
     pub name: String,
@@ -36,6 +37,7 @@ pub struct User {
 
 /// Body of `POST /v1/users`.
 #[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
     /// User name.
@@ -55,6 +57,7 @@ pub struct NewUser {
 
 /// Body of `POST /v1/users/{name}`.
 #[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewPassword {
     /// The new password. None: unchanged.
@@ -68,34 +71,38 @@ pub struct NewPassword {
     pub discard_old: bool,
 }
 
-pub(super) async fn list(State(port): State<Port>) -> Response {
+pub(super) async fn list(State(port): State<Port>) -> Json<Vec<User>> {
     let all = port.accounts.all();
     Json(
         all.iter()
             .map(|(name, account)| shown(name, account))
-            .collect::<Vec<User>>(),
+            .collect(),
     )
-    .into_response()
 }
 
-pub(super) async fn add(State(port): State<Port>, body: Bytes) -> Response {
-    changed(&port, parse(&body).and_then(created)).await
+pub(super) async fn add(
+    State(port): State<Port>,
+    body: JsonBody<NewUser>,
+) -> Result<Json<Done>, Response> {
+    changed(&port, body.parse_redacted().and_then(created)).await
 }
 
 pub(super) async fn password(
     State(port): State<Port>,
     Path(name): Path<String>,
-    body: Bytes,
-) -> Response {
+    body: JsonBody<NewPassword>,
+) -> Result<Json<Done>, Response> {
     let plugin = port
         .accounts
         .all()
         .get(&name)
         .map(|account| account.password.plugin);
     if plugin.is_none() && !is_configured(&port, &name) {
-        return unknown(&name);
+        return Err(unknown(&name));
     }
-    let change = parse(&body).and_then(|new| altered(name, plugin, new));
+    let change = body
+        .parse_redacted()
+        .and_then(|new| altered(name, plugin, new));
     changed(&port, change).await
 }
 
@@ -106,9 +113,12 @@ fn unknown(name: &str) -> Response {
     error(StatusCode::NOT_FOUND, &text)
 }
 
-pub(super) async fn remove(State(port): State<Port>, Path(name): Path<String>) -> Response {
+pub(super) async fn remove(
+    State(port): State<Port>,
+    Path(name): Path<String>,
+) -> Result<Json<Done>, Response> {
     if !port.accounts.all().contains_key(&name) && !is_configured(&port, &name) {
-        return unknown(&name);
+        return Err(unknown(&name));
     }
     let what = AccountOperation::Drop { if_there: false };
     changed(&port, Ok(AccountChange { name, what })).await
@@ -119,23 +129,23 @@ fn is_configured(port: &Port, name: &str) -> bool {
     terms.configured.iter().any(|configured| configured == name)
 }
 
-async fn changed(port: &Port, change: Result<AccountChange, String>) -> Response {
-    let change = match change {
-        Ok(change) => change,
-        Err(text) => return error(StatusCode::BAD_REQUEST, &text),
-    };
+async fn changed(
+    port: &Port,
+    change: Result<AccountChange, String>,
+) -> Result<Json<Done>, Response> {
+    let change = change.map_err(bad_request)?;
     if is_configured(port, &change.name) {
         let text = format!(
             "'{}' is an account of the configuration: change it there, in [replicas], on every node",
             change.name
         );
-        return error(StatusCode::BAD_REQUEST, &text);
+        return Err(bad_request(text));
     }
     if matches!(change.what, AccountOperation::Create { .. })
         && port.accounts.all().contains_key(&change.name)
     {
         let text = format!("there is an account '{}' already", change.name);
-        return error(StatusCode::CONFLICT, &text);
+        return Err(error(StatusCode::CONFLICT, &text));
     }
     info!(
         "an operator changes an account: {} {}",
@@ -144,11 +154,6 @@ async fn changed(port: &Port, change: Result<AccountChange, String>) -> Response
     );
     port.done(|requests| async move { requests.change_account(change).await })
         .await
-}
-
-/// Parses a request body. Errors never contain the password.
-fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, String> {
-    serde_json::from_slice(body).map_err(|error| crate::config::new_source::without_values(&error))
 }
 
 fn created(new: NewUser) -> Result<AccountChange, String> {
@@ -256,6 +261,10 @@ fn shown(name: &str, account: &Account) -> User {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(body: &[u8]) -> Result<NewUser, String> {
+        JsonBody::new(body.to_vec()).parse_redacted()
+    }
 
     #[test]
     fn accounts_are_read_with_their_defaults() {

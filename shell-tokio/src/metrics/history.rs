@@ -12,6 +12,7 @@ const SAMPLES_MAX: usize = 720;
 
 /// The node's state at one point in time.
 #[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Sample {
     /// Unix time in milliseconds.
     pub at_ms: u64,

@@ -7,12 +7,11 @@ use std::path::Path;
 
 use toml::{Table, Value};
 
-use super::fields::{self, Field};
+use super::schema::{Field, Type};
 use super::table;
 use crate::config::Config;
+use crate::config::sections::File;
 use crate::serve::reload;
-
-const SECTIONS: &str = include_str!("../config/sections.rs");
 
 /// A configuration with all required keys and every secret.
 const BASE: &str = r#"
@@ -54,20 +53,19 @@ After a change, SIGHUP (`kill -HUP`) is enough where the table says so. Other ke
 
 /// Renders the page.
 pub fn page() -> String {
-    HEAD.to_owned() + &section("", "File")
+    HEAD.to_owned() + &section("", &Type::of::<File>())
 }
 
 /// Renders the table of a section's keys, followed by its subsections.
-fn section(path: &str, kind: &str) -> String {
-    let (text, all) = fields::of(SECTIONS, kind);
-    let (sections, keys): (Vec<Field>, Vec<Field>) = all
-        .into_iter()
-        .partition(|field| fields::inner(&field.kind).ends_with("Section"));
+fn section(path: &str, kind: &Type) -> String {
+    let (text, all) = (kind.doc(), kind.fields());
+    let (sections, keys): (Vec<Field>, Vec<Field>) =
+        all.into_iter().partition(|field| field.kind.is("object"));
     let rows = keys.iter().map(|key| {
         let name = format!("{path}{}", key.name);
         [
             format!("`{}`", key.name),
-            fields::shown(&key.kind).to_owned(),
+            key.kind.label().to_owned(),
             default(&name, key),
             if is_reloadable(&name) {
                 "SIGHUP"
@@ -75,7 +73,7 @@ fn section(path: &str, kind: &str) -> String {
                 "restart"
             }
             .to_owned(),
-            key.said(),
+            key.meaning(),
         ]
     });
     let title = match path {
@@ -83,10 +81,9 @@ fn section(path: &str, kind: &str) -> String {
         path => format!("\n## `[{}]`\n", path.trim_end_matches('.')),
     };
     let head = ["key", "value", "default", "after a change", "meaning"];
-    let inner = sections.iter().map(|field| {
-        let kind = fields::inner(&field.kind);
-        section(&format!("{path}{}.", field.name), kind)
-    });
+    let inner = sections
+        .iter()
+        .map(|field| section(&format!("{path}{}.", field.name), &field.kind));
     format!("{title}\n{text}\n{}", table(head, rows)) + &inner.collect::<String>()
 }
 
@@ -96,7 +93,8 @@ fn default(name: &str, key: &Field) -> String {
     let asked_anyway = read(&with("", None)).1;
     let variables = asked.difference(&asked_anyway);
     let variables: Vec<String> = variables.map(|name| format!("`{name}`")).collect();
-    let value = key.default.as_deref().and_then(|said| {
+    let stated = key.default();
+    let value = stated.as_deref().and_then(|said| {
         let value = said.strip_prefix('`')?.strip_suffix('`')?;
         (!value.contains('`')).then_some(value)
     });
@@ -107,7 +105,7 @@ fn default(name: &str, key: &Field) -> String {
     }
     let needed = left_out.is_err().then(|| "**needed**".to_owned());
     let parts = needed.into_iter().chain(variables);
-    let parts = parts.chain(key.default.clone());
+    let parts = parts.chain(stated);
     parts.collect::<Vec<_>>().join(", or ")
 }
 

@@ -2,10 +2,10 @@
 //! out of date, and rewrite it if `REFERENCE=write` is set.
 
 mod commands;
-mod fields;
 mod keys;
 mod openapi;
 mod requests;
+mod schema;
 
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference");
 const OPENAPI: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
@@ -52,7 +52,7 @@ fn is(file: &str, made: &str) {
     assert!(
         page == made,
         "{file} is not what the code says, for example: {differs:?}\nTo write it anew: \
-         REFERENCE=write cargo test --release --package kingbus --lib reference"
+         REFERENCE=write cargo test --profile quick --package kingbus --lib reference"
     );
 }
 

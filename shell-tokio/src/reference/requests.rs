@@ -1,37 +1,10 @@
 //! Generates the reference pages for the admin port's endpoints and the status.
 
-use super::fields::{self, Field};
+use super::schema::Type;
 use super::table;
 use crate::http::auth::OPEN;
 use crate::http::routes::{self, Route};
-
-/// The sources that define the request and response types.
-pub const SOURCES: [&str; 21] = [
-    include_str!("../http/files.rs"),
-    include_str!("../http/schema.rs"),
-    include_str!("../http/databus.rs"),
-    include_str!("../http/members.rs"),
-    include_str!("../http/status.rs"),
-    include_str!("../config/new_source.rs"),
-    include_str!("../http/users.rs"),
-    include_str!("../http/retention.rs"),
-    include_str!("../http/failover.rs"),
-    include_str!("../../../core/api/src/retention.rs"),
-    include_str!("../http/binlogs.rs"),
-    include_str!("../http/replicas.rs"),
-    include_str!("../http/changes.rs"),
-    include_str!("../http/consumers.rs"),
-    include_str!("../http/operations.rs"),
-    include_str!("../metrics/history.rs"),
-    include_str!("../../../core/api/src/status.rs"),
-    include_str!("../../../core/api/src/search.rs"),
-    include_str!("../../../core/api/src/alert.rs"),
-    include_str!("../../../core/api/src/report.rs"),
-    include_str!("../../../core/base/src/types.rs"),
-];
-
-/// The start of a request body type's doc comment.
-pub const BODY: &str = "/// Body of `";
+use crate::http::status::NodeStatus;
 
 const HEAD: &str = "\
 # HTTP
@@ -49,7 +22,7 @@ const ANSWERS: &str = r#"
 |---|---|
 | 200 | What was asked for. Of a request that changes something: `{"done": true}`, when a majority has it |
 | 202 | It is begun |
-| 400 | The body cannot be used. `error` in the answer says why, as for all errors below |
+| 400 | The body cannot be used. As for all errors below, `error` says why and `code` identifies it |
 | 401 | The token is missing or wrong |
 | 403 | The request comes from a web page of another site, or with a reader's token that does not allow it |
 | 413 | The body is longer than 4 MiB |
@@ -67,10 +40,7 @@ const STATUS: &str = "\
 
 /// Renders the HTTP page.
 pub fn page() -> String {
-    let all: Vec<Route> = routes::unversioned()
-        .into_iter()
-        .chain(routes::v1_routes())
-        .collect();
+    let all = routes::all();
     let rows = all.iter().map(|route| {
         let is_open = OPEN.iter().any(|path| route.request.ends_with(path));
         let token = if is_open { "no" } else { "yes" };
@@ -81,72 +51,57 @@ pub fn page() -> String {
         ]
     });
     let requests = table(["request", "token", "what it does or answers"], rows);
-    let bodies = SOURCES.iter().flat_map(|source| source.split(BODY).skip(1));
-    let bodies = bodies.map(|rest| {
-        let (request, rest) = rest.split_once('`').expect("it is closed");
-        let is_there = all.iter().any(|route| route.request == request);
-        assert!(
-            is_there,
-            "there is a body for {request}, and no such request"
-        );
-        let rows = known(named(rest)).into_iter().map(|field| {
-            let needed = if field.is_optional { "" } else { "yes" };
-            let kind = fields::shown(&field.kind).to_owned();
+    format!("{HEAD}{requests}{ANSWERS}{}", bodies(&all))
+}
+
+/// Renders one table for each type of request body, under the first endpoint that takes it.
+fn bodies(all: &[Route]) -> String {
+    let mut tables = Vec::new();
+    let mut page = String::new();
+    for route in all {
+        let fields = route.description.body.map(Type::new);
+        let rows = fields.iter().flat_map(Type::fields).map(|field| {
             [
                 format!("`{}`", field.name),
-                kind,
-                needed.to_owned(),
-                field.said(),
+                field.kind.label().to_owned(),
+                if field.is_required { "yes" } else { "" }.to_owned(),
+                field.meaning(),
             ]
         });
-        let rows = table(["field", "value", "needed", "meaning"], rows);
-        format!("\n## Body of `{request}`\n{rows}")
-    });
-    let bodies: String = bodies.collect();
-    format!("{HEAD}{requests}{ANSWERS}{bodies}")
+        let rows: Vec<[String; 4]> = rows.collect();
+        if !rows.is_empty() && !tables.contains(&rows) {
+            page += &format!("\n## Body of `{}`\n", route.request);
+            page += &table(["field", "value", "needed", "meaning"], rows.clone());
+            tables.push(rows);
+        }
+    }
+    page
 }
 
 /// Renders the status page.
 pub fn status_page() -> String {
-    STATUS.to_owned() + &table(["field", "value", "meaning"], status("", "NodeStatus"))
-}
-
-/// Returns the name of the first struct defined in `text`.
-pub fn named(text: &str) -> &str {
-    let (_, name) = text.split_once("struct ").expect("a type");
-    name.split(' ').next().unwrap_or_default()
-}
-
-/// Returns the fields of a type defined in `SOURCES`.
-pub fn known(name: &str) -> Vec<Field> {
-    let source = SOURCES.iter().find(|source| fields::has(source, name));
-    fields::of(source.expect("a type of these"), name).1
+    let rows = status("", &Type::of::<NodeStatus>());
+    STATUS.to_owned() + &table(["field", "value", "meaning"], rows)
 }
 
 /// Returns the table rows for a type's fields, recursively.
-fn status(path: &str, name: &str) -> Vec<[String; 3]> {
+fn status(path: &str, kind: &Type) -> Vec<[String; 3]> {
     let mut rows = Vec::new();
-    for field in known(name) {
-        let kind = fields::inner(&field.kind);
-        if field.is_flat {
-            rows.extend(status(path, kind));
-            continue;
-        }
-        let each = kind.strip_prefix("Vec<");
-        let each = each.and_then(|each| each.strip_suffix('>'));
-        let own = format!("{path}{}{}", field.name, each.map_or("", |_| "[]"));
-        let each = each.unwrap_or(kind);
-        let inner = SOURCES.iter().any(|source| fields::has(source, each));
-        let shown = fields::shown(each);
-        assert!(inner || !shown.is_empty(), "what is a {each}, for people?");
-        let shown = match field.kind.starts_with("Option<") {
-            true => format!("{shown} or `null`"),
-            false => shown.to_owned(),
+    for field in kind.fields() {
+        let (name, each) = match field.kind.element() {
+            Some(each) => (format!("{path}{}[]", field.name), each),
+            None => (format!("{path}{}", field.name), field.kind.clone()),
         };
-        rows.push([format!("`{own}`"), shown.trim().to_owned(), field.said()]);
-        if inner {
-            rows.extend(status(&format!("{own}."), each));
-        }
+        let label = match field.kind.is("null") {
+            true => format!("{} or `null`", each.label()),
+            false => each.label().to_owned(),
+        };
+        rows.push([
+            format!("`{name}`"),
+            label.trim().to_owned(),
+            field.meaning(),
+        ]);
+        rows.extend(status(&format!("{name}."), &each));
     }
     rows
 }

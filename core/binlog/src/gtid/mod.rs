@@ -17,6 +17,8 @@ pub const GNO_MAX: u64 = i64::MAX as u64 - 1;
 
 /// A global transaction identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(inline, with = "String"))]
 pub struct Gtid {
     pub tsid: Tsid,
     /// The transaction number, `1..=GNO_MAX`.

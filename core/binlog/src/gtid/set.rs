@@ -8,6 +8,8 @@ use super::{GNO_MAX, Gtid, Tsid, Uuid};
 
 /// A set of GTIDs: for each UUID and tag, intervals of numbers.
 #[derive(Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(inline, with = "String", extend("format" = "gtid-set")))]
 pub struct GtidSet {
     /// No value is empty.
     axes: BTreeMap<Tsid, Intervals>,
