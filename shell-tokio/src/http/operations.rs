@@ -125,6 +125,7 @@ impl Operations {
 
 impl Port {
     /// Starts an operation and responds with its ID and location.
+    #[allow(clippy::result_large_err, reason = "handlers return it unchanged")]
     pub(super) fn begin<F>(&self, what: String, work: F) -> Result<Started, Response>
     where
         F: Future<Output = Result<String, Refusal>> + Send + 'static,
