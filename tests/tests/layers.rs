@@ -1,4 +1,5 @@
-//! Checks that the shell's top-level modules import each other in one direction only.
+//! Checks that the shell's top-level modules import each other in one direction only, and that
+//! raft-rs stays behind the node's `Consensus` wrapper.
 
 use kingbus_tests::tree::{files, none, root};
 
@@ -75,6 +76,16 @@ fn shell_modules_import_only_lower_layers() {
         }
     }
     none("imports from a higher layer", wrong);
+}
+
+#[test]
+fn only_consensus_names_raft_rs() {
+    let outside = sources("core/node/src").into_iter();
+    let outside = outside.filter(|(path, code)| path[0] != "consensus" && code.contains("raft::"));
+    none(
+        "raft-rs outside consensus/",
+        outside.map(|(path, _)| path.join("/")).collect(),
+    );
 }
 
 #[test]
