@@ -101,12 +101,15 @@ impl Peers {
     /// Returns the recently seen node of another cluster, with advice for the operator.
     pub(crate) fn cluster_mismatch(&self, node: &NodeState) -> Option<(NodeId, String)> {
         let ClusterMismatch { id, at } = self.cluster_mismatch.as_ref()?;
+        if at.after_ms(CONTACT_LOST_MS) < node.now {
+            return None;
+        }
         let text = format!(
             "node {id} belongs to another cluster, with a log of its own, and one of the two was told to add \
              a node of the other. A node that is to join is started with `join = true` and an empty data \
              folder. If none is, remove the node where it was added"
         );
-        (at.after_ms(CONTACT_LOST_MS) >= node.now).then_some((*id, text))
+        Some((*id, text))
     }
 
     /// Describes the most recent identity mismatch, unless it has expired.
