@@ -303,7 +303,7 @@ fn status_says_what_is_waited_for() {
     alone.wait(STEADY_MS + TICK_MS);
     let status = alone.status();
     assert!(
-        status.contains("\"connecting\"") && status.contains("looks for the place"),
+        status.contains("state: Connecting") && status.contains("looks for the place"),
         "{status}"
     );
     let epoch = alone.epoch;
@@ -433,11 +433,11 @@ fn source_that_is_named_during_a_pause_is_followed() {
     let (token, follow) = (2, false);
     alone.tell(Input::Admin(AdminInput::Follow { token, follow }));
     alone.wait(10_000);
-    assert!(alone.status().contains("paused"));
+    assert!(alone.status().contains("state: Paused"));
     let connects = alone.connects.len();
     alone.set_source(Start::Earliest);
     assert_eq!(alone.connects.len(), connects + 1);
-    assert!(!alone.status().contains("paused"));
+    assert!(!alone.status().contains("state: Paused"));
 }
 
 #[test]
