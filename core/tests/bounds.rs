@@ -8,8 +8,8 @@ use kingbus_core::base::types::{Index, NodeId, SegmentId, Term};
 use kingbus_core::log::Recovered;
 use kingbus_core::node::Node;
 use kingbus_core::node::config::{PENDING_MAX, UNINDEXED_BYTES_MAX};
-use kingbus_core::node::peer::Envelope;
-use kingbus_core::node::port::{
+use kingbus_core::node::envelope::Envelope;
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
 use raft::eraftpb::{Message, MessageType};

@@ -5,7 +5,7 @@ use kingbus_core::api::states::NodeRole;
 use kingbus_core::base::types::{NodeId, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members};
 use kingbus_core::node::corrupt_node_reports;
-use kingbus_core::node::port::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
+use kingbus_core::node::io::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
 
 use crate::support::member;
 use crate::support::nodes::Cluster;

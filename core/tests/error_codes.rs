@@ -3,7 +3,7 @@
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::base::types::{NodeId, TICK_MS};
 use kingbus_core::log::members::MemberChange;
-use kingbus_core::node::port::{AdminEffect, AdminInput, Input, PeerInput};
+use kingbus_core::node::io::{AdminEffect, AdminInput, Input, PeerInput};
 
 use crate::support::nodes::Cluster;
 

@@ -5,8 +5,8 @@
 use kingbus_core::base::types::{DiskId, Index, NodeId};
 use kingbus_core::log::members::{MemberChange, Reconfiguration};
 use kingbus_core::node::Node;
-use kingbus_core::node::peer::{ENVELOPE_ONLY, Envelope};
-use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input, PeerInput};
+use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope};
+use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input, PeerInput};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use crate::support::member;

@@ -3,7 +3,7 @@
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::Node;
-use kingbus_core::node::port::{AdminEffect, AdminInput, Effect, Input};
+use kingbus_core::node::io::{AdminEffect, AdminInput, Effect, Input};
 
 use crate::support::member;
 

@@ -9,8 +9,8 @@ use kingbus_core::log::members::{Member, MemberChange, Members, Role};
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::node::Node;
 use kingbus_core::node::config::PROMOTION_LAG_ENTRIES_MAX;
-use kingbus_core::node::peer::{ENVELOPE_ONLY, Envelope};
-use kingbus_core::node::port::{
+use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope};
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
 use kingbus_core::protocol::compression::CompressionSettings;

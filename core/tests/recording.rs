@@ -15,10 +15,8 @@ use kingbus_core::log::members::{Member, MemberChange, Members};
 use kingbus_core::log::state::applied::Applied;
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
-use kingbus_core::node::peer::Envelope;
-use kingbus_core::node::port::{
-    AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput,
-};
+use kingbus_core::node::envelope::Envelope;
+use kingbus_core::node::io::{AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput};
 use kingbus_core::node::recording::{Part, Recorder, RecordingReader, Replay, Unreadable};
 use kingbus_core::node::{Config, Node};
 use raft::eraftpb::{Entry, Message, MessageType};

@@ -16,7 +16,7 @@ use kingbus_core::log::{
     Bookmarks, Corruption, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery, SegmentStart,
     Writer, record_len,
 };
-use kingbus_core::node::port::DiskEffect;
+use kingbus_core::node::io::DiskEffect;
 use proptest::prelude::*;
 use raft::eraftpb::Entry;
 

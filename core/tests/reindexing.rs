@@ -12,7 +12,7 @@ use kingbus_core::log::{
     Done, HardState, Job, Layout, LogPosition, RECORD_HEADER_LEN, Recovered, SegmentStart,
     StableLog, Store, Writer,
 };
-use kingbus_core::node::port::DiskEffect;
+use kingbus_core::node::io::DiskEffect;
 use raft::eraftpb::Entry;
 
 const LAYOUT: Layout = Layout {

@@ -14,7 +14,7 @@ use kingbus_core::log::{
     Checked, Done, HardState, Job, Layout, LogPosition, Recovered, RepairCopy, SegmentStart,
     StableLog, Store, Writer,
 };
-use kingbus_core::node::port::DiskEffect;
+use kingbus_core::node::io::DiskEffect;
 use proptest::prelude::*;
 use raft::eraftpb::Entry;
 

@@ -13,7 +13,7 @@ use kingbus_core::log::state::applied::Applied;
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::log::state::consumers::{Consumer, ConsumerChange};
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint};
-use kingbus_core::node::port::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
+use kingbus_core::node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
 
 /// More GTID intervals than fit in an entry, since each takes several bytes.

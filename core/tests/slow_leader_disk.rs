@@ -9,7 +9,7 @@ use kingbus_core::log::state::failover_state::{Candidate, FailoverChange};
 use kingbus_core::node::config::{
     AHEAD_BYTES_MAX, PENDING_MAX, PURGED_GTIDS_GRACE_MS, STEADY_MS, UNAPPLIED_ENTRIES_MAX,
 };
-use kingbus_core::node::port::{
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskInput, Input, Outcome, SourceEffect, SourceInput,
 };
 

@@ -16,7 +16,7 @@ use kingbus_core::node::config::{
     RETRY_DUPLICATE_UUID_MS, RETRY_MID_TRANSACTION_MS_MAX, RETRY_MS_MAX, RETRY_MS_MIN,
     RETRY_REFUSED_MS_MAX, RETRY_REFUSED_MS_MIN, STEADY_MS,
 };
-use kingbus_core::node::port::{
+use kingbus_core::node::io::{
     Action, AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, Outcome, SourceEffect,
     SourceInput,
 };

@@ -8,7 +8,7 @@ use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::Recovered;
 use kingbus_core::log::members::{Member, Members};
 use kingbus_core::log::state::applied::Applied;
-use kingbus_core::node::port::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
+use kingbus_core::node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
 
 /// A node without a leader starts an election within this many ticks.

@@ -8,8 +8,8 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{DiskId, Index, NodeId};
 use kingbus_core::log::members::{Member, MemberChange, Members};
 use kingbus_core::node::Node;
-use kingbus_core::node::peer::{ENVELOPE_ONLY, Envelope};
-use kingbus_core::node::port::{
+use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope};
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput,
 };
 use raft::eraftpb::{Entry, Message, MessageType};

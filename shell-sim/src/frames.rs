@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kingbus_core::base::types::Span;
-use kingbus_core::node::peer::{Body, ENVELOPE_ONLY, Envelope};
+use kingbus_core::node::envelope::{Body, ENVELOPE_ONLY, Envelope};
 use raft::eraftpb::MessageType;
 
 use crate::rng::Rng;

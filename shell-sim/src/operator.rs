@@ -10,7 +10,7 @@ use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::MemberChange;
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
-use kingbus_core::node::port::AdminInput;
+use kingbus_core::node::io::AdminInput;
 
 use crate::oracles::OneHistory;
 use crate::schedule::{Change, Settings, address};

@@ -11,8 +11,8 @@ use kingbus_core::log::Recovered;
 use kingbus_core::log::members::{Member, Members};
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::log::state::index::{BinlogFile, IndexOp};
-use kingbus_core::node::peer::Envelope;
-use kingbus_core::node::port::{
+use kingbus_core::node::envelope::Envelope;
+use kingbus_core::node::io::{
     AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput, ReplicaEffect, SourceEffect,
     SourceInput,
 };

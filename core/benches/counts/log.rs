@@ -7,7 +7,7 @@ use kingbus_core::log::state::catalog::Command;
 use kingbus_core::log::state::index::Row;
 use kingbus_core::log::{HardState, Layout, Recovered, Recovery, SegmentStart, Writer};
 use kingbus_core::node::config::LONG_BODY_BYTES_DEFAULT;
-use kingbus_core::node::port::DiskEffect;
+use kingbus_core::node::io::DiskEffect;
 use kingbus_core::source::{Assembler, History};
 use raft::eraftpb::Entry;
 

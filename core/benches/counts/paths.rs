@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::base::types::ReplicaId;
 use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::port::{Input as NodeInput, ReplicaInput};
+use kingbus_core::node::io::{Input as NodeInput, ReplicaInput};
 use kingbus_core::source::{Input, Output, Session};
 
 use crate::binlog::Binlog;

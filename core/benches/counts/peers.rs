@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use kingbus_core::base::types::{DiskId, Index, NodeId};
 use kingbus_core::log::entry_crc;
-use kingbus_core::node::peer::{Body, Envelope, Frame, set_entry_crc};
+use kingbus_core::node::envelope::{Body, Envelope, Frame, set_entry_crc};
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use crate::count;

@@ -13,7 +13,7 @@ use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content,
 use kingbus_core::log::state::search::last_within;
 use kingbus_core::log::{End, HardState, Recovered};
 use kingbus_core::node::Node;
-use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
+use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
 
 use crate::cluster::{config, facts};
 use crate::count;

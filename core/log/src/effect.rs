@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{Job, StableLog};
 use crate::state::index::IndexOp;
 
-/// An effect on the disk.
+/// A request from the node to its disk. The reply to a read echoes its `token`.
 #[derive(Clone, Debug, Serialize)]
 pub enum DiskEffect {
     /// Create and preallocate a segment file. Precedes the first write to it.

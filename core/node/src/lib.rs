@@ -32,7 +32,6 @@ mod state;
 mod status;
 
 pub use self::config::Config;
-pub use self::consensus::{envelope as peer, force_new_cluster};
-pub use self::io as port;
+pub use self::consensus::{envelope, force_new_cluster};
 pub use self::node::{Node, bounds};
 pub use self::peers::control_message::corrupt_node_reports;

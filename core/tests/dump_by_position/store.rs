@@ -19,7 +19,7 @@ use kingbus_core::log::state::catalog::{Catalog, Identity};
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 use kingbus_core::log::state::meta::Meta;
 use kingbus_core::log::{End, HardState, Recovered};
-use kingbus_core::node::port::{
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, ListedFile, ReplicaEffect,
     ReplicaInput,
 };

@@ -5,7 +5,7 @@ use kingbus_core::base::types::{Index, ReplicaId};
 use kingbus_core::binlog::event::{Checksum, Header, Rotate, kind};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::node::Node;
-use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
+use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input, ReplicaEffect, ReplicaInput};
 
 use super::log::Log;
 

@@ -14,7 +14,7 @@ use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content,
 use kingbus_core::log::state::meta::{Change, Meta};
 use kingbus_core::log::state::search::last_within;
 use kingbus_core::log::{End, HardState, Recovered};
-use kingbus_core::node::port::{DiskEffect, DiskInput, Effect, Input};
+use kingbus_core::node::io::{DiskEffect, DiskInput, Effect, Input};
 use kingbus_core::node::{Config, Node};
 
 use crate::support::binlog;

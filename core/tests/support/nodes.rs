@@ -9,8 +9,8 @@ use kingbus_core::base::types::{NodeId, SegmentId, TICK_MS};
 use kingbus_core::base::version::Version;
 use kingbus_core::log::members::{MemberChange, Members};
 use kingbus_core::log::{Checked, Done, Job, Recovered};
-use kingbus_core::node::peer::{Body, Envelope};
-use kingbus_core::node::port::{
+use kingbus_core::node::envelope::{Body, Envelope};
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Event, Input, PeerInput, SourceEffect,
 };
 use kingbus_core::node::{Config, Node};

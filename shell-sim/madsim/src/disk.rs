@@ -8,7 +8,7 @@ use kingbus_core::base::types::SegmentId;
 use kingbus_core::log::Done;
 use kingbus_core::log::chunk::Part;
 use kingbus_core::log::state::index::{Content, IndexOp, Row};
-use kingbus_core::node::port::{DiskEffect, DiskInput, Input};
+use kingbus_core::node::io::{DiskEffect, DiskInput, Input};
 use kingbus_sim::oracles::{Violation, writes_are_numbered_upwards};
 use kingbus_sim::schedule::Moment;
 use kingbus_sim::trace::Note;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kingbus_core::base::types::Epoch;
 use kingbus_core::node::Node;
-use kingbus_core::node::port::{
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, Serving, SourceEffect, SourceInput,
 };
 use kingbus_sim::oracles::{
@@ -192,7 +192,10 @@ impl Driver {
                 Ok(())
             }
             // Nodes address each other by node ID here.
-            Effect::Members(_) | Effect::ClusterVersion(_) | Effect::Accounts(_) | Effect::Event(_) => Ok(()),
+            Effect::Members(_)
+            | Effect::ClusterVersion(_)
+            | Effect::Accounts(_)
+            | Effect::Event(_) => Ok(()),
             Effect::Serving(serving) => {
                 let yes = matches!(serving, Serving::Yes { .. });
                 if yes {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::TICK_MS;
-use kingbus_core::node::port::{DiskInput, Input};
+use kingbus_core::node::io::{DiskInput, Input};
 use kingbus_sim::oracles::{
     Violation, a_damaged_node_is_silent, a_damaged_node_says_so, check_intact_disk_accepted,
 };

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kingbus_core::base::types::{Index, NodeId};
-use kingbus_core::node::peer::Envelope;
-use kingbus_core::node::port::{Input, PeerInput};
+use kingbus_core::node::envelope::Envelope;
+use kingbus_core::node::io::{Input, PeerInput};
 use kingbus_sim::frames::{alter, frame_bytes, kind_name};
 use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::oracles::{Violation, frames_read_back, nobody_is_sent_what_it_cannot_read};

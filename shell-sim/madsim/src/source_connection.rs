@@ -10,7 +10,7 @@ use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::chunk::{Chunk, Part};
-use kingbus_core::node::port::{Input, SourceInput};
+use kingbus_core::node::io::{Input, SourceInput};
 use kingbus_core::source::{Assembler, Failure, History, HistoryMismatch, StoredFile};
 use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::oracles::{PURGED, no_silent_merge, the_source_is_understood};

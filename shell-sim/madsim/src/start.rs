@@ -1,7 +1,7 @@
 //! Starts a node and recovers its disk in the same way as the shell.
 
 use kingbus_core::log::state::index::Row;
-use kingbus_core::node::port::Input;
+use kingbus_core::node::io::Input;
 use kingbus_core::node::{Config, Node};
 use kingbus_sim::disk::Disk;
 use kingbus_sim::disk::open::Opened;

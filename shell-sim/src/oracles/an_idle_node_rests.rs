@@ -5,7 +5,7 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
 use kingbus_core::log::Job;
 use kingbus_core::node::bounds::Bound;
-use kingbus_core::node::port::DiskEffect;
+use kingbus_core::node::io::DiskEffect;
 
 use super::{Violation, number};
 

@@ -2,7 +2,7 @@
 //! from a closed source connection, and results of actions from an earlier term as leader
 //! (docs/internals/ingest.md).
 
-use kingbus_core::node::port::SourceInput;
+use kingbus_core::node::io::SourceInput;
 
 use super::{Violation, number};
 

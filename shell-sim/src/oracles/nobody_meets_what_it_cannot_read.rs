@@ -3,7 +3,7 @@
 
 use kingbus_core::base::version::{Unreadable, Version};
 use kingbus_core::log::state::meta::Meta;
-use kingbus_core::node::peer::Envelope;
+use kingbus_core::node::envelope::Envelope;
 
 use super::{Violation, number};
 

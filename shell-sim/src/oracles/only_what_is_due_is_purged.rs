@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use kingbus_core::api::retention::Limits;
 use kingbus_core::binlog::event::Header;
 use kingbus_core::log::state::base::Base;
-use kingbus_core::node::port::AdminInput;
+use kingbus_core::node::io::AdminInput;
 
 use super::{OperatorSettings, Oracles, ServedFile, Violation};
 

@@ -5,7 +5,7 @@ use kingbus_core::api::search::FoundTransaction;
 use kingbus_core::base::types::Index;
 use kingbus_core::binlog::event::{Header, kind};
 use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::node::port::ListedFile;
+use kingbus_core::node::io::ListedFile;
 
 use super::{OneHistory, Violation};
 

@@ -7,7 +7,7 @@ use kingbus_core::log::members::{MemberChange, Members, Role};
 use kingbus_core::log::state::catalog::Command;
 use kingbus_core::log::state::failover_state::FailoverChange;
 use kingbus_core::node::config::REQUEST_MS_MAX;
-use kingbus_core::node::port::AdminInput;
+use kingbus_core::node::io::AdminInput;
 
 use super::the_shell_is_told::is_possible;
 use super::{Oracles, Violation, number};

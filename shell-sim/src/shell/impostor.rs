@@ -11,7 +11,7 @@ use kingbus::secret::{Keys, Secret};
 use kingbus_core::base::types::{Index, NodeId};
 use kingbus_core::base::version::Version;
 use kingbus_core::log::members::{Member, Members};
-use kingbus_core::node::peer::Envelope;
+use kingbus_core::node::envelope::Envelope;
 use raft::eraftpb::{Message, MessageType};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;

@@ -11,7 +11,7 @@ use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Server};
 use kingbus_core::log::state::schemas::NewSchemas;
-use kingbus_core::node::port::{AdminEffect, AdminInput, Input};
+use kingbus_core::node::io::{AdminEffect, AdminInput, Input};
 
 use super::{Event, World};
 use crate::operator::{ADMIN_TOKENS, server};

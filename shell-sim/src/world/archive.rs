@@ -5,7 +5,7 @@ use kingbus_core::base::checksum::crc32c;
 use kingbus_core::base::types::Index;
 use kingbus_core::log::RepairCopy;
 use kingbus_core::log::state::index::Row;
-use kingbus_core::node::port::{AdminInput, Input};
+use kingbus_core::node::io::{AdminInput, Input};
 
 use super::{Event, World};
 use crate::rng::Rng;

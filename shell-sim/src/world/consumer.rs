@@ -8,7 +8,7 @@ use kingbus_core::api::status::Status;
 use kingbus_core::base::types::ReplicaId;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
-use kingbus_core::node::port::{AdminInput, Input, ReplicaEffect, ReplicaInput};
+use kingbus_core::node::io::{AdminInput, Input, ReplicaEffect, ReplicaInput};
 use kingbus_core::rows::resume::{self, ResumeError};
 use kingbus_core::rows::{Changes, StreamOptions};
 

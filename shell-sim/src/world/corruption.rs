@@ -5,7 +5,7 @@ use kingbus_core::api::states::DiskState;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Span;
 use kingbus_core::log::{RECORD_HEADER_LEN, RecordHeader, record_start};
-use kingbus_core::node::port::{DiskInput, Input};
+use kingbus_core::node::io::{DiskInput, Input};
 
 use super::host::{Host, Process};
 use super::{CLUSTER, Event, World};

@@ -8,7 +8,7 @@ use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Coordinate, Index, ReplicaId};
 use kingbus_core::binlog::event::event_len;
-use kingbus_core::node::port::{AdminEffect, AdminInput, Input, ReplicaEffect, ReplicaInput};
+use kingbus_core::node::io::{AdminEffect, AdminInput, Input, ReplicaEffect, ReplicaInput};
 use kingbus_core::protocol::accounts::{AccountOperation, Privileges};
 use kingbus_core::server::{self, FileSize, NodeReply, NodeRequest, Output};
 

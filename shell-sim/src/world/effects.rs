@@ -5,7 +5,7 @@ use kingbus_core::base::types::{SegmentId, Slice};
 use kingbus_core::log::chunk::Part;
 use kingbus_core::log::state::index::{Content, IndexOp, Row};
 use kingbus_core::log::{Kind, RecordHeader};
-use kingbus_core::node::port::{
+use kingbus_core::node::io::{
     AdminEffect, DiskEffect, DiskInput, Effect, Input, ReplicaEffect, Serving,
 };
 

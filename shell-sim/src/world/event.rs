@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kingbus_core::base::types::{Epoch, ReplicaId, Span};
 use kingbus_core::log::Done;
-use kingbus_core::node::port::{Action, DiskEffect, Input, SourceInput};
+use kingbus_core::node::io::{Action, DiskEffect, Input, SourceInput};
 
 /// A simulation event. Node indexes are zero-based. `life` is the node's incarnation; events for an
 /// earlier one are dropped.

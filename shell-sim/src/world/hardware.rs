@@ -1,7 +1,7 @@
 //! Injects and clears hardware faults.
 
 use kingbus_core::base::types::TICK_MS;
-use kingbus_core::node::port::Input;
+use kingbus_core::node::io::Input;
 
 use super::World;
 use crate::oracles::Violation;

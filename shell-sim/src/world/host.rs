@@ -6,7 +6,7 @@ use kingbus_core::base::types::{Index, ReplicaId, SegmentId};
 use kingbus_core::base::version::Version;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::node::Node;
-use kingbus_core::node::port::SourceInput;
+use kingbus_core::node::io::SourceInput;
 
 use super::TICK_US;
 use super::event::Event;

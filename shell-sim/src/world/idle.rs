@@ -7,7 +7,7 @@ use kingbus_core::base::version::Version;
 use kingbus_core::log::members::Role;
 use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::node::bounds::Bound;
-use kingbus_core::node::port::DiskEffect;
+use kingbus_core::node::io::DiskEffect;
 
 use super::World;
 use super::corruption::LOSS_PPM_MAX;

@@ -5,7 +5,7 @@ use kingbus_core::api::states::{MemberRole, NodeRole};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, NodeId};
 use kingbus_core::log::{Done, Job, StableLog};
-use kingbus_core::node::port::{DiskInput, Input};
+use kingbus_core::node::io::{DiskInput, Input};
 
 use super::{Event, World};
 use crate::disk::CORRUPT_ITEM;

@@ -3,7 +3,7 @@
 use kingbus_core::base::types::NodeId;
 use kingbus_core::log::members::{Members, Role};
 use kingbus_core::log::state::index::{Content, Row};
-use kingbus_core::node::port::Input;
+use kingbus_core::node::io::Input;
 
 use super::{Event, World};
 use crate::oracles::{Violation, members_text};

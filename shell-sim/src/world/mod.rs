@@ -37,7 +37,7 @@ mod upstream;
 mod wipe;
 
 use kingbus_core::base::types::{Index, NodeId, TICK_MS};
-use kingbus_core::node::port::{AdminInput, DiskInput, Effect, Input, PeerInput, SourceInput};
+use kingbus_core::node::io::{AdminInput, DiskInput, Effect, Input, PeerInput, SourceInput};
 
 use self::admin::Admin;
 use self::armed_cuts::ArmedCuts;

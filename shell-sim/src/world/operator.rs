@@ -4,7 +4,7 @@ use kingbus_core::api::alert::{AlertStatus, Kind};
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::Status;
-use kingbus_core::node::port::{AdminInput, DiskInput, Input};
+use kingbus_core::node::io::{AdminInput, DiskInput, Input};
 
 use super::host::Process;
 use super::{Event, Progress, WATCH_US, World};

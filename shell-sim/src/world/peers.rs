@@ -4,8 +4,8 @@ use bytes::Bytes;
 use kingbus_core::base::types::{Index, NodeId};
 use kingbus_core::log::members::Role;
 use kingbus_core::node::config::PROMOTION_LAG_ENTRIES_MAX;
-use kingbus_core::node::peer::{ENVELOPE_ONLY, Envelope, entry_span};
-use kingbus_core::node::port::{Input, PeerInput};
+use kingbus_core::node::envelope::{ENVELOPE_ONLY, Envelope, entry_span};
+use kingbus_core::node::io::{Input, PeerInput};
 use raft::eraftpb::MessageType;
 
 use super::{Event, World};

@@ -6,7 +6,7 @@ use kingbus_core::base::version::Version;
 use kingbus_core::log::state::base::Base;
 use kingbus_core::log::state::catalog::Command;
 use kingbus_core::log::state::index::{Content, Row};
-use kingbus_core::node::port::Input;
+use kingbus_core::node::io::Input;
 
 use super::World;
 use crate::operator;

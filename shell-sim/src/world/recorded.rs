@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_core::log::Recovered;
-use kingbus_core::node::port::{Effect, Input};
+use kingbus_core::node::io::{Effect, Input};
 use kingbus_core::node::recording::Recorder;
 use kingbus_core::node::{Config, Node};
 

@@ -4,7 +4,7 @@
 use kingbus_core::base::types::DiskId;
 use kingbus_core::base::version::Version;
 use kingbus_core::node::force_new_cluster;
-use kingbus_core::node::port::DiskEffect;
+use kingbus_core::node::io::DiskEffect;
 
 use super::World;
 use crate::oracles::{Violation, a_survivor_begins_anew};

@@ -5,7 +5,7 @@ use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, ReplicaId};
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
-use kingbus_core::node::port::{Input, ReplicaInput};
+use kingbus_core::node::io::{Input, ReplicaInput};
 use kingbus_core::server;
 
 use super::{Event, World};

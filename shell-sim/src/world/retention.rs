@@ -2,7 +2,7 @@
 //! the wall clocks.
 
 use kingbus_core::api::retention::Limits;
-use kingbus_core::node::port::{AdminInput, Input};
+use kingbus_core::node::io::{AdminInput, Input};
 
 use super::World;
 use crate::operator::RETENTION_TOKEN;

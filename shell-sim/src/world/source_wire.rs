@@ -1,6 +1,6 @@
 //! Drives a node's source connection in runs that simulate it byte by byte.
 
-use kingbus_core::node::port::{Input, SourceInput};
+use kingbus_core::node::io::{Input, SourceInput};
 use kingbus_core::source::{self, Output};
 
 use super::{WATCH_US, World};

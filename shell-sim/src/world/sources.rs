@@ -5,7 +5,7 @@ use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::port::{Input, SourceEffect, SourceInput, StoredFile};
+use kingbus_core::node::io::{Input, SourceEffect, SourceInput, StoredFile};
 use kingbus_core::source::{self, Failure, HistoryMismatch};
 
 use super::upstream::source_number;

@@ -4,7 +4,7 @@
 use kingbus_core::base::types::Index;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
-use kingbus_core::node::port::{Action, AdminInput, Input, Outcome, SourceInput};
+use kingbus_core::node::io::{Action, AdminInput, Input, Outcome, SourceInput};
 
 use super::upstream::source_number;
 use super::{Event, World};

@@ -4,7 +4,7 @@
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::api::status::Status;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::port::StoredFile;
+use kingbus_core::node::io::StoredFile;
 
 use super::{Event, World};
 use crate::oracles::{

@@ -21,7 +21,7 @@ use kingbus_core::archive::{Backlog, Inventory, LogState, Lookup, RetainedStart}
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::log::state::consumers::ARCHIVE;
-use kingbus_core::node::port::ListedFile;
+use kingbus_core::node::io::ListedFile;
 use kingbus_core::rows::resume::{self, ResumeError};
 use tokio::sync::watch::Receiver;
 

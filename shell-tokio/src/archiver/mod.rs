@@ -10,7 +10,7 @@ mod upload;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use kingbus_core::binlog::gtid::Uuid;
-use kingbus_core::node::port::Event;
+use kingbus_core::node::io::Event;
 use tokio::time::Instant;
 
 use self::rounds::Rounds;

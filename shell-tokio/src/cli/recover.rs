@@ -10,7 +10,7 @@ use kingbus_core::base::types::{DiskId, Index, Term};
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::index::Checkpoint;
 use kingbus_core::node::force_new_cluster;
-use kingbus_core::node::port::{DiskEffect, DiskInput};
+use kingbus_core::node::io::{DiskEffect, DiskInput};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

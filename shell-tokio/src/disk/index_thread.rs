@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kingbus_core::log::state::index::IndexOp;
 use kingbus_core::log::{Bookmarks, Done};
-use kingbus_core::node::port::{DiskEffect, DiskInput};
+use kingbus_core::node::io::{DiskEffect, DiskInput};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 use tracing::warn;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_core::base::types::SegmentId;
-use kingbus_core::node::port::DiskInput;
+use kingbus_core::node::io::DiskInput;
 use tokio::sync::mpsc::{Sender, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep};
 use tracing::warn;

@@ -31,7 +31,7 @@ use kingbus_core::base::checksum::crc32c;
 use kingbus_core::base::types::Slice;
 use kingbus_core::log::Bookmarks;
 use kingbus_core::log::state::index::IndexOp;
-use kingbus_core::node::port::{DiskEffect, DiskInput};
+use kingbus_core::node::io::{DiskEffect, DiskInput};
 use tokio::sync::mpsc::{self, UnboundedSender};
 
 pub use self::cache::{CACHE_BYTES_MAX, Cache};

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use kingbus_core::base::types::Span;
 use kingbus_core::log::{RECORD_HEADER_LEN, check_body};
-use kingbus_core::node::port::DiskInput;
+use kingbus_core::node::io::DiskInput;
 
 use super::cache::Cache;
 use super::files::{self, Files};

@@ -7,7 +7,7 @@ use axum::{Extension, Json};
 use kingbus_core::api::search::SearchKey;
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::binlog::scn::Scn;
-use kingbus_core::node::port::ListedFile;
+use kingbus_core::node::io::ListedFile;
 use serde::{Deserialize, Serialize};
 
 use super::connections::ConnectionSlot;

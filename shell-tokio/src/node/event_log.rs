@@ -1,7 +1,7 @@
 //! Writes a server log line for each of the node's events that matters to a DBA.
 
 use kingbus_core::api::states::{DiskState, SourceState};
-use kingbus_core::node::port::Event;
+use kingbus_core::node::io::Event;
 use tracing::{error, info, warn};
 
 /// Logs an event. It never blocks, so the node's thread may call it.

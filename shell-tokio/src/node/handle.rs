@@ -18,7 +18,7 @@ use kingbus_core::log::state::failover_state::{FailoverChange, Server};
 use kingbus_core::log::state::index::{BinlogFile, Row};
 use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
 use kingbus_core::node::config::NodeOptions;
-use kingbus_core::node::port::{AdminEffect, AdminInput, Event, ListedFile};
+use kingbus_core::node::io::{AdminEffect, AdminInput, Event, ListedFile};
 use kingbus_core::protocol::accounts::AccountChange;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};

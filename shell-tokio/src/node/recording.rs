@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use kingbus_core::log::Recovered;
-use kingbus_core::node::port::{Effect, Input};
+use kingbus_core::node::io::{Effect, Input};
 use kingbus_core::node::recording::Recorder;
 use kingbus_core::node::{Config, Node};
 use tracing::{info, warn};

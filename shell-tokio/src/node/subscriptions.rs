@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use kingbus_core::node::port::Event;
+use kingbus_core::node::io::Event;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 

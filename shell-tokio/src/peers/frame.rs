@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kingbus_core::base::buffers::Buffers;
 use kingbus_core::base::checksum::crc32c_append;
-use kingbus_core::node::peer::MESSAGE_ENTRIES_MAX;
+use kingbus_core::node::envelope::MESSAGE_ENTRIES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 

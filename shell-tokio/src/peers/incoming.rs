@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use kingbus_core::base::buffers::Buffers;
 use kingbus_core::base::types::NodeId;
-use kingbus_core::node::peer::Envelope;
-use kingbus_core::node::port::PeerInput;
+use kingbus_core::node::envelope::Envelope;
+use kingbus_core::node::io::PeerInput;
 use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};

@@ -21,8 +21,8 @@ use std::time::Duration;
 use kingbus_core::base::types::NodeId;
 use kingbus_core::base::version::Version;
 use kingbus_core::log::members::Members;
+use kingbus_core::node::envelope::{Envelope, Frame};
 use kingbus_core::node::members::rejoin::{REJOIN_STEP, configured};
-use kingbus_core::node::peer::{Envelope, Frame};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

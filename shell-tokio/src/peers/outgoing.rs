@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_core::base::types::NodeId;
-use kingbus_core::node::peer::{Body, Frame};
+use kingbus_core::node::envelope::{Body, Frame};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};

@@ -1,7 +1,7 @@
 use kingbus_core::base::types::Index;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::members::Member;
-use kingbus_core::node::port::{Input, PeerInput};
+use kingbus_core::node::io::{Input, PeerInput};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tokio::net::TcpListener;
 use tokio::time::sleep;

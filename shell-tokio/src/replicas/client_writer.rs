@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use kingbus_core::base::types::Slice;
 use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
-use kingbus_core::node::port::ReplicaEffect;
+use kingbus_core::node::io::ReplicaEffect;
 use kingbus_core::server::Session;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};

@@ -7,7 +7,7 @@ use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG};
 use kingbus_core::base::types::{Coordinate, ReplicaId};
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
-use kingbus_core::node::port::{ReplicaEffect, ReplicaInput};
+use kingbus_core::node::io::{ReplicaEffect, ReplicaInput};
 use tokio::sync::{oneshot, watch};
 
 use super::Registry;

@@ -8,7 +8,7 @@ use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::base::types::{ReplicaId, Slice, Span};
 use kingbus_core::binlog::event::FileExtractor;
-use kingbus_core::node::port::ReplicaEffect;
+use kingbus_core::node::io::ReplicaEffect;
 
 use super::client_writer;
 use super::feed::{Feed, Feeds};

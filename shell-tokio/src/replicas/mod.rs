@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use kingbus_core::base::types::ReplicaId;
-use kingbus_core::node::port::{ReplicaEffect, Serving};
+use kingbus_core::node::io::{ReplicaEffect, Serving};
 use kingbus_core::server::{Greeting, Identity, ServerKey};
 use tokio::sync::{OnceCell, Semaphore, oneshot, watch};
 use tokio::task::JoinSet;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::port::ListedFile;
+use kingbus_core::node::io::ListedFile;
 use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::server::{EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest};
 use kingbus_core::source::number;

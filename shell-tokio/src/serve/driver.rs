@@ -8,7 +8,7 @@ use std::time::Duration;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::node::Node;
 use kingbus_core::node::config::CONFIRM_MS;
-use kingbus_core::node::port::{Effect, Input, PeerInput};
+use kingbus_core::node::io::{Effect, Input, PeerInput};
 use kingbus_core::server::StoredAccounts;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};

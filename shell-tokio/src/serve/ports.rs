@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kingbus_core::api::status::Status;
-use kingbus_core::node::port::Serving;
+use kingbus_core::node::io::Serving;
 use kingbus_core::server::{self, StoredAccounts};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

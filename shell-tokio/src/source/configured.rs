@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::port::Event;
+use kingbus_core::node::io::Event;
 use kingbus_core::source::configured::{self, Decision, Section, Store};
 use tokio::time::sleep;
 use tracing::{info, warn};

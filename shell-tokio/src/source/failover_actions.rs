@@ -9,7 +9,7 @@ use std::time::Duration;
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::log::state::failover_state::Server;
-use kingbus_core::node::port::{Action, Outcome};
+use kingbus_core::node::io::{Action, Outcome};
 use serde_json::json;
 use tokio::process::Command;
 use tokio::sync::watch;

@@ -17,7 +17,7 @@ use bytes::BytesMut;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::node::port::{SourceEffect, SourceInput};
+use kingbus_core::node::io::{SourceEffect, SourceInput};
 use kingbus_core::protocol::auth::Password;
 use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings};
@@ -474,7 +474,7 @@ async fn read(stream: &mut Stream, session: &mut Session) -> io::Result<usize> {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_core::node::port::Input;
+    use kingbus_core::node::io::Input;
 
     use super::*;
     use crate::node::inbox;

@@ -10,7 +10,7 @@ use kingbus_core::base::version::Version;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::catalog::{Command, SourceDefinition};
 use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
-use kingbus_core::node::port::Event;
+use kingbus_core::node::io::Event;
 use kingbus_core::rows::resume;
 use kingbus_core::rows::schema::{Draft, History, Lookup, Snapshot, Tracker, Update};
 use tokio::sync::Mutex;

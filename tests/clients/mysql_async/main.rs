@@ -1,14 +1,14 @@
 //! Reads row events with mysql_async (Rust). See ../README.md for the arguments.
 
-use std::{env, fs};
 use std::error::Error;
+use std::{env, fs};
 
 use futures_util::StreamExt;
-use mysql_async::binlog::events::EventData;
 use mysql_async::binlog::EventType;
+use mysql_async::binlog::events::EventData;
 use mysql_async::binlog::row::BinlogRow;
-use mysql_async::{BinlogStreamRequest, Conn, OptsBuilder, Row, Sid};
 use mysql_async::prelude::Queryable;
+use mysql_async::{BinlogStreamRequest, Conn, OptsBuilder, Row, Sid};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {

@@ -100,7 +100,11 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
     };
     let mut all = Vec::new();
     files(from, Path::new(""), &mut all).map_err(failed(from))?;
-    all.retain(|path| path.iter().nth(1).is_some_and(|directory| directory == "src"));
+    all.retain(|path| {
+        path.iter()
+            .nth(1)
+            .is_some_and(|directory| directory == "src")
+    });
     all.sort();
     let (mut known, mut lines) = (Vec::<Mutation>::new(), String::new());
     for path in all {
@@ -114,7 +118,9 @@ fn write(from: &Path, to: &Path, without: Option<&Path>, list: &Path) -> Result<
             false => mutations::change(&name, &text, &wrong, &mut known)?,
         };
         let changed = match name.split_once('/') {
-            Some(("base", "src/lib.rs")) => changed.replacen(ROOT, &format!("{ROOT}{ALLOW}{HOST}"), 1),
+            Some(("base", "src/lib.rs")) => {
+                changed.replacen(ROOT, &format!("{ROOT}{ALLOW}{HOST}"), 1)
+            }
             Some((_, "src/lib.rs")) => changed.replacen(ROOT, &format!("{ROOT}{ALLOW}"), 1),
             _ => changed,
         };

@@ -6,7 +6,11 @@ use std::ops::Range;
 use proc_macro2::Span;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
-use syn::{Attribute, BinOp, Block, Expr, ExprBinary, ExprIf, ExprMethodCall, ExprRepeat, ExprUnary, GenericArgument, ImplItemFn, ItemConst, ItemFn, ItemImpl, ItemMod, ItemStatic, Lit, Pat, ReturnType, Signature, Stmt, Type, UnOp, Variant};
+use syn::{
+    Attribute, BinOp, Block, Expr, ExprBinary, ExprIf, ExprMethodCall, ExprRepeat, ExprUnary,
+    GenericArgument, ImplItemFn, ItemConst, ItemFn, ItemImpl, ItemMod, ItemStatic, Lit, Pat,
+    ReturnType, Signature, Stmt, Type, UnOp, Variant,
+};
 
 /// One mutation.
 #[derive(Debug)]
@@ -283,7 +287,10 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
         };
         let found = self.found(expr.span(), what);
         if let Some(id) = found {
-            self.begin(expr.span(), format!("if !kingbus_base::mutants::on({id}) {{ "));
+            self.begin(
+                expr.span(),
+                format!("if !kingbus_base::mutants::on({id}) {{ "),
+            );
         }
         visit::visit_stmt(self, statement);
         if found.is_some() {
@@ -305,7 +312,10 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
         }
         self.visit_expr(&expr.cond);
         if let Some(id) = found {
-            self.end(expr.cond.span(), format!(") != kingbus_base::mutants::on({id})"));
+            self.end(
+                expr.cond.span(),
+                format!(") != kingbus_base::mutants::on({id})"),
+            );
         }
         self.visit_block(&expr.then_branch);
         if let Some((_, other)) = &expr.else_branch {
@@ -320,7 +330,10 @@ impl<'ast> Visit<'ast> for Mutator<'_> {
         };
         if let Some(id) = found {
             self.begin(unary.span(), "(");
-            self.replace(unary.op.span(), format!("kingbus_base::mutants::on({id}) == ("));
+            self.replace(
+                unary.op.span(),
+                format!("kingbus_base::mutants::on({id}) == ("),
+            );
         }
         self.visit_expr(&unary.expr);
         if found.is_some() {

@@ -55,7 +55,10 @@ pub fn table(tried: &[(&ListedMutation, Caught)]) -> String {
 }
 
 /// Returns the surviving mutations that are not listed in `explained`.
-pub fn unexplained<'a>(tried: &[(&'a ListedMutation, Caught)], explained: &str) -> Vec<&'a ListedMutation> {
+pub fn unexplained<'a>(
+    tried: &[(&'a ListedMutation, Caught)],
+    explained: &str,
+) -> Vec<&'a ListedMutation> {
     let survivors = tried
         .iter()
         .filter(|(_, caught)| *caught == Caught::Nobody)

@@ -207,7 +207,7 @@ pub enum ReplicaEffect {
     },
     /// Send the queued events, then EOF, then close (end of a non-blocking dump).
     Eof { replica: ReplicaId },
-    /// Close without sending an error, because the node's data is stale.
+    /// Close without sending an error, because the node's data is stale or unreadable.
     Close { replica: ReplicaId },
 }
 
@@ -218,7 +218,7 @@ pub enum DiskInput {
     Written { seq: u64 },
     /// The disk became full, or is no longer full. The shell retries writes until there is space.
     Full(bool),
-    /// The log cannot be written. The node stops voting and serving.
+    /// The log is corrupt or cannot be written. The node stops voting and serving.
     Corrupt {
         /// The segment, the offset and the error.
         text: String,

@@ -15,7 +15,7 @@ use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::members::Members;
 use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::node::Node;
-use kingbus_core::node::port::{
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
 use tokio::sync::mpsc::{self, UnboundedReceiver};

@@ -14,7 +14,7 @@ use std::time::Duration;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::base::types::{Coordinate, ReplicaId};
 use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
-use kingbus_core::node::port::ReplicaEffect;
+use kingbus_core::node::io::ReplicaEffect;
 use kingbus_core::server::{ClientDump, IDLE_SECONDS_MAX, Input, Output, ServerKey, Session};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
@@ -421,7 +421,7 @@ mod tests {
     use bytes::Bytes;
     use kingbus_core::base::types::{SegmentId, Slice, Span};
     use kingbus_core::binlog::gtid::GtidSet;
-    use kingbus_core::node::port::DiskInput;
+    use kingbus_core::node::io::DiskInput;
     use tokio::net::TcpListener;
     use tokio::sync::mpsc;
 

@@ -20,7 +20,7 @@ use kingbus_core::node::config::{
     CHECKPOINT_BYTES_DEFAULT, LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT,
     SEGMENT_BYTES_DEFAULT,
 };
-use kingbus_core::node::port::{
+use kingbus_core::node::io::{
     AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
 use kingbus_core::node::{Config, Node};
