@@ -22,14 +22,14 @@ const EXIT_USAGE: u8 = 2;
 
 /// Simulates a cluster of kingbus nodes, its source and its replicas, with faults.
 ///
-/// Exit codes of what plays schedules: 10 a node panicked, 11 something never arrived, 12 a property
-/// is broken, 13 what a scenario expects did not happen.
+/// Exit codes: 10 a node panicked, 11 liveness failure, 12 oracle violation, 13 a scenario's
+/// expectation was not met.
 #[derive(Debug, Parser)]
 #[command(name = "kingbus-sim", version)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// A defect planted into the core, by its name in `ci/injected-bugs`.
+    /// Injects this bug into the core. `ci/injected-bugs` lists the names.
     #[cfg(feature = "injected-bugs")]
     #[arg(long, global = true, value_parser = kingbus_sim::injected::bug)]
     bug: Option<kingbus_core::base::injected::Bug>,
@@ -37,7 +37,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Plays a schedule, prints the event log and, as the last line, its hash.
+    /// Runs a schedule and prints the event log and, as the last line, its hash.
     Run {
         #[command(flatten)]
         which: ScheduleArgs,
@@ -45,7 +45,7 @@ enum Command {
         #[arg(long)]
         quiet: bool,
     },
-    /// Plays a schedule and tells its story: what decides, with counts of the rest.
+    /// Runs a schedule and prints the key events, with counts of the rest.
     Explain {
         #[command(flatten)]
         which: ScheduleArgs,
@@ -53,8 +53,7 @@ enum Command {
         #[arg(long)]
         full: bool,
     },
-    /// Plays a schedule that is written in a file, the same as `run --file`; or does again what a node in
-    /// production did.
+    /// Runs a schedule file, like `run --file`, or replays a recording of a production node.
     Replay {
         /// The file with the schedule.
         #[arg(required_unless_present = "recorded", conflicts_with = "recorded")]
@@ -63,7 +62,7 @@ enum Command {
         /// it panics, 12 if it does anything else than what was recorded.
         #[arg(long)]
         recorded: Option<PathBuf>,
-        /// A defect planted into the models.
+        /// Injects this bug into the models.
         #[arg(long)]
         plant: Option<ModelBug>,
         /// Only the hash.
@@ -75,7 +74,7 @@ enum Command {
         #[command(flatten)]
         which: ScheduleArgs,
     },
-    /// Leaves out of a failing schedule whatever the failure does not need, and prints what is left.
+    /// Minimizes a failing schedule and prints the result.
     Shrink {
         #[command(flatten)]
         which: ScheduleArgs,
@@ -83,18 +82,18 @@ enum Command {
         #[arg(long)]
         out: Option<PathBuf>,
     },
-    /// Plays many seeds.
+    /// Runs many seeds.
     Soak {
         /// Which, as FIRST..END.
         #[arg(long, value_parser = seeds)]
         seeds: Range<u64>,
-        /// So many nodes, all voters at the beginning; otherwise each seed chooses.
+        /// Number of nodes, all initially voters; otherwise each seed chooses.
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..=7))]
         nodes: Option<u64>,
         /// Threads.
         #[arg(long, default_value_t = 1)]
         jobs: u64,
-        /// A defect planted into the models.
+        /// Injects this bug into the models.
         #[arg(long)]
         plant: Option<ModelBug>,
         /// Fails if a probe that is expected of the seeds of `ci/test` was never hit.
@@ -115,10 +114,10 @@ struct ScheduleArgs {
     /// The schedule in this file.
     #[arg(long)]
     file: Option<PathBuf>,
-    /// With a seed: so many nodes, all voters at the beginning; otherwise the seed chooses.
+    /// With a seed: the number of nodes, all initially voters; otherwise the seed chooses.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=7))]
     nodes: Option<u64>,
-    /// A defect planted into the models.
+    /// Injects this bug into the models.
     #[arg(long)]
     plant: Option<ModelBug>,
 }

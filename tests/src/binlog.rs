@@ -17,7 +17,7 @@ const CONTROL: [u8; 6] = [3, 4, 15, 27, 35, 41];
 /// GTID and GTID_TAGGED.
 const GTIDS: [u8; 2] = [33, 42];
 
-/// Fetches all binlog from a server on 127.0.0.1 into `folder`, keeping the server's file names.
+/// Fetches all binlog from a server on 127.0.0.1 into `directory`, keeping the server's file names.
 pub fn fetch(port: u16, first_file: &str, directory: &Path) {
     if let Err(errors) = try_fetch(port, first_file, directory) {
         panic!("mysqlbinlog from port {port}: {errors}");

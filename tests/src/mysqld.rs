@@ -62,7 +62,7 @@ impl Server {
         Server::start_on(directory, name, flags)
     }
 
-    /// Starts a server on the existing data in `folder/data`.
+    /// Starts a server on the existing data in `directory/data`.
     pub fn start_on(directory: &Path, name: &str, flags: &[&str]) -> Server {
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         let directory = directory.to_owned();

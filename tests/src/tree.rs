@@ -7,7 +7,7 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Returns the path and contents of each file under `folder` whose name ends with `ending`.
+/// Returns the path and contents of each file under `directory` whose name ends with `ending`.
 pub fn files(directory: &str, ending: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut directories = vec![root().join(directory)];

@@ -202,7 +202,7 @@ fn cli_sets_shows_and_stops_a_source_without_leaking_the_password() {
     );
 }
 
-/// Whether any file under `folder` contains these bytes.
+/// Whether any file under `directory` contains these bytes.
 fn any_file_contains(directory: &std::path::Path, needle: &[u8]) -> bool {
     std::fs::read_dir(directory)
         .expect("a folder")

@@ -24,257 +24,274 @@ macro_rules! bugs {
 
 bugs! {
     // Log.
-    SyncNotAsked = "sync-not-asked": "Entries are written without asking for `fdatasync`.",
-    HeaderCrcIgnored = "header-crc-ignored": "A record's header is believed without its checksum.",
-    BodyCrcIgnored = "body-crc-ignored": "A record's body is believed without its checksum.",
-    CorruptionCutAsTail = "damage-cut-as-tail": "What was durable and is bad is cut like a torn tail.",
+    SyncNotAsked = "sync-not-asked": "Entries are written without requesting `fdatasync`.",
+    HeaderCrcIgnored = "header-crc-ignored": "A record's header checksum is not verified.",
+    BodyCrcIgnored = "body-crc-ignored": "A record's body checksum is not verified.",
+    CorruptionCutAsTail = "damage-cut-as-tail":
+        "Corrupt durable records are truncated as a torn tail.",
     ReadErrorCutAsTail = "read-error-cut-as-tail":
-        "What cannot be read when a node starts is cut like a torn tail.",
+        "Records that are unreadable at startup are truncated as a torn tail.",
     ClaimSoughtNearby = "claim-sought-nearby":
-        "What says that a bad record was durable is looked for close behind it only.",
-    ChainIgnored = "chain-ignored": "A record need not follow the one before it.",
-    ColdReadUnchecked = "cold-read-unchecked": "A record is read back without a look at its checksums.",
-    DurableClaimedEarly = "durable-claimed-early": "A record says that all before it is durable.",
-    VoteNotWritten = "vote-not-written": "Term and vote are not written when they change.",
-    SegmentForgetsVote = "segment-forgets-vote": "A segment begins without the vote.",
+        "Proof that a bad record was durable is searched for only just after it.",
+    ChainIgnored = "chain-ignored": "The checksum chain between records is not verified.",
+    ColdReadUnchecked = "cold-read-unchecked":
+        "Checksums are not verified when a record is read from disk.",
+    DurableClaimedEarly = "durable-claimed-early":
+        "A record claims that all earlier records are durable.",
+    VoteNotWritten = "vote-not-written": "Changes of term and vote are not persisted.",
+    SegmentForgetsVote = "segment-forgets-vote": "A new segment omits the vote.",
 
     // Recovery.
-    VoteForgottenAtStart = "vote-forgotten-at-start": "A node starts without the vote it gave.",
-    ReplacedEntriesKept = "replaced-entries-kept": "A later record replaces nothing.",
-    UncommittedAppliedAtStart = "uncommitted-applied-at-start": "All that was written is applied.",
-    CheckpointOfNextSegment = "checkpoint-of-next-segment": "A checkpoint names the segment after.",
-    CheckpointForgetsOpen = "checkpoint-forgets-open":
-        "A checkpoint leaves out the open transaction.",
-    IndexNotRefilled = "index-not-refilled": "What the index lost is not put into it again.",
-    WrittenBehindSeal = "written-behind-seal": "A node that starts goes on behind a seal.",
+    VoteForgottenAtStart = "vote-forgotten-at-start": "A node forgets its vote on restart.",
+    ReplacedEntriesKept = "replaced-entries-kept":
+        "Recovery keeps entries that a later record replaced.",
+    UncommittedAppliedAtStart = "uncommitted-applied-at-start":
+        "Recovery applies uncommitted entries.",
+    CheckpointOfNextSegment = "checkpoint-of-next-segment":
+        "A checkpoint points to the next segment.",
+    CheckpointForgetsOpen = "checkpoint-forgets-open": "A checkpoint omits the open transaction.",
+    IndexNotRefilled = "index-not-refilled": "Rows that the index lost are not restored.",
+    WrittenBehindSeal = "written-behind-seal": "A restarted node appends to a sealed segment.",
 
     // Disk failures.
-    CorruptNodeVotes = "damaged-node-votes": "A damaged node stays in the cluster.",
+    CorruptNodeVotes = "damaged-node-votes": "A node with a failed disk stays in the cluster.",
     CorruptNodeAnswers = "damaged-node-answers":
-        "A damaged node sends what waited for its disk before.",
-    CorruptNodeServes = "damaged-node-serves": "A damaged node goes on serving.",
-    CorruptionForgotten = "damage-forgotten": "A durable write makes a damaged node sound again.",
-    SilenceNotFound = "silence-not-found": "A member that says nothing is not told of.",
+        "A node with a failed disk sends messages that were waiting for a sync.",
+    CorruptNodeServes = "damaged-node-serves": "A node with a failed disk keeps serving.",
+    CorruptionForgotten = "damage-forgotten": "A successful write clears a disk failure.",
+    SilenceNotFound = "silence-not-found": "An unreachable member is not reported.",
     HandedOverToNobody = "handed-over-to-nobody":
-        "A leader that was asked to hand over is done before another one leads.",
-    StuckLeaderStays = "stuck-leader-stays": "A leader whose disk does not answer goes on leading.",
+        "A leadership transfer reports success before there is a new leader.",
+    StuckLeaderStays = "stuck-leader-stays": "A leader with a stalled disk keeps leadership.",
 
     // Transaction numbers (SCN).
-    ClockForgetsPurged = "clock-forgets-purged": "Purged transactions do not count for the clock.",
-    ConsumerRepeats = "consumer-repeats": "A reader of changes gets its last transaction again.",
-    SearchIgnoresPurge = "search-ignores-purge": "A search counts on over rows that were purged meanwhile.",
+    ClockForgetsPurged = "clock-forgets-purged": "The SCN does not count purged transactions.",
+    ConsumerRepeats = "consumer-repeats":
+        "A change stream consumer receives its last transaction again.",
+    SearchIgnoresPurge = "search-ignores-purge":
+        "A search keeps counting across rows that were purged meanwhile.",
 
     // Source failover.
     PromotedBehind = "promoted-behind":
-        "A server takes the source's place without all that the store has.",
+        "A server is promoted while missing transactions that the store has.",
     LeftSourceFollowed = "left-source-followed":
-        "A source is followed while another one takes its place.",
+        "Replication from the old source continues during a failover.",
 
     // Replication.
-    AnsweredOnce = "answered-once": "A follower never says the same again of its log.",
-    SyncNotAwaited = "sync-not-awaited": "A follower answers before its write is durable.",
-    AllSettledAtOnce = "all-settled-at-once": "A durable write counts for the later ones too.",
-    AppliedWhenWritten = "applied-when-written": "Entries count when they are written.",
-    RaftEntriesKept = "raft-entries-kept": "Raft sees entries behind one that was replaced.",
+    AnsweredOnce = "answered-once": "A follower never repeats an append response.",
+    SyncNotAwaited = "sync-not-awaited": "A follower responds before its write is durable.",
+    AllSettledAtOnce = "all-settled-at-once":
+        "One completed write marks later writes as durable too.",
+    AppliedWhenWritten = "applied-when-written": "Entries are applied as soon as they are written.",
+    RaftEntriesKept = "raft-entries-kept": "Raft still sees the entries after a replaced one.",
 
     OwnDiskCountedEarly = "own-disk-counted-early":
-        "A follower counts what is written for what its disk has.",
+        "A follower counts its unsynced writes as durable.",
     OtherTermCounted = "other-term-counted":
-        "A follower counts entries that may not be the leader's.",
+        "A follower commits entries that may not be the leader's.",
 
     // Members.
-    EmptiedDiskCounts = "emptied-disk-counts": "A node counts whatever disk it comes with.",
-    FoundedByQuorum = "founded-by-majority": "A cluster begins with the votes of a majority.",
-    LearnerCounted = "learner-counted": "A learner counts like a voter.",
-    OutgoingIgnored = "outgoing-ignored": "A change of voters needs no majority of the old ones.",
-    JointNeverLeft = "joint-never-left": "Nobody ends a change of voters.",
+    EmptiedDiskCounts = "emptied-disk-counts": "A node's disk ID is not checked.",
+    FoundedByQuorum = "founded-by-majority":
+        "A cluster is bootstrapped by a quorum instead of all voters.",
+    LearnerCounted = "learner-counted": "A learner counts toward the quorum.",
+    OutgoingIgnored = "outgoing-ignored":
+        "Joint consensus does not require a quorum of the old voters.",
+    JointNeverLeft = "joint-never-left": "The cluster never leaves joint consensus.",
     CommitWrittenLate = "commit-written-late":
-        "A record says what is applied, not what its entries' leader knew as committed.",
-    ImpostorHeard = "impostor-heard":
-        "A node is heard in the name of another one.",
+        "A record stores the applied index instead of the leader's commit index.",
+    ImpostorHeard = "impostor-heard": "A message is accepted under another node's ID.",
     VersionRaisedEarly = "version-raised-early":
-        "The cluster speaks a version that some members do not know.",
+        "The cluster version is raised before all members support it.",
     SentToOlderProgram = "sent-to-older-program":
-        "A member is sent entries that its program cannot read.",
+        "A member is sent entries that its binary cannot read.",
     QuorumNotAsked = "majority-not-asked":
-        "Members are changed although too few of the new voters answer.",
-    LeavingLeaderStays = "leaving-leader-stays": "A leader that leaves does not hand over, and goes on.",
-    CheckpointForgetsMembers = "checkpoint-forgets-members":
-        "A checkpoint leaves out who belongs to the cluster.",
+        "Membership changes although no quorum of the new voters is reachable.",
+    LeavingLeaderStays = "leaving-leader-stays": "A removed leader keeps leadership.",
+    CheckpointForgetsMembers = "checkpoint-forgets-members": "A checkpoint omits the membership.",
     MembersTakenWhenRead = "members-taken-when-read":
-        "A node that starts takes a change of the members that is not committed.",
+        "Recovery applies an uncommitted membership change.",
     EntryTypeForgotten = "entry-type-forgotten":
-        "A follower that is far behind gets a change of the members as an unknown entry.",
+        "A lagging follower receives a membership change as an unknown entry.",
 
     // Recovery from quorum loss.
     RecoveryDropsTail = "recovery-drops-tail":
-        "A node goes on alone without the entries that it did not know to be committed.",
-    RecoveryKeepsFounder = "recovery-keeps-founder": "A node goes on alone as the cluster of before.",
+        "Forcing a new cluster drops entries not known to be committed.",
+    RecoveryKeepsFounder = "recovery-keeps-founder":
+        "Forcing a new cluster keeps the old cluster ID.",
     AncestorsForgotten = "ancestors-forgotten":
-        "A new node that reads the log of before a recovery is taken for a stranger.",
-    LearnerNotPaced = "learner-not-paced": "A learner that lacks much is sent it at once.",
+        "A new node that reads the log from before a recovery gets a cluster ID mismatch.",
+    LearnerNotPaced = "learner-not-paced": "A lagging learner is not throttled.",
 
     // Retention by time.
-    OneClockBelieved = "one-clock-believed": "One clock is enough to judge the age of a file.",
-    YoungFilePurged = "young-file-purged": "The search by age ends one file too far.",
+    OneClockBelieved = "one-clock-believed": "A file's age is decided by a single clock.",
+    YoungFilePurged = "young-file-purged": "The search by age goes one file too far.",
 
     // Memory.
     MetasKept = "metas-kept": "Applied entries stay in memory.",
 
     // Reports.
-    LackingForgotten = "lacking-forgotten":
-        "A replica that is behind is said to lack nothing.",
+    LackingForgotten = "lacking-forgotten": "A lagging replica is reported as caught up.",
 
     // Ingest.
     UnreachedSourceKept = "unreached-source-kept":
-        "A leader that does not reach the source keeps the lead, whoever else does.",
+        "A leader that cannot reach the source keeps leadership although a peer can.",
     OldConfirmationCounts = "old-confirmation-counts":
-        "A node that was frozen trusts a confirmation of its lead from before.",
+        "A node that was frozen trusts a stale leadership confirmation.",
     LeadNotConfirmed = "lead-not-confirmed":
-        "A node that believes that it leads connects to the source.",
+        "A node connects to the source without confirming its leadership.",
     AcknowledgedWhenProposed = "acknowledged-when-proposed":
-        "The source is told before the commit.",
+        "A transaction is acknowledged before it is committed.",
     AcknowledgedWithChunkBefore = "acknowledged-with-chunk-before":
-        "A transaction is taken to be in the chunk before its own.",
-    GtidCountedAtFirstPart = "gtid-counted-at-first-part": "A GTID counts with its first part.",
+        "A transaction is acknowledged with the chunk before its own.",
+    GtidCountedAtFirstPart = "gtid-counted-at-first-part":
+        "A GTID counts as executed at its first part.",
     RepeatedGtidCounted = "repeated-gtid-counted":
-        "The source is asked too early, and what it sends again counts twice.",
+        "The dump is requested too early, and resent transactions are applied twice.",
     RefusedEpochForgotten = "refused-epoch-forgotten":
-        "The source is asked too early, and a chunk counts that follows one which did not.",
+        "The dump is requested too early, and a chunk after a rejected one is applied.",
     OpenCountedInDump = "open-counted-in-dump":
-        "The source is not asked for the rest of a transaction.",
-    DumpWithoutPurged = "dump-without-purged":
-        "The source is asked for what the store will never have.",
+        "The dump request counts a partial transaction as received.",
+    DumpWithoutPurged = "dump-without-purged": "The dump request omits the purged set.",
     LackingSourceAccepted = "lacking-source-accepted":
-        "A source is followed that lacks transactions which the store has.",
+        "A source that is missing stored transactions is accepted.",
     PurgedSourceAccepted = "purged-source-accepted":
-        "A source is followed that purged transactions which the store needs.",
+        "A source that has purged required transactions is accepted.",
     SourceJudgedEarly = "source-judged-early":
-        "A source is judged before what an earlier one brought has counted.",
-    OwnedIgnored = "owned-ignored": "What waits for our acknowledgement counts as lacking.",
-    FileNumberNotRaised = "file-number-not-raised":
-        "The files of another source keep their numbers.",
+        "A source is validated before the previous source's chunks are applied.",
+    OwnedIgnored = "owned-ignored":
+        "Transactions waiting for our ACK count as missing on the source.",
+    FileNumberNotRaised = "file-number-not-raised": "A new source's files are not renumbered.",
     FileHeadNotCompared = "file-head-not-compared":
-        "A file goes on whatever its head says, as long as its name is the same.",
+        "A file is resumed by name without comparing its header.",
     PreviousGtidsNotCompared = "previous-gtids-not-compared":
-        "What the head of a new file says of the transactions before it is believed.",
+        "A new file's previous GTIDs are not checked.",
     LastNotCompared = "last-not-compared":
-        "A source need not show that it still has the store's last transaction.",
+        "The source is not checked for the store's last transaction.",
     RefusalForgotten = "refusal-forgotten":
-        "A source that lost transactions of its own is followed as soon as it has their numbers again.",
-    FileMayGoBack = "file-may-go-back":
-        "A file that lost its end may go on with something else.",
-    FileHeaderAlone = "file-header-alone": "A file's format description is given out alone.",
+        "A source that lost transactions is accepted once it has reused their GTIDs.",
+    FileMayGoBack = "file-may-go-back": "A truncated file may continue with different contents.",
+    FileHeaderAlone = "file-header-alone": "A file's format description is emitted on its own.",
 
     // Purge and snapshots.
-    PurgedOnlyHere = "purged-only-here": "A leader purges without an entry.",
-    PurgeForgetsGtids = "purge-forgets-gtids": "What a purge takes is not in the purged set.",
-    SecondPurgeMissed = "second-purge-missed": "A purge that comes during another one deletes no segment.",
-    PurgeOneTooFar = "purge-one-too-far": "The first entry that stays goes too.",
+    PurgedOnlyHere = "purged-only-here": "A leader purges without a log entry.",
+    PurgeForgetsGtids = "purge-forgets-gtids": "Purged GTIDs are not added to the purged set.",
+    SecondPurgeMissed = "second-purge-missed":
+        "A purge that overlaps another one deletes no segments.",
+    PurgeOneTooFar = "purge-one-too-far":
+        "A purge also removes the first entry that it should keep.",
     PurgedUnderReader = "purged-under-reader":
-        "A replica reads on when what it is to read is purged.",
-    DeletedEarly = "deleted-early": "Files are deleted before the log knows on disk.",
-    OldLogKept = "old-log-kept": "A snapshot is restored beside the old log.",
+        "A replica keeps reading after its position is purged.",
+    DeletedEarly = "deleted-early": "Files are deleted before the new log start is durable.",
+    OldLogKept = "old-log-kept": "Installing a snapshot keeps the old log.",
     SnapshotCommitsTail = "snapshot-commits-tail":
-        "A snapshot that is torn commits what was in the log before.",
+        "A torn snapshot commits the tail of the old log.",
     SnapshotAnsweredEarly = "snapshot-answered-early":
-        "A snapshot is answered before it is durable.",
-    SnapshotForgetsFile = "snapshot-forgets-file": "A snapshot leaves out the binlog file.",
-    SnapshotForgetsPurged = "snapshot-forgets-purged": "A snapshot leaves out the purged set.",
+        "A snapshot is acknowledged before it is durable.",
+    SnapshotForgetsFile = "snapshot-forgets-file": "A snapshot omits the binlog file.",
+    SnapshotForgetsPurged = "snapshot-forgets-purged": "A snapshot omits the purged set.",
 
     // Scrub and repair.
-    CorruptRangeCostsVote = "flaw-costs-vote": "A node that cannot read an old entry leaves the cluster.",
-    CorruptRangesForgotten = "flaws-forgotten": "A node that starts does not know its damage.",
+    CorruptRangeCostsVote = "flaw-costs-vote":
+        "A node that cannot read an old entry leaves the cluster.",
+    CorruptRangesForgotten = "flaws-forgotten": "A node forgets its corrupt ranges on restart.",
     CorruptVotePassed = "damaged-vote-passed":
-        "A start passes over damage that may hold the last vote.",
-    ScrubbedOnce = "scrubbed-once": "The scrub ends with its first pass.",
-    GapsNotChecked = "gaps-not-checked": "The scrub reads entries alone.",
-    PatchBreaksChain = "patch-breaks-chain":
-        "A repaired header has another checksum than the next record names.",
-    PatchForgetsType = "patch-forgets-type": "A repaired change of members is an ordinary entry.",
+        "Recovery skips a corrupt range that may hold the last vote.",
+    ScrubbedOnce = "scrubbed-once": "The scrub stops after its first pass.",
+    GapsNotChecked = "gaps-not-checked": "The scrub skips the bytes between entries.",
+    PatchBreaksChain = "patch-breaks-chain": "A repaired header breaks the checksum chain.",
+    PatchForgetsType = "patch-forgets-type": "A repaired membership change becomes a normal entry.",
     PurgedEntriesPadded = "purged-entries-padded":
-        "A repair overwrites purged entries that a start still needs.",
+        "A repair overwrites purged entries that recovery still needs.",
     ReplacedEntriesMissed = "replaced-entries-missed":
-        "A start misses the replaced entries that a repair overwrote.",
-    RepairsHurry = "repairs-hurry": "One repair follows the other without a pause.",
-    OneMemberAsked = "one-member-asked": "A repair asks one member alone.",
-    ArchiveNotAsked = "archive-not-asked": "A repair does without the archive.",
-    SilenceIsDenial = "silence-is-denial":
-        "A member that does not answer is taken to have no copy.",
-    NewIndexMissesPurge = "new-index-misses-purge": "A new index begins with segments that are deleted.",
+        "Recovery expects replaced entries that a repair overwrote.",
+    RepairsHurry = "repairs-hurry": "Repairs are not throttled.",
+    OneMemberAsked = "one-member-asked": "A repair asks only one member.",
+    ArchiveNotAsked = "archive-not-asked": "A repair does not try the archive.",
+    SilenceIsDenial = "silence-is-denial": "An unreachable member is assumed to have no copy.",
+    NewIndexMissesPurge = "new-index-misses-purge": "A rebuilt index starts with deleted segments.",
     NewIndexEndsEarly = "new-index-ends-early":
-        "A new index lacks the entries whose commit is not written yet.",
+        "A rebuilt index omits entries whose commit is not yet on disk.",
     NewIndexMissesLostWrite = "new-index-misses-lost-write":
-        "A new index takes a lost write for a torn tail.",
+        "An index rebuild mistakes a lost write for a torn tail.",
     NewIndexKeepsPurged = "new-index-keeps-purged":
-        "An index that is made whole keeps rows of deleted segments.",
-    BookmarkUnchecked = "bookmark-unchecked": "A start believes a bookmark that has gone bad.",
-    ForeignBookmarkBelieved = "foreign-bookmark-believed": "A start believes the bookmark of another log.",
-    LostEndUnnoticed = "lost-end-unnoticed": "A log that ends before its index is taken for whole.",
+        "A rebuilt index keeps rows of deleted segments.",
+    BookmarkUnchecked = "bookmark-unchecked": "Recovery trusts a corrupt bookmark.",
+    ForeignBookmarkBelieved = "foreign-bookmark-believed":
+        "Recovery trusts another log's bookmark.",
+    LostEndUnnoticed = "lost-end-unnoticed":
+        "A log that is shorter than its index is considered complete.",
     IndexNotMadeAfterStart = "index-not-made-after-start":
-        "A node that starts at its bookmark leaves the index as it is.",
-    QuestionsNotRepeated = "questions-not-repeated":
-        "What a failed index was asked is never answered.",
-    PromotedUnchecked = "promoted-unchecked": "A learner votes before it has read back its log.",
-    NeverPromoted = "never-promoted": "A learner that is to become a voter stays a learner.",
-    RejoinLosesVote = "rejoin-loses-vote": "A voter with a new disk comes back as a learner for good.",
+        "A node that starts from its bookmark does not rebuild its index.",
+    QuestionsNotRepeated = "questions-not-repeated": "Queries to a failed index are not retried.",
+    PromotedUnchecked = "promoted-unchecked":
+        "A learner is promoted before it has verified its log.",
+    NeverPromoted = "never-promoted": "A learner that is due for promotion is never promoted.",
+    RejoinLosesVote = "rejoin-loses-vote": "A wiped voter rejoins as a permanent learner.",
     SilentBetweenSegments = "silent-between-segments":
         "A node sends nothing while a seal is being synced.",
-    OwnDiskAwaited = "own-disk-awaited": "A leader acknowledges only what its own disk has.",
+    OwnDiskAwaited = "own-disk-awaited": "A leader waits for its own disk before acknowledging.",
     UncommittedAcknowledgedAhead = "uncommitted-acknowledged-ahead":
-        "A leader that is ahead of its disk acknowledges what is not committed.",
-    StatesPileUp = "states-pile-up": "A leader with a slow disk makes a write of each commit.",
+        "A leader that is ahead of its disk acknowledges uncommitted entries.",
+    StatesPileUp = "states-pile-up": "A leader with a slow disk queues a write for every commit.",
 
     // Cursors.
-    SearchOneTooFar = "search-one-too-far": "The search ends one entry too far.",
+    SearchOneTooFar = "search-one-too-far": "The search goes one entry too far.",
     SearchOneCheckpointTooFar = "search-one-checkpoint-too-far":
-        "The search ends at the first checkpoint that has what the replica lacks.",
+        "The search ends at the first checkpoint with GTIDs that the replica is missing.",
     SearchInsideTransaction = "search-inside-transaction": "The search may end between two parts.",
-    AbortedPartSent = "aborted-part-sent": "A transaction that was given up is sent.",
-    KnownForgotten = "known-forgotten": "What the replica has is sent again.",
+    AbortedPartSent = "aborted-part-sent": "An aborted transaction is sent.",
+    KnownForgotten = "known-forgotten": "Transactions that the replica has are sent again.",
     KnownDroppedAtFirstPart = "known-dropped-at-first-part":
-        "A transaction that the replica has is passed over with its first part only.",
-    KnownSentInChunk = "known-sent-in-chunk": "A chunk is sent as a whole or not at all.",
-    HeaderOfOtherFile = "header-of-other-file":
-        "A dump may begin with the header of a file before.",
+        "Only the first part of a transaction that the replica has is skipped.",
+    KnownSentInChunk = "known-sent-in-chunk": "Transactions are not filtered within a chunk.",
+    HeaderOfOtherFile = "header-of-other-file": "A dump may start with an earlier file's header.",
     JumpForgetsFile = "jump-forgets-file":
-        "A replica is not given the header of the file in which a jump ends.",
+        "A replica is not sent the header of the file that it skips to.",
     RotateForgotten = "rotate-forgotten":
-        "A heartbeat names a file whose end the replica was sent.",
-    FileNotAnnounced = "file-not-announced": "The replica is not told of a new file.",
-    RestartTold = "restart-told": "A replica that goes on is told of a restart of the source.",
-    RefusedDumpGoesOn = "refused-dump-goes-on": "A dump goes on behind the error for a lost entry.",
-    CreditIgnored = "credit-ignored": "A replica is sent more than it reads.",
+        "A heartbeat names a file that the replica has rotated out of.",
+    FileNotAnnounced = "file-not-announced": "A new file is not announced to the replica.",
+    RestartTold = "restart-told": "A replica that resumes is told that the source restarted.",
+    RefusedDumpGoesOn = "refused-dump-goes-on":
+        "A dump continues after the error for a lost entry.",
+    CreditIgnored = "credit-ignored": "A replica is sent more than its credit allows.",
 
     // Serving.
-    ServedPastVisible = "served-past-visible": "Parts are served before the last one is there.",
+    ServedPastVisible = "served-past-visible": "Parts of an incomplete transaction are served.",
     ServedUncommitted = "served-uncommitted": "Entries are served before they are committed.",
     PurgedNotMissed = "purged-not-missed":
-        "A replica is served that lacks what the store never had.",
-    OldDumpKept = "old-dump-kept": "A replica that comes again keeps its earlier dump.",
-    StaleNodeServes = "stale-node-serves": "A node without a leader serves.",
+        "A replica that needs GTIDs which the store never had is served.",
+    OldDumpKept = "old-dump-kept": "A replica that reconnects keeps its old dump.",
+    StaleNodeServes = "stale-node-serves": "A node without a leader keeps serving.",
     AcknowledgementForgotten = "acknowledgement-forgotten":
-        "Only the first acknowledgement of a replica is in the status.",
-    ServesOnlyWithAll = "serves-only-with-all": "A leader does not serve while a member is silent.",
-    ListingKept = "listing-kept": "A list of files keeps its place when it is made.",
-    AccountsToldOnce = "accounts-told-once": "The shell is not told when its accounts change.",
+        "The status shows only a replica's first ACK.",
+    ServesOnlyWithAll = "serves-only-with-all":
+        "A leader does not serve while a member is unreachable.",
+    ListingKept = "listing-kept": "A finished file listing is not released.",
+    AccountsToldOnce = "accounts-told-once": "The shell is not notified of account changes.",
 
     // Operators.
-    RequestKept = "request-kept": "A request that is not confirmed in time is never answered.",
-    PauseForgotten = "pause-forgotten": "A source stays paused when an operator names it again.",
-    ConsumerNotHeld = "consumer-not-held": "Binlog is purged that a consumer needs.",
-    SemiSyncStays = "semi-sync-stays": "The status says semi-sync when the connection is gone.",
-    AlertToldAtOnce = "finding-told-at-once": "What is wrong for a moment is a finding.",
-    OldConnectionHeard = "old-connection-heard": "What an old connection to the source says counts.",
-    OrdersNumberedAnew = "orders-numbered-anew": "Each lead numbers its orders to servers from 1.",
+    RequestKept = "request-kept": "A request that times out is never answered.",
+    PauseForgotten = "pause-forgotten": "Reconfiguring a paused source does not resume it.",
+    ConsumerNotHeld = "consumer-not-held": "Binlog that a consumer needs is purged.",
+    SemiSyncStays = "semi-sync-stays":
+        "The status shows semi-sync after the connection has closed.",
+    AlertToldAtOnce = "finding-told-at-once": "A transient condition raises an alert immediately.",
+    OldConnectionHeard = "old-connection-heard":
+        "Inputs from a closed source connection are processed.",
+    OrdersNumberedAnew = "orders-numbered-anew": "Failover action IDs restart at 1 in each term.",
 
     // Protocol sessions.
-    SkipInChunkUntold = "skip-in-chunk-untold": "No heartbeat stands for what is left out inside of a chunk.",
-    AcknowledgedUncommitted = "acknowledged-uncommitted": "A commit acknowledges later chunks, too.",
-    SilenceUnnoticed = "silence-unnoticed": "A connection to the source never times out.",
-    HeartbeatPositionCut = "heartbeat-position-cut": "A heartbeat has only 32 bits of its position.",
-    HeartbeatsEnd = "heartbeats-end": "An idle replica gets heartbeats for half a minute only.",
-    NumberedOn = "numbered-on": "Packets are not numbered anew behind an event that asks for an answer.",
+    SkipInChunkUntold = "skip-in-chunk-untold":
+        "No heartbeat is sent for transactions skipped within a chunk.",
+    AcknowledgedUncommitted = "acknowledged-uncommitted":
+        "A commit also acknowledges later chunks.",
+    SilenceUnnoticed = "silence-unnoticed": "The source connection never times out.",
+    HeartbeatPositionCut = "heartbeat-position-cut":
+        "A heartbeat's position is truncated to 32 bits.",
+    HeartbeatsEnd = "heartbeats-end": "Heartbeats to an idle replica stop after 30 s.",
+    NumberedOn = "numbered-on":
+        "Packet sequence IDs are not reset after an event that requests an ACK.",
 }
 
 /// Whether this bug is injected on this thread.

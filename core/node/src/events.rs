@@ -82,7 +82,7 @@ pub enum Event {
     Repaired(Box<CorruptionStatus>),
 }
 
-/// What may have changed after an input.
+/// The state that an input may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// Time has passed.

@@ -58,7 +58,7 @@ impl fmt::Display for Unreadable {
     }
 }
 
-/// What a stream is used for.
+/// The purpose of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Reader,

@@ -98,7 +98,7 @@ pub(super) struct Login {
     state: State,
 }
 
-/// What the client sends next.
+/// The next packet expected from the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// The challenge response after a plugin switch.

@@ -45,7 +45,7 @@ impl<'a> From<&'a Status> for Store<'a> {
     }
 }
 
-/// What to do with the `[source]` section.
+/// The action to take for the `[source]` section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// Write it to the Raft log.

@@ -50,10 +50,10 @@ use self::soak::{RunRequest, soak};
 /// The exit code for an invalid request.
 const EXIT_CANNOT_RUN: u8 = 2;
 
-/// Plays fault schedules of the simulator on madsim's network and clock.
+/// Runs the simulator's fault schedules on madsim's network and clock.
 ///
-/// Exit codes: 10 a node panicked, or a second run differed from the first; 11 something never arrived;
-/// 12 a property is broken.
+/// Exit codes: 10 a node panicked, or a second run differed from the first; 11 liveness failure;
+/// 12 oracle violation.
 #[derive(Debug, Parser)]
 #[command(name = "kingbus-sim-madsim", version)]
 struct Arguments {
@@ -72,10 +72,10 @@ struct Arguments {
     /// Threads.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// A defect planted into the models.
+    /// Injects this bug into the models.
     #[arg(long)]
     plant: Option<ModelBug>,
-    /// Plays it once, without the check that a second run is the same, and tells its story.
+    /// Runs it once, without the determinism check, and prints the key events.
     #[arg(long)]
     story: bool,
 }

@@ -9,20 +9,20 @@ use kingbus_core::base::injected::Bug;
 use kingbus_sim::injected::{Alert, bug, search};
 use kingbus_sim::output::say;
 
-/// Plays seeds with each of the core's planted defects until it is caught. Exit code: 1 one is not.
+/// Runs seeds with each injected bug until it is caught. Exits with 1 if any bug is missed.
 #[derive(Debug, Parser)]
 #[command(name = "kingbus-sim-bugs", version)]
 struct Arguments {
-    /// Only these defects.
+    /// Only these bugs.
     #[arg(value_parser = bug)]
     bugs: Vec<Bug>,
-    /// Seeds of one range at most.
+    /// Maximum number of seeds per range.
     #[arg(long, default_value_t = 2_000)]
     seeds_max: u64,
     /// Threads.
     #[arg(long, default_value_t = 1)]
     jobs: u64,
-    /// Writes a line of JSON a defect to this file too.
+    /// Also writes one line of JSON per bug to this file.
     #[arg(long)]
     json: Option<PathBuf>,
 }

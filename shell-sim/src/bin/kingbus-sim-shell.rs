@@ -9,7 +9,7 @@ use clap::{Parser, Subcommand};
 use kingbus_sim::shell::plan::Plan;
 use kingbus_sim::shell::{Outcome, run};
 
-/// Plays seeds of the shell in a model of the operating system. Exit code: 1 a property did not hold.
+/// Runs the shell on a simulated operating system. Exits with 1 if a property is violated.
 #[derive(Debug, Parser)]
 #[command(name = "kingbus-sim-shell", version)]
 struct Arguments {

@@ -53,7 +53,7 @@ fn watch_panics() {
     PANIC.set(None);
 }
 
-/// Executes a plan. `folder` holds the nodes' indexes, and its name does not affect the run.
+/// Executes a plan. `directory` holds the nodes' indexes, and its name does not affect the run.
 pub fn run(plan: Plan, directory: &Path) -> Outcome {
     watch_panics();
     kingbus::os::begin(plan.seed, plan.disk);

@@ -116,7 +116,7 @@ impl Reader {
             && let Found::Unread(reading) = shared.windows.find(span, None)
             && let Some(buffer) = shared.windows.try_buffer()
         {
-            // A read error is reported to whoever requests the span later.
+            // A read error is reported when the span is requested later.
             drop(shared.clone().load_window(span, buffer, reading));
         }
     }

@@ -14,7 +14,7 @@ use crate::os;
 /// Interval between free space checks. At most a segment or two is written in that time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Periodically reports the free space of `folder`'s file system to the node.
+/// Periodically reports the free space of `directory`'s file system to the node.
 pub(super) async fn watch(directory: PathBuf, answers: DiskResponses) {
     loop {
         match os::free_bytes(&directory) {

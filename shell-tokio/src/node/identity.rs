@@ -160,7 +160,7 @@ mod tests {
         ))
     }
 
-    /// Returns the identity of a node started in `folder`.
+    /// Returns the identity of a node started in `directory`.
     fn find(directory: &Path, config: &Config) -> Result<Identity, String> {
         Identity::find(config, &Directory::open(directory).expect("opened"))
     }

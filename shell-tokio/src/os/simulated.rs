@@ -70,7 +70,7 @@ pub fn durable() -> Vec<(PathBuf, Vec<u8>)> {
     draw(|state| std::mem::take(&mut state.durable))
 }
 
-/// Discards the unsynced writes to the files in `folder`.
+/// Discards the unsynced writes to the files in `directory`.
 pub fn crashed(directory: &Path) {
     draw(|state| {
         state

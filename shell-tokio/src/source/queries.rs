@@ -80,7 +80,7 @@ pub async fn query(
     tried.map_err(|over| over.failure().text)
 }
 
-/// What to do after fetching the server's state.
+/// The action to take after fetching the server's state.
 #[derive(Clone, Copy)]
 enum FollowUp<'a> {
     Quit,

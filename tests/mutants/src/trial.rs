@@ -19,28 +19,28 @@ const VARIANTS: [u64; 3] = [101, 102, 103];
 /// Slower scenarios get no variants and no priority.
 const SLOW: Duration = Duration::from_millis(150);
 
-/// What is tried, and how.
+/// Options for a mutation testing run.
 #[derive(Debug, Args)]
 pub struct Trial {
     /// The list that `write` made.
     #[arg(long)]
     list: PathBuf,
-    /// The simulator with the changes in it.
+    /// The simulator built with the mutations.
     #[arg(long)]
     simulator: PathBuf,
-    /// The tests of the core with the changes in them.
+    /// The tests of the core built with the mutations.
     #[arg(long = "test")]
     tests: Vec<PathBuf>,
-    /// Folder with the scenarios.
+    /// The scenario directory.
     #[arg(long)]
     scenarios: PathBuf,
-    /// Folder with `survivors.tsv`. It gets `last.tsv`.
+    /// The directory of `survivors.tsv`, where `last.tsv` is written.
     #[arg(long)]
     tables: PathBuf,
-    /// So many changes, drawn from all.
+    /// Number of mutations to sample.
     #[arg(long, default_value_t = 300)]
     sample: usize,
-    /// What draws them: the same number gives the same changes.
+    /// The seed for sampling mutations.
     #[arg(long)]
     draw: Option<u64>,
     /// Only these.
@@ -49,10 +49,10 @@ pub struct Trial {
     /// Seeds of the simulator to choose from.
     #[arg(long, default_value_t = 2000)]
     seeds: u64,
-    /// Seconds of the simulator for each change.
+    /// Seconds of simulation per mutation.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// At once.
+    /// Number of parallel jobs.
     #[arg(long, default_value_t = 1)]
     jobs: usize,
 }

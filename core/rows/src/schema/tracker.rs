@@ -21,7 +21,7 @@ pub struct Tracker {
     cached: Option<(Index, Arc<History>)>,
 }
 
-/// Where the current history comes from.
+/// The origin of the current history.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Lookup {
     /// There is no usable history. Only a read of the source's schema can provide one.
@@ -59,7 +59,7 @@ pub struct Draft {
     is_uncertain: bool,
 }
 
-/// What a draft needs to become current.
+/// The step that brings a draft up to date.
 pub enum Update {
     /// Nothing: it covers every stored transaction.
     Current(Arc<History>),

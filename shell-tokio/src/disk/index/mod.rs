@@ -71,12 +71,12 @@ pub struct Index {
 }
 
 impl Index {
-    /// Opens the index in `folder`, creating it if it is missing.
+    /// Opens the index in `directory`, creating it if it is missing.
     pub fn open(directory: &Path) -> Result<Index, IndexError> {
         Index::with_volumes_of(directory, VOLUME_BYTES)
     }
 
-    /// Replaces the contents of `folder` with an empty index.
+    /// Replaces the contents of `directory` with an empty index.
     pub fn recreate(directory: &Path) -> Result<Index, IndexError> {
         if directory.exists() {
             // Newest first, so that a crash leaves a valid but shorter index.

@@ -51,22 +51,22 @@ const FAILURE_CHARS_MAX: usize = 1000;
 
 #[derive(Parser)]
 struct Arguments {
-    /// Fails when the page says something else, and leaves it as it is
+    /// Fails if the page is out of date, instead of rewriting it
     #[arg(long)]
     check: bool,
-    /// Where the page is
+    /// Path of the compatibility page
     #[arg(long)]
     page: PathBuf,
-    /// The folder with the sources of the readers and their lock files
+    /// Directory with the readers' sources and lock files
     #[arg(long)]
     sources: PathBuf,
-    /// The folder with the Python packages that they need, Debezium's jars among them
+    /// Directory with their Python packages, including Debezium's jars
     #[arg(long)]
     packages: PathBuf,
     /// The reader in Rust
     #[arg(long)]
     mysql_async: PathBuf,
-    /// The folder of ci/servers
+    /// Directory that ci/servers installs into
     #[arg(long)]
     servers: PathBuf,
     /// Tries only clients with this in their name, and writes nothing

@@ -1,5 +1,4 @@
-//! What an event is called and says: the columns `Event_type` and `Info` of SHOW BINLOG EVENTS, as MySQL 9.7
-//! fills them.
+//! Formats the `Event_type` and `Info` columns of SHOW BINLOG EVENTS as MySQL 9.7 does.
 //!
 //! ```
 //! # use Listing;
