@@ -1,6 +1,5 @@
 //! Tests the control messages that nodes exchange besides Raft, on a lossless network.
 
-use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::states::NodeRole;
 use kingbus_core::base::types::{NodeId, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members};
@@ -55,7 +54,7 @@ fn neither_a_node_with_a_log_nor_one_that_is_away_is_replaced() {
     let mut cluster = Cluster::founded();
     let answer = cluster.ask(3, AdminInput::Rejoin { token: 2 });
     assert!(
-        matches!(&answer, AdminEffect::Refused { refusal: Refusal { text, .. }, .. } if text.contains("has a log"))
+        matches!(&answer, AdminEffect::Refused { refusal, .. } if refusal.text.contains("has a log"))
     );
     cluster.machines.remove(&2);
     cluster.wait(12_000);
@@ -72,7 +71,7 @@ fn any_node_has_the_leader_carry_out_a_request_and_passes_its_answer_on() {
     let changes = vec![MemberChange::Remove(NodeId(9))];
     let answer = cluster.ask(follower, AdminInput::ChangeMembers { token: 2, changes });
     assert!(
-        matches!(&answer, AdminEffect::Refused { token: 2, refusal: Refusal { text, .. } } if text.contains('9'))
+        matches!(&answer, AdminEffect::Refused { token: 2, refusal } if refusal.text.contains('9'))
     );
     let answer = cluster.ask(follower, AdminInput::TransferLeadership { token: 3 });
     assert!(
