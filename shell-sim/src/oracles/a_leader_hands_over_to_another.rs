@@ -1,6 +1,6 @@
 //! Checks that a leadership transfer reports success only once another node is leader
-//! (docs/internals/raft.md, "Handing over"), so that stopping the node afterwards does not stop a
-//! leader.
+//! (docs/internals/raft.md, "Leadership transfer"), so that stopping the node afterwards does not
+//! stop a leader.
 
 use super::election_safety::ElectionSafety;
 use super::{Violation, number};
