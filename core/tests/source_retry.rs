@@ -310,7 +310,7 @@ fn status_says_what_is_waited_for() {
     alone.tell(Input::Source(SourceInput::Begun { epoch }));
     let status = alone.status();
     assert!(
-        status.contains("\"streaming\"") && status.contains("error: None"),
+        status.contains("state: Streaming") && status.contains("error: None"),
         "{status}"
     );
 }
