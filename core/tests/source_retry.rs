@@ -475,7 +475,7 @@ fn source_that_is_named_before_its_refusal_is_logged_is_followed() {
     }));
     let before = alone.connects.len();
     alone.fail_with(Failure {
-        alert: Some(HistoryMismatch::Lost(pieces(1))),
+        mismatch: Some(HistoryMismatch::Lost(pieces(1))),
         ..Failure::from("lost")
     });
     alone.wait(RETRY_MS_MIN);

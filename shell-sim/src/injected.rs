@@ -47,7 +47,7 @@ pub fn bug(name: &str) -> Result<Bug, String> {
 
 /// How an injected bug was detected.
 #[derive(Debug, Serialize)]
-pub struct Alert {
+pub struct Detection {
     /// The name of the bug.
     pub name: &'static str,
     /// The oracle that caught it in the range with the median seed count. `None` if some range did
@@ -65,8 +65,8 @@ pub fn search(
     bugs: &[Bug],
     seeds_max: u64,
     jobs: u64,
-    told: &(dyn Fn(&Alert) + Sync),
-) -> Vec<Alert> {
+    told: &(dyn Fn(&Detection) + Sync),
+) -> Vec<Detection> {
     let next = AtomicUsize::new(0);
     let found = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
@@ -75,17 +75,17 @@ pub fn search(
                 loop {
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(bug) = bugs.get(at) else { break };
-                    let alert = search_for(*bug, seeds_max);
+                    let detection = search_for(*bug, seeds_max);
                     let mut found = found.lock().expect("no thread panics here");
-                    told(&alert);
-                    found.push((at, alert));
+                    told(&detection);
+                    found.push((at, detection));
                 }
             });
         }
     });
     let mut found = found.into_inner().expect("no thread panics here");
     found.sort_by_key(|(at, _)| *at);
-    found.into_iter().map(|(_, alert)| alert).collect()
+    found.into_iter().map(|(_, detection)| detection).collect()
 }
 
 /// Returns the oracle that catches a bug in a run of this schedule.
@@ -96,7 +96,7 @@ pub fn caught(bug: Bug, schedule: &Schedule) -> Option<String> {
     failure.map(|failure| oracle(&failure))
 }
 
-fn search_for(bug: Bug, seeds_max: u64) -> Alert {
+fn search_for(bug: Bug, seeds_max: u64) -> Detection {
     plant(Some(bug));
     let mut ranges = RANGES
         .iter()
@@ -109,7 +109,7 @@ fn search_for(bug: Bug, seeds_max: u64) -> Alert {
     let caught = caught.collect();
     ranges.sort();
     let median = (ranges.len() == RANGES.len()).then(|| ranges.swap_remove(RANGES.len() / 2));
-    Alert {
+    Detection {
         name: bug.name(),
         seeds: median.as_ref().map(|(seeds, ..)| *seeds),
         oracle: median.map(|(.., oracle)| oracle),

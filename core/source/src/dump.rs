@@ -344,9 +344,9 @@ fn refused(error: &ServerError, asked_last: bool) -> Failure {
         }
         FATAL_ERROR_READING_BINLOG if has("purged") && asked_last => {
             let text = "the source has no more the last transaction that the store has; going on without it";
-            let alert = Some(HistoryMismatch::LastIsGone);
+            let mismatch = Some(HistoryMismatch::LastIsGone);
             return Failure {
-                alert,
+                mismatch,
                 ..text.into()
             };
         }

@@ -138,7 +138,7 @@ pub struct Failure {
     /// The message for the status: what failed, where, and the remedy.
     pub text: String,
     /// What was discovered about the source's history, if that is the cause.
-    pub alert: Option<HistoryMismatch>,
+    pub mismatch: Option<HistoryMismatch>,
     /// When to retry.
     pub retry: Retry,
     /// The misconfiguration of the source that caused it, if known. Only connection tests use this
@@ -196,7 +196,7 @@ impl From<String> for Failure {
     fn from(text: String) -> Failure {
         Failure {
             text,
-            alert: None,
+            mismatch: None,
             retry: Retry::Soon,
             cause: None,
         }

@@ -209,7 +209,7 @@ fn last_transaction_that_is_purged_meanwhile_is_no_loss() {
         wire.set_up(&FACTS);
         wire.step(super::server::dump_after(asks));
         wire.says(1, purged);
-        let alert = wire.why.expect("it ended").alert;
-        assert_eq!(alert, asks.then_some(HistoryMismatch::LastIsGone));
+        let mismatch = wire.why.expect("it ended").mismatch;
+        assert_eq!(mismatch, asks.then_some(HistoryMismatch::LastIsGone));
     }
 }

@@ -143,8 +143,11 @@ fn resume_with(
 }
 
 fn is_lost(gone_on: Result<Sink, Failure>) {
-    let alert = gone_on.err().expect("it is refused").alert;
-    assert!(matches!(alert, Some(HistoryMismatch::Lost(_))), "{alert:?}");
+    let mismatch = gone_on.err().expect("it is refused").mismatch;
+    assert!(
+        matches!(mismatch, Some(HistoryMismatch::Lost(_))),
+        "{mismatch:?}"
+    );
 }
 
 #[test]
@@ -214,7 +217,7 @@ fn a_source_whose_file_begins_without_its_own_transactions_has_lost_them() {
         let failure = gone_on.err().expect("it is refused");
         let lost = own(begun + 1, has);
         assert!(failure.text.contains(&lost.to_string()), "{}", failure.text);
-        assert_eq!(failure.alert, Some(HistoryMismatch::Lost(lost)));
+        assert_eq!(failure.mismatch, Some(HistoryMismatch::Lost(lost)));
     }
     // A different source may start anywhere.
     let has = History::new(Uuid([1; 16]), own(1, 2), GtidSet::new(), None);
@@ -241,13 +244,13 @@ fn purged_gtids_are_distinguished_from_never_logged_ones() {
     let history = || History::new(UUID, own(1, 4), doubtful.clone(), None);
     let missing = resume_with(&stored, 4, &started_after(4), history()).err();
     let missing = missing.expect("it is refused");
-    assert_eq!(missing.alert, None);
+    assert_eq!(missing.mismatch, None);
     let text = missing.text;
     assert!(
         text.contains("purged transactions that the store needs"),
         "{text}"
     );
     let never = resume_with(&stored, 4, &started_after(2), history()).err();
-    let alert = never.expect("the connection ends").alert;
-    assert_eq!(alert, Some(HistoryMismatch::NeverSent(doubtful)));
+    let mismatch = never.expect("the connection ends").mismatch;
+    assert_eq!(mismatch, Some(HistoryMismatch::NeverSent(doubtful)));
 }

@@ -266,7 +266,7 @@ impl Endpoints {
     /// sources send is valid.
     fn check_stream_error(&self, history: usize, failure: Failure) -> Result<(), Failure> {
         let world = self.shared.lock();
-        let may = match &failure.alert {
+        let may = match &failure.mismatch {
             Some(HistoryMismatch::Lost(_)) => world.sources.history(history).lost,
             Some(HistoryMismatch::NeverSent(_)) => true,
             Some(HistoryMismatch::LastIsGone) | None => failure.text.contains(PURGED),

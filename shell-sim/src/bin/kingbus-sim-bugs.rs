@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use kingbus_core::base::injected::Bug;
-use kingbus_sim::injected::{Alert, bug, search};
+use kingbus_sim::injected::{Detection, bug, search};
 use kingbus_sim::output::say;
 
 /// Runs seeds with each injected bug until it is caught. Exits with 1 if any bug is missed.
@@ -34,9 +34,9 @@ fn main() -> ExitCode {
     } else {
         &asked.bugs
     };
-    let alerts = search(bugs, asked.seeds_max, asked.jobs, &tell);
+    let detections = search(bugs, asked.seeds_max, asked.jobs, &tell);
     if let Some(file) = asked.json {
-        let lines = alerts.iter().map(serde_json::to_string);
+        let lines = detections.iter().map(serde_json::to_string);
         let lines: Result<Vec<_>, _> = lines.collect();
         let text = lines.expect("a finding is always encodable").join("\n");
         if let Err(error) = fs::write(&file, text + "\n") {
@@ -44,19 +44,25 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     }
-    let missed = alerts.iter().filter(|alert| alert.seeds.is_none());
+    let missed = detections
+        .iter()
+        .filter(|detection| detection.seeds.is_none());
     let missed = missed.count();
     say(format_args!(
         "{} of {} defects caught",
-        alerts.len() - missed,
-        alerts.len()
+        detections.len() - missed,
+        detections.len()
     ));
     ExitCode::from(u8::from(missed > 0))
 }
 
-fn tell(alert: &Alert) {
-    match (&alert.oracle, alert.seeds) {
-        (Some(oracle), Some(seeds)) => say(format_args!("{:<32} {seeds:>5}  {oracle}", alert.name)),
-        (Some(_), None) | (None, _) => say(format_args!("{:<32}     -  not caught", alert.name)),
+fn tell(detection: &Detection) {
+    match (&detection.oracle, detection.seeds) {
+        (Some(oracle), Some(seeds)) => {
+            say(format_args!("{:<32} {seeds:>5}  {oracle}", detection.name))
+        }
+        (Some(_), None) | (None, _) => {
+            say(format_args!("{:<32}     -  not caught", detection.name))
+        }
     }
 }

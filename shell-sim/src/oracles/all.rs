@@ -153,8 +153,8 @@ impl Oracles {
     ) -> Result<Option<Base>, Violation> {
         let records = Record::parse_all(written);
         let begins = |record: &Record| matches!(record, Record::Begins { .. });
-        let rebuild = offset == 0 && records.iter().any(begins);
-        let base = rebuild.then(|| base_in(written)).flatten();
+        let is_log_start = offset == 0 && records.iter().any(begins);
+        let base = is_log_start.then(|| base_in(written)).flatten();
         if let Some(base) = &base {
             self.state.restored(node, base.applied.index);
             self.members.recovered(node, base.applied.index);

@@ -9,10 +9,8 @@ use super::Schedule;
 impl Schedule {
     /// Returns how many of the last nodes start outside the cluster. At least one voter always
     /// remains.
-    fn repair_copies(&self) -> u64 {
-        self.settings
-            .repair_copies
-            .min(self.nodes.saturating_sub(1))
+    fn spares(&self) -> u64 {
+        self.settings.spares.min(self.nodes.saturating_sub(1))
     }
 
     /// Returns the amount by which a node's ID increases when it rejoins.
@@ -28,7 +26,7 @@ impl Schedule {
 
     /// Returns the initial members.
     pub fn members(&self) -> Members {
-        let inside = self.nodes - self.repair_copies();
+        let inside = self.nodes - self.spares();
         let learners = self.settings.learners.min(inside.saturating_sub(1));
         let member = |id| Member {
             id: NodeId(id),
@@ -61,15 +59,15 @@ mod tests {
             nodes: 3,
             ..Schedule::default()
         };
-        (schedule.settings.learners, schedule.settings.repair_copies) = (1, 1);
+        (schedule.settings.learners, schedule.settings.spares) = (1, 1);
         let roles = |schedule: &Schedule| {
             let members = schedule.members();
             members.iter().map(|member| member.role).collect::<Vec<_>>()
         };
         assert_eq!(roles(&schedule), [Role::Voter, Role::Learner]);
-        (schedule.settings.learners, schedule.settings.repair_copies) = (9, 1);
+        (schedule.settings.learners, schedule.settings.spares) = (9, 1);
         assert_eq!(roles(&schedule), [Role::Voter, Role::Learner]);
-        (schedule.settings.learners, schedule.settings.repair_copies) = (9, 9);
+        (schedule.settings.learners, schedule.settings.spares) = (9, 9);
         assert_eq!(roles(&schedule), [Role::Voter]);
     }
 }

@@ -40,7 +40,7 @@ settings! {
     /// The number of nodes that start as learners, numbered after the voters.
     learners = 0,
     /// The number of nodes that start outside the cluster, numbered after the learners.
-    repair_copies = 0,
+    spares = 0,
     /// The catch-up rate limit for lagging learners, in KiB per second.
     learner_kib_s = 100 << 10,
     /// The number of nodes, counting from the first, that start with the previous binary.

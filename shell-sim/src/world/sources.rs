@@ -306,7 +306,7 @@ impl World {
     /// Checks an error that a node detected in its source's stream.
     pub(super) fn stream_failed(&mut self, node: usize, failure: Failure) -> Result<(), Violation> {
         let link = self.hosts[node].link.as_ref().expect("it was read");
-        let (may, probe) = match &failure.alert {
+        let (may, probe) = match &failure.mismatch {
             Some(HistoryMismatch::Lost(_)) => (
                 self.sources.history(link.history).lost,
                 "lost_tail_noticed_in_the_file",

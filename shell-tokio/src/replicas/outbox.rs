@@ -35,7 +35,7 @@ const LONG_WRITE_BYTES: usize = 32 << 10;
 /// Maximum number of buffers pooled per thread.
 const SPARE_MAX: usize = 8;
 /// A buffer that a long compressed packet has grown beyond this size is not pooled.
-const REPAIR_COPY_BYTES_MAX: usize = 2 * BUFFER_BYTES_MAX;
+const SPARE_BYTES_MAX: usize = 2 * BUFFER_BYTES_MAX;
 
 thread_local! {
     /// The buffer pool. The most recently used buffer is reused first, while it is still in the CPU
@@ -117,10 +117,7 @@ impl Outbox {
     fn release_buffer(&mut self) {
         let bytes = mem::take(&mut self.bytes);
         SPARE.with_borrow_mut(|spare| {
-            if !bytes.is_empty()
-                && bytes.capacity() <= REPAIR_COPY_BYTES_MAX
-                && spare.len() < SPARE_MAX
-            {
+            if !bytes.is_empty() && bytes.capacity() <= SPARE_BYTES_MAX && spare.len() < SPARE_MAX {
                 spare.push(bytes);
             }
         });

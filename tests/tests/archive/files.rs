@@ -90,9 +90,9 @@ fn files_are_dumped_imported_and_verified() {
 
     // Import the files into the first of three nodes. One file is missing at first, then truncated.
     let elsewhere = Scratch::new("files-anew");
-    let mut rebuild = Cluster::prepare(&elsewhere, 3, false);
-    rebuild.nodes.truncate(1);
-    let (config, second) = (rebuild.nodes[0].config(), all.join("binlog.000002"));
+    let mut imported = Cluster::prepare(&elsewhere, 3, false);
+    imported.nodes.truncate(1);
+    let (config, second) = (imported.nodes[0].config(), all.join("binlog.000002"));
     let (import, bytes) = (
         ["import", text(&all), "--config", text(&config)],
         fs::read(&second).expect("a file"),
@@ -103,26 +103,26 @@ fn files_are_dumped_imported_and_verified() {
     refused(node, &import, &format!("cut off in transaction {uuid}:7"));
     fs::write(&second, &bytes).expect("written");
     done(node, &import);
-    rebuild.start_all();
-    rebuild.wait_serving();
+    imported.start_all();
+    imported.wait_serving();
     refused(node, &import, "in use");
     let replica = Server::start(&scratch, "replica", &[]);
-    follow(&replica, &rebuild.ports());
+    follow(&replica, &imported.ports());
     wait_same_executed(&source, &replica, seconds(60));
-    rebuild.follow(source.port(), "earliest");
+    imported.follow(source.port(), "earliest");
     fill(&source, 1, 100);
     wait_same_executed(&source, &replica, seconds(60));
     assert_same_data(&source, &replica);
     source.run(&["CREATE TABLE shop.last (a INT)"]);
-    rebuild.wait_executed(&source.executed(), seconds(30));
+    imported.wait_executed(&source.executed(), seconds(30));
     let back = scratch.directory("back");
-    done(&rebuild.nodes[0], &["dump", "--to", text(&back)]);
+    done(&imported.nodes[0], &["dump", "--to", text(&back)]);
     assert_files(&source, &back, 1..=5);
-    rebuild.nodes[0].stop();
+    imported.nodes[0].stop();
     refused(node, &import, "take an empty folder");
     let index = scratch.path().join("index");
-    fs::rename(disk::index(&rebuild.nodes[0].data()), &index).expect("moved");
-    fs::remove_dir_all(rebuild.nodes[0].data()).expect("removed");
+    fs::rename(disk::index(&imported.nodes[0].data()), &index).expect("moved");
+    fs::remove_dir_all(imported.nodes[0].data()).expect("removed");
     assert!(
         done(node, &["import", text(&archive), "--config", text(&config)])
             .contains("binlog.000002: 900")
@@ -157,7 +157,7 @@ fn files_are_dumped_imported_and_verified() {
         ],
         "index",
     );
-    disk::flip_bit(&disk::segments(&rebuild.nodes[0].data())[0], 2_000_000);
+    disk::flip_bit(&disk::segments(&imported.nodes[0].data())[0], 2_000_000);
     refused(node, &offline, "is damaged at offset");
 }
 

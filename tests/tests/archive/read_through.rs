@@ -111,29 +111,29 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
     cluster.purge("binlog.000006");
     cluster.nodes.iter_mut().for_each(Node::kill);
     let elsewhere = Scratch::new("one-log-anew");
-    let mut rebuild = Cluster::prepare(&elsewhere, 1, false);
-    let config = rebuild.nodes[0].config();
+    let mut imported = Cluster::prepare(&elsewhere, 1, false);
+    let config = imported.nodes[0].config();
     let import = ["import", "--archive", "--config", text(&config)];
-    rebuild.nodes[0].archive(&place);
-    refused(&rebuild.nodes[0], &import, "archive.key_file");
-    rebuild.nodes[0].archive(&section);
-    done(&rebuild.nodes[0], &import);
-    rebuild.start_all();
-    rebuild.wait_serving();
+    imported.nodes[0].archive(&place);
+    refused(&imported.nodes[0], &import, "archive.key_file");
+    imported.nodes[0].archive(&section);
+    done(&imported.nodes[0], &import);
+    imported.start_all();
+    imported.wait_serving();
     replica.run(&[
         "STOP REPLICA",
         "RESET REPLICA ALL",
         "DROP DATABASE shop",
         "RESET BINARY LOGS AND GTIDS",
     ]);
-    follow(&replica, &rebuild.ports());
+    follow(&replica, &imported.ports());
     wait_same_executed(&source, &replica, seconds(120));
-    rebuild.follow(source.port(), "earliest");
+    imported.follow(source.port(), "earliest");
     fill(&source, 2, 100);
     wait_same_executed(&source, &replica, seconds(60));
     assert_same_data(&source, &replica);
-    rebuild.purge("binlog.000007");
-    assert!(done(&rebuild.nodes[0], &["verify"]).contains("binlog.000006 in the archive: right"));
+    imported.purge("binlog.000007");
+    assert!(done(&imported.nodes[0], &["verify"]).contains("binlog.000006 in the archive: right"));
 }
 
 #[test]

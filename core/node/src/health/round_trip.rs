@@ -223,10 +223,10 @@ mod tests {
             (Some(14), Some(14))
         );
         // A restarted process ignores echoes of what its predecessor sent.
-        let mut rebuild = PeerTimings::default();
+        let mut restarted = PeerTimings::default();
         let ping = second.ping(TWO.1, Tick(4_000));
-        rebuild.receive((ONE.0, 12), Tick(3), TWO.0, &ping);
-        assert_eq!(rebuild.round_trip(TWO.0), None);
+        restarted.receive((ONE.0, 12), Tick(3), TWO.0, &ping);
+        assert_eq!(restarted.round_trip(TWO.0), None);
     }
 
     /// Whether a node is detected as a duplicate if these processes report, one per second.

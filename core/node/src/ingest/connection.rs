@@ -186,8 +186,8 @@ impl IngestHandler<'_> {
         let pause = self.ingest.retry_ms.clamp(shortest, longest);
         self.ingest.retry_ms = (pause * 2).min(longest);
         self.disconnect(State::Waiting(self.node.now.after_ms(pause)));
-        if let Some(alert) = failure.alert {
-            self.handle_mismatch(alert);
+        if let Some(mismatch) = failure.mismatch {
+            self.handle_mismatch(mismatch);
         }
     }
 

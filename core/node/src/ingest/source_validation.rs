@@ -152,8 +152,8 @@ impl IngestHandler<'_> {
     }
 
     /// Acts on a problem that a source connection detected.
-    pub(super) fn handle_mismatch(&mut self, alert: HistoryMismatch) {
-        match alert {
+    pub(super) fn handle_mismatch(&mut self, mismatch: HistoryMismatch) {
+        match mismatch {
             HistoryMismatch::Lost(_) if injected(Bug::RefusalForgotten) => {}
             HistoryMismatch::Lost(lost) => {
                 let source = self.ingest.server_uuid.unwrap_or_default();
@@ -213,7 +213,7 @@ fn check_has_all(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
     let lost = errant.of_uuid(facts.server_uuid);
     if !lost.is_empty() {
         return Err(Failure {
-            alert: Some(HistoryMismatch::Lost(lost.clone())),
+            mismatch: Some(HistoryMismatch::Lost(lost.clone())),
             ..lost_text(&lost).into()
         });
     }

@@ -429,7 +429,7 @@ mod tests {
     #[test]
     fn texts_have_the_character_set_of_their_table_or_database() {
         let makes = "CREATE TABLE t (n INT, c TEXT)";
-        let rebuild = [
+        let recreate = [
             "DROP DATABASE d",
             "CREATE DATABASE IF NOT EXISTS d CHARSET sjis",
             makes,
@@ -451,8 +451,8 @@ mod tests {
                 &["DROP DATABASE d", "CREATE DATABASE d", makes],
                 Some("utf8mb4"),
             ),
-            (true, &rebuild, Some("sjis")),
-            (false, &rebuild, None),
+            (true, &recreate, Some("sjis")),
+            (false, &recreate, None),
             (true, &[makes, "ALTER TABLE t CHARSET sjis"], Some("latin1")),
             (
                 true,

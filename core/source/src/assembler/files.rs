@@ -152,7 +152,7 @@ impl Assembler {
             let gtids = self.history.never_sent();
             let text = format!("the source has GTIDs that never were in its binlog: {gtids}");
             return Err(Failure {
-                alert: Some(HistoryMismatch::NeverSent(gtids)),
+                mismatch: Some(HistoryMismatch::NeverSent(gtids)),
                 ..text.into()
             });
         }

@@ -417,7 +417,7 @@ impl Assembler {
     fn lost(&self, seen: &str, lost: GtidSet) -> Failure {
         let text = self.wrong(&format!("{seen}: {}", lost_text(&lost))).text;
         Failure {
-            alert: Some(HistoryMismatch::Lost(lost)),
+            mismatch: Some(HistoryMismatch::Lost(lost)),
             ..text.into()
         }
     }

@@ -15,19 +15,19 @@ pub(super) fn nodes(seed: u64, settings: &mut Settings) -> u64 {
     let voters = *rng.pick(&[3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 1, 2, 4, 5, 5, 7]);
     let free = NODES_MAX - voters;
     if rng.chance(400_000) {
-        settings.repair_copies = *rng.pick(&[1, 1, 1, 2, 2, 3]).min(&free);
+        settings.spares = *rng.pick(&[1, 1, 1, 2, 2, 3]).min(&free);
     }
     if rng.chance(200_000) {
-        settings.learners = *rng.pick(&[1, 1, 2]).min(&(free - settings.repair_copies));
+        settings.learners = *rng.pick(&[1, 1, 2]).min(&(free - settings.spares));
     }
     settings.learner_kib_s = *rng.pick(&[512, settings.learner_kib_s]);
-    voters + settings.learners + settings.repair_copies
+    voters + settings.learners + settings.spares
 }
 
 /// Generates membership changes. Most schedules without a spare or a learner have none.
 pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "members", 0);
-    let moves = settings.repair_copies + settings.learners > 0;
+    let moves = settings.spares + settings.learners > 0;
     if nodes == 1 || !rng.chance(if moves { 800_000 } else { 150_000 }) {
         return Vec::new();
     }
@@ -45,11 +45,7 @@ pub(super) fn faults(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
 /// join the survivor.
 pub(super) fn recoveries(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "recoveries", 0);
-    if !rng.chance(if settings.repair_copies > 0 {
-        150_000
-    } else {
-        10_000
-    }) {
+    if !rng.chance(if settings.spares > 0 { 150_000 } else { 10_000 }) {
         return Vec::new();
     }
     let all = (0..*rng.pick(&[1, 1, 2])).map(|_| Fault {
@@ -66,15 +62,15 @@ pub(super) fn recoveries(seed: u64, nodes: u64, settings: &Settings) -> Vec<Faul
 /// receives the whole change at once when it resumes. All nodes crash soon afterwards.
 fn missed(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
     let rng = &mut Rng::new(seed, "members missed", 0);
-    let voters = nodes - settings.repair_copies - settings.learners;
-    if settings.repair_copies == 0 || voters == 1 || !rng.chance(MISSED_PPM) {
+    let voters = nodes - settings.spares - settings.learners;
+    if settings.spares == 0 || voters == 1 || !rng.chance(MISSED_PPM) {
         return Vec::new();
     }
     let between = rng.range(300, 1_000);
     let mut at_ms = rng.range(700, settings.faults_ms);
     let stays = rng.range(1, voters);
     let sleeper = stays % voters + 1;
-    let come = nodes - settings.repair_copies + 1..=nodes;
+    let come = nodes - settings.spares + 1..=nodes;
     let go = (1..=voters).filter(|node| *node != stays);
     let fault = |at_ms, for_ms, what| Fault {
         at_ms,
@@ -100,7 +96,7 @@ fn missed(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
 }
 
 fn story(rng: &mut Rng, at_ms: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
-    let inside = nodes - settings.repair_copies;
+    let inside = nodes - settings.spares;
     let voters = inside - settings.learners;
     let any = Target::Node(rng.range(1, nodes));
     let voter = match rng.below(3) {

@@ -20,7 +20,7 @@ pub(super) fn faults(seed: u64, nodes: u64, world: &Settings) -> Vec<Fault> {
     if nodes == 1 || !rng.chance(SCHEDULES_PPM) {
         return Vec::new();
     }
-    let voters = nodes.saturating_sub(world.repair_copies + world.learners);
+    let voters = nodes.saturating_sub(world.spares + world.learners);
     if voters >= 3 && rng.chance(LAGGING_PPM) {
         return wipe_with_lagging_nodes(rng, voters);
     }
