@@ -33,8 +33,8 @@ pub struct Case {
 }
 
 impl Case {
-    /// Runs the case without a mutation, using a scratch file in `directory`. Returns an error if it
-    /// fails even so.
+    /// Runs the case without a mutation, using a scratch file in `directory`. Returns an error if
+    /// it fails even so.
     pub fn survey(program: &Path, arguments: &[&str], directory: &Path) -> Result<Case, String> {
         let arguments = arguments.iter().map(|&one| one.to_owned()).collect();
         let mut case = Case {
