@@ -36,17 +36,14 @@ fn differences(all: &Value, schema: &Value, value: &Value, path: &str) -> Vec<St
         let to = all.pointer(&to[1..]).unwrap_or_else(|| panic!("no {to}"));
         return differences(all, to, value, path);
     }
-    if let Some(any) = schema["anyOf"].as_array() {
+    if let Some(any) = schema["anyOf"].as_array().or(schema["oneOf"].as_array()) {
         let each = any.iter().map(|one| differences(all, one, value, path));
         return each.min_by_key(Vec::len).unwrap_or_default();
     }
-    if let Some(one_of) = schema["enum"].as_array() {
-        return match one_of.contains(value) {
-            true => Vec::new(),
-            false => vec![format!("{path} is {value}")],
-        };
+    if schema.get("const").is_some_and(|only| only != value) {
+        return vec![format!("{path} is {value}")];
     }
-    let is_right = match schema["type"].as_str() {
+    let has_type = |name: &Value| match name.as_str() {
         Some("string") => value.is_string(),
         Some("integer") => value.is_u64(),
         Some("boolean") => value.is_boolean(),
@@ -54,6 +51,10 @@ fn differences(all: &Value, schema: &Value, value: &Value, path: &str) -> Vec<St
         Some("array") => value.is_array(),
         Some("object") => value.is_object(),
         other => panic!("{path} is to be {other:?}"),
+    };
+    let is_right = match &schema["type"] {
+        Value::Array(names) => names.iter().any(has_type),
+        name => has_type(name),
     };
     if !is_right {
         return vec![format!("{path} is {value}, not {}", schema["type"])];
