@@ -3,7 +3,7 @@
 //! | version | since | adds |
 //! |---|---|---|
 //! | 1 | 0.1 | |
-//! | 2 | 0.2 | the version itself; persistent refusals; GTIDs that no source sends; compression; future voters |
+//! | 2 | 0.2 | the version itself; persistent refusals; skipped GTIDs; compression; future voters |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
 //! supported version. The leader raises the cluster version by one when all members support the

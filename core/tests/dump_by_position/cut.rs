@@ -52,7 +52,7 @@ proptest! {
             while !recut.has(chunk) {
                 recut.take(blocks.next().expect("the file has it")).expect("a file");
             }
-            prop_assert!(recut.repair_copy(&file, row).is_some_and(|repair_copy| repair_copy.body == body), "{:?}", row);
+            prop_assert!(recut.repair_copy(&file, row).is_some_and(|copy| copy.body == body), "{:?}", row);
         }
     }
 }

@@ -74,7 +74,7 @@ pub async fn run(ends: Endpoints, requests: mpsc::UnboundedReceiver<Request>) {
         .subscribe();
     let ended = tokio::select! {
         biased;
-        _ = source_unreachable.wait_for(|source_unreachable| *source_unreachable) => Err(Failure::from("the source cannot be reached")),
+        _ = source_unreachable.wait_for(|is| *is) => Err(Failure::from("the source cannot be reached")),
         ended = ends.follow(requests) => ended,
     };
     let epoch = ends.epoch;

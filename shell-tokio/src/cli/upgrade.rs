@@ -54,7 +54,8 @@ fn verdict(status: &Status, supported_version: Version) -> Result<String, String
     let cluster_version = status.cluster_version.max(1);
     if supported_version.0 < cluster_version {
         return Err(format!(
-            "this program ({program}) knows versions up to {supported_version}, and the cluster speaks version {cluster_version}: \
+            "this program ({program}) knows versions up to {supported_version}, \
+             and the cluster speaks version {cluster_version}: \
              it could not read the log. Take a later one"
         ));
     }
@@ -62,7 +63,8 @@ fn verdict(status: &Status, supported_version: Version) -> Result<String, String
         format!("This program ({program}) can join: the cluster speaks version {cluster_version}");
     text += &match supported_version.0 > cluster_version {
         true => format!(
-            ", and {supported_version} when all members run it. Until then each node can go back to the program that it \
+            ", and {supported_version} when all members run it. \
+             Until then each node can go back to the program that it \
              runs now; after that, none can\n"
         ),
         false => ". Each node can go back to the program that it runs now\n".to_owned(),

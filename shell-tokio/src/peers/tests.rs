@@ -1,3 +1,5 @@
+//! Tests the connections between nodes.
+
 use kingbus_core::base::types::Index;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::members::Member;

@@ -51,7 +51,7 @@ fn is(file: &str, made: &str) {
     let differs = made.lines().find(|line| !page.lines().any(|l| l == *line));
     assert!(
         page == made,
-        "{file} is not what the code says, for example: {differs:?}\nTo write it anew: \
+        "{file} is out of date, for example: {differs:?}\nTo regenerate it: \
          REFERENCE=write cargo test --profile quick --package kingbus --lib reference"
     );
 }

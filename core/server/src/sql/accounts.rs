@@ -11,7 +11,8 @@ use crate::result::SqlError;
 
 /// Privileges commonly granted to binlog readers that have no effect, because kingbus has no
 /// tables.
-const IGNORED_PRIVILEGES: &str = "USAGE, SELECT, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, TRIGGER, SHOW VIEW, \
+const IGNORED_PRIVILEGES: &str = "USAGE, SELECT, RELOAD, SHOW DATABASES, LOCK TABLES, EVENT, \
+    TRIGGER, SHOW VIEW, \
     BACKUP_ADMIN, REPLICATION_APPLIER";
 
 impl Parser<'_> {

@@ -1,3 +1,5 @@
+//! Tests the index on real files.
+
 use kingbus_core::base::types::{SegmentId, Span, Term};
 use kingbus_core::log::state::applied::Applied;
 use kingbus_core::log::state::index::Content;
