@@ -64,6 +64,7 @@ impl Buffers {
 }
 
 /// Whether this length justifies a pooled buffer.
+#[inline]
 fn fills(len: usize) -> bool {
     (BUFFER_BYTES / 2..=BUFFER_BYTES).contains(&len)
 }
@@ -78,6 +79,7 @@ pub struct Buffer {
 
 impl Buffer {
     /// Returns the underlying vector, for appending.
+    #[inline]
     pub fn memory(&mut self) -> &mut Vec<u8> {
         &mut self.memory
     }
@@ -103,12 +105,14 @@ impl From<Buffer> for Bytes {
 impl Deref for Buffer {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         &self.memory[self.from..]
     }
 }
 
 impl DerefMut for Buffer {
+    #[inline]
     fn deref_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.from..]
     }
@@ -121,6 +125,7 @@ struct Used {
 }
 
 impl AsRef<[u8]> for Used {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }

@@ -27,11 +27,13 @@ static MULTIPLIED: LazyLock<CrcParams> = LazyLock::new(|| {
 });
 
 /// Returns the CRC-32C of `bytes`.
+#[inline]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc32c_append(0, bytes)
 }
 
 /// Extends `crc` with `bytes`.
+#[inline]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     if bytes.len() < LONG_BYTES_MIN || *INSTRUCTION {
         return crc32c::crc32c_append(crc, bytes);

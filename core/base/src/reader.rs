@@ -8,25 +8,30 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Reader { rest: bytes }
     }
 
     /// Returns the unread bytes.
+    #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
     /// Returns the number of unread bytes.
+    #[inline]
     pub fn len(&self) -> usize {
         self.rest.len()
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
     /// The next `n` bytes.
+    #[inline]
     pub fn bytes(&mut self, n: usize) -> Option<&'a [u8]> {
         let (head, rest) = self.rest.split_at_checked(n)?;
         self.rest = rest;
@@ -41,41 +46,49 @@ impl<'a> Reader<'a> {
     }
 
     /// One byte.
+    #[inline]
     pub fn u8(&mut self) -> Option<u8> {
         self.array::<1>().map(|[b]| b)
     }
 
     /// Two bytes.
+    #[inline]
     pub fn u16(&mut self) -> Option<u16> {
         self.array().map(u16::from_le_bytes)
     }
 
     /// Three bytes.
+    #[inline]
     pub fn u24(&mut self) -> Option<u32> {
         self.uint(3).map(|n| n as u32)
     }
 
     /// Four bytes.
+    #[inline]
     pub fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
     /// Six bytes.
+    #[inline]
     pub fn u48(&mut self) -> Option<u64> {
         self.uint(6)
     }
 
     /// Seven bytes.
+    #[inline]
     pub fn u56(&mut self) -> Option<u64> {
         self.uint(7)
     }
 
     /// Eight bytes.
+    #[inline]
     pub fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
     /// Reads a length-encoded integer. `0xfb` (NULL) and `0xff` are invalid.
+    #[inline]
     pub fn lenenc(&mut self) -> Option<u64> {
         let mut ahead = *self;
         let n = match ahead.u8()? {
@@ -90,6 +103,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads bytes prefixed by a length-encoded length.
+    #[inline]
     pub fn lenenc_bytes(&mut self) -> Option<&'a [u8]> {
         let mut ahead = *self;
         let n = usize::try_from(ahead.lenenc()?).ok()?;
@@ -109,6 +123,7 @@ impl<'a> Reader<'a> {
     /// Reads an unsigned varint of MySQL's serialization library (mysql/serialization), used in
     /// GTID_TAGGED events and tagged GTID sets. The number of trailing one bits in the first byte
     /// is the number of bytes that follow.
+    #[inline]
     pub fn varint(&mut self) -> Option<u64> {
         let mut ahead = *self;
         let more = ahead.rest.first()?.trailing_ones();
@@ -124,11 +139,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a signed (zigzag) varint of the same library.
+    #[inline]
     pub fn varint_signed(&mut self) -> Option<i64> {
         let n = self.varint()?;
         Some((n >> 1) as i64 ^ -((n & 1) as i64))
     }
 
+    #[inline]
     fn uint(&mut self, n: usize) -> Option<u64> {
         let mut wide = [0; 8];
         wide.get_mut(..n)?.copy_from_slice(self.bytes(n)?);

@@ -57,6 +57,7 @@ pub struct DiskId(NonZeroU32);
 
 impl DiskId {
     /// Converts the stored and wire format, in which 0 means none.
+    #[inline]
     pub fn new(number: u32) -> Option<DiskId> {
         NonZeroU32::new(number).map(DiskId)
     }
@@ -67,6 +68,7 @@ impl DiskId {
     }
 
     /// Returns the stored and wire format; 0 for none.
+    #[inline]
     pub fn number(disk: Option<DiskId>) -> u32 {
         disk.map_or(0, |disk| disk.0.get())
     }
@@ -83,6 +85,7 @@ pub const TICK_MS: u64 = 10;
 
 impl Index {
     /// The index after this one.
+    #[inline]
     pub fn next(self) -> Index {
         Index(self.0 + 1)
     }
@@ -90,6 +93,7 @@ impl Index {
 
 impl Tick {
     /// This tick plus a number of milliseconds, rounded up to whole ticks.
+    #[inline]
     pub fn after_ms(self, ms: u64) -> Tick {
         Tick(self.0.saturating_add(ms.div_ceil(TICK_MS)))
     }
@@ -120,10 +124,12 @@ pub struct Slice {
 
 impl Slice {
     /// Length in bytes.
+    #[inline]
     pub fn len(&self) -> u32 {
         self.to - self.from
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.from == self.to
     }

@@ -98,11 +98,13 @@ impl ChunkBuilder {
     }
 
     /// Bytes of events so far.
+    #[inline]
     pub fn events_len(&self) -> usize {
         self.body.len() - HEAD_LEN
     }
 
     /// Appends bytes of events.
+    #[inline]
     pub fn push(&mut self, bytes: &[u8]) {
         assert!(
             self.events_len() + bytes.len() <= CHUNK_BYTES_MAX,
@@ -112,11 +114,13 @@ impl ChunkBuilder {
     }
 
     /// Returns the events from offset `at`.
+    #[inline]
     pub fn events_from(&self, at: usize) -> &[u8] {
         &self.body[HEAD_LEN + at..]
     }
 
     /// Returns the underlying vector, for appending events directly instead of with `push`.
+    #[inline]
     pub fn memory(&mut self) -> &mut Vec<u8> {
         self.body.memory()
     }
@@ -161,6 +165,7 @@ impl ChunkBuilder {
     }
 
     /// Number of transactions in the table.
+    #[inline]
     pub fn transactions(&self) -> usize {
         self.transactions.len()
     }

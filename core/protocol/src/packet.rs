@@ -30,6 +30,7 @@ pub fn write_packet(out: &mut Vec<u8>, seq: &mut u8, payload: &[u8]) {
 }
 
 /// Encodes the header of a packet of `len` bytes.
+#[inline]
 pub fn header(len: usize, seq: u8) -> [u8; HEADER_LEN] {
     assert!(
         len <= PACKET_BYTES_MAX,
@@ -40,6 +41,7 @@ pub fn header(len: usize, seq: u8) -> [u8; HEADER_LEN] {
 }
 
 /// Parses the length and sequence number; None if `input` is shorter than a header.
+#[inline]
 pub fn parse_header(input: &[u8]) -> Option<(usize, u8)> {
     let &[a, b, c, seq] = input.first_chunk::<HEADER_LEN>()?;
     Some((u32::from_le_bytes([a, b, c, 0]) as usize, seq))

@@ -94,12 +94,14 @@ impl Boundary {
     }
 
     /// Returns the GTID of the open transaction.
+    #[inline]
     pub fn open(&self) -> Option<Gtid> {
         self.open.map(|open| open.gtid)
     }
 
     /// Processes the next event. `event` includes the header, and may be only a prefix of a long
     /// event (65 KiB is always enough).
+    #[inline]
     pub fn event(
         &mut self,
         head: &Header,

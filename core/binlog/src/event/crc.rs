@@ -3,6 +3,7 @@
 use super::{CHECKSUM_LEN, Checksum, checksum_ok};
 
 /// Whether the last 4 bytes of an event are the CRC32 of the rest.
+#[inline]
 pub fn matches(event: &[u8]) -> bool {
     let Some((covered, stored)) = event.split_last_chunk::<CHECKSUM_LEN>() else {
         return false;
@@ -30,6 +31,7 @@ pub struct Crc {
 
 impl Crc {
     /// `len` is the length of the event, including header and checksum.
+    #[inline]
     pub fn new(len: usize) -> Crc {
         assert!(len > CHECKSUM_LEN, "an event has a header");
         Crc {
@@ -39,6 +41,7 @@ impl Crc {
         }
     }
 
+    #[inline]
     pub fn update(&mut self, bytes: &[u8]) {
         let (covered, stored) = bytes.split_at(bytes.len().min(self.covered_left));
         self.hasher.update(covered);
@@ -51,6 +54,7 @@ impl Crc {
     }
 
     /// Whether the CRC32 matches. All bytes of the event must have been passed to `update`.
+    #[inline]
     pub fn finish(self) -> bool {
         assert_eq!(
             self.stored.len(),

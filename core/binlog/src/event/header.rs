@@ -25,6 +25,7 @@ pub struct Header {
 impl Header {
     /// Parses the first 19 bytes. Returns `None` if the input or the length field is shorter than
     /// that.
+    #[inline]
     pub fn parse(bytes: &[u8]) -> Option<Header> {
         let mut r = Reader::new(bytes);
         let head = Header {
@@ -38,6 +39,7 @@ impl Header {
         (head.len as usize >= HEADER_LEN).then_some(head)
     }
 
+    #[inline]
     pub fn encode(&self) -> [u8; HEADER_LEN] {
         let mut out = [0; HEADER_LEN];
         out[..4].copy_from_slice(&self.timestamp.to_le_bytes());
@@ -54,6 +56,7 @@ impl Header {
 const LEN_AT: usize = 9;
 
 /// Returns the length of the first event, whose header must be complete.
+#[inline]
 pub fn event_len(events: &[u8]) -> usize {
     assert!(
         events.len() >= HEADER_LEN,

@@ -51,6 +51,7 @@ pub enum Checksum {
 
 impl Checksum {
     /// Returns the length of the checksum in bytes.
+    #[inline]
     pub fn trailer_len(self) -> usize {
         match self {
             Checksum::None => 0,
@@ -103,6 +104,7 @@ impl From<GtidError> for EventError {
 ///
 /// In the format description of an open file, [`flags::IN_USE`] is set after the checksum is
 /// computed, so the flag is ignored.
+#[inline]
 pub fn checksum_ok(event: &[u8]) -> bool {
     let Some((covered, stored)) = event.split_last_chunk::<CHECKSUM_LEN>() else {
         return false;
@@ -111,6 +113,7 @@ pub fn checksum_ok(event: &[u8]) -> bool {
 }
 
 /// Computes the CRC32 of an event, given without its checksum.
+#[inline]
 fn checksum_of(covered: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     match Header::parse(covered) {
@@ -125,6 +128,7 @@ fn checksum_of(covered: &[u8]) -> u32 {
 }
 
 /// Splits a whole event into header and body, dropping the checksum.
+#[inline]
 fn split(event: &[u8], checksum: Checksum) -> Result<(Header, &[u8]), EventError> {
     let head = Header::parse(event).ok_or(EventError::Truncated)?;
     if head.len as usize != event.len() {
@@ -136,6 +140,7 @@ fn split(event: &[u8], checksum: Checksum) -> Result<(Header, &[u8]), EventError
 }
 
 /// Like [`split`], but also checks the kind.
+#[inline]
 fn split_kind(event: &[u8], kind: u8, checksum: Checksum) -> Result<(Header, &[u8]), EventError> {
     let (head, body) = split(event, checksum)?;
     if head.kind == kind {

@@ -28,10 +28,12 @@ impl Intervals {
         Intervals { list }
     }
 
+    #[inline]
     pub(super) fn as_slice(&self) -> &[Interval] {
         &self.list
     }
 
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }

@@ -17,6 +17,7 @@ pub struct GtidSet {
 
 impl GtidSet {
     /// The empty set.
+    #[inline]
     pub fn new() -> Self {
         Self::default()
     }
@@ -28,6 +29,7 @@ impl GtidSet {
         set
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.axes.is_empty()
     }

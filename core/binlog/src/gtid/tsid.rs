@@ -86,6 +86,7 @@ impl Tag {
     }
 
     /// Whether this is "untagged".
+    #[inline]
     pub fn is_none(&self) -> bool {
         self.len == 0
     }
@@ -119,6 +120,7 @@ pub(super) fn in_tag(c: u8) -> bool {
 
 impl Tsid {
     /// Returns the TSID of a source's untagged transactions.
+    #[inline]
     pub fn untagged(uuid: Uuid) -> Tsid {
         Tsid {
             uuid,

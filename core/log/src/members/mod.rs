@@ -256,6 +256,7 @@ impl Members {
     }
 
     /// Whether there are no known members.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
@@ -266,17 +267,20 @@ impl Members {
     }
 
     /// Returns the member with this node ID.
+    #[inline]
     pub fn get(&self, id: NodeId) -> Option<&Member> {
         self.all.iter().find(|member| member.id == id)
     }
 
     /// Whether a joint change is in progress, which requires a quorum of both the old and the new
     /// voters.
+    #[inline]
     pub fn is_joint(&self) -> bool {
         self.all.iter().any(|member| member.outgoing)
     }
 
     /// Whether the node is a voter and remains one after any change in progress.
+    #[inline]
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.get(id)
             .is_some_and(|member| member.role == Role::Voter)
@@ -477,6 +481,7 @@ impl Members {
 
     /// Returns the disk ID that distinguishes this log from all others, once the log has recorded
     /// one.
+    #[inline]
     pub fn founder(&self) -> Option<DiskId> {
         self.founder
     }
