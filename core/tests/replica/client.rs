@@ -66,8 +66,10 @@ pub(crate) const FAKE_RSA: RsaEncrypt = |pem, plain| Ok([pem.as_bytes(), plain].
 
 /// Returns a key that reverses [`FAKE_RSA`].
 pub(crate) fn server_key() -> Arc<ServerKey> {
-    let decrypt = |block: &[u8]| block.strip_prefix(b"PEM").map(<[u8]>::to_vec);
-    Arc::new(ServerKey::new("PEM".to_owned(), decrypt))
+    // Recorded conversations show the length of a real 2048-bit key.
+    const PEM: [u8; 451] = [b'P'; 451];
+    let decrypt = |block: &[u8]| block.strip_prefix(&PEM).map(<[u8]>::to_vec);
+    Arc::new(ServerKey::new("P".repeat(PEM.len()), decrypt))
 }
 
 impl Client {
