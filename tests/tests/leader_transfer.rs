@@ -68,17 +68,17 @@ fn leader_with_a_poor_source_connection_transfers_leadership() {
     let port = source.port();
     let mut stage = Topology::with(scratch, cluster, source, port);
     load::prepare(&stage.source);
-    let troubles: [fn(&Proxy); 2] = [
+    let faults: [fn(&Proxy); 2] = [
         |way| way.set(Mode::Closed),
         |way| way.set_delay(Duration::from_millis(50)),
     ];
     let mut ways = Vec::new();
-    for (number, trouble) in troubles.into_iter().enumerate() {
+    for (number, fault) in faults.into_iter().enumerate() {
         let leader = stage.cluster.leader();
         let way = Proxy::start_for(port, Some(stage.cluster.nodes[leader].process().id()));
         stage.cluster.follow(way.port(), "earliest");
         stage.cluster.wait_source("streaming", seconds(30));
-        trouble(&way);
+        fault(&way);
         ways.push(way);
         wait::until("another node leads", seconds(90), || {
             (stage.cluster.leader() != leader).then_some(())

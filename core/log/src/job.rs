@@ -6,11 +6,11 @@ use kingbus_base::types::{DiskId, Index, SegmentId, Span, Term};
 use kingbus_binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
 
-use super::check::{self, Checked};
 use super::patch;
 use super::record::{RECORD_HEADER_LEN, record_len};
 use super::record_reader::RecordReader;
 use super::reindex::{self, Reindexed};
+use super::verify_segments::{self, Checked};
 use crate::state::index::{BinlogFile, Checkpoint, IndexOp, Row};
 
 /// Maximum entries per job.
@@ -122,9 +122,9 @@ impl Job {
     pub fn carry_out(self, log: &StableLog, store: &mut dyn Store) -> Done {
         let checked = |checked| Done::Checked(Box::new(checked));
         let done = match self {
-            Job::Check(first, last) => check::check(log, store, first, last).map(checked),
+            Job::Check(first, last) => verify_segments::check(log, store, first, last).map(checked),
             Job::CheckAt(place) => locate(log, store, place)
-                .and_then(|first| check::check(log, store, first, log.applied.next()))
+                .and_then(|first| verify_segments::check(log, store, first, log.applied.next()))
                 .map(checked),
             Job::Patch(first, last, repair_copies) => {
                 patch::patch(log, store, (first, last), &repair_copies).map(checked)

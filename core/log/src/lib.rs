@@ -3,7 +3,6 @@
 #![forbid(unsafe_code)]
 
 mod bookmark;
-mod check;
 pub mod chunk;
 mod effect;
 mod job;
@@ -17,10 +16,10 @@ mod reindex;
 mod scan;
 pub mod state;
 mod verify;
+mod verify_segments;
 mod writer;
 
 pub use bookmark::Bookmarks;
-pub use check::{Checked, CorruptRange};
 pub use effect::DiskEffect;
 pub use job::{Done, JOB_ROWS_MAX, Job, LogPosition, RepairCopy, StableLog, Store, record_start};
 pub use log_start::{LogStart, find_log_start};
@@ -31,4 +30,5 @@ pub use recovery::{Recovered, Recovery};
 pub use reindex::Reindexed;
 pub use scan::Corruption;
 pub use verify::check_body;
+pub use verify_segments::{Checked, CorruptRange};
 pub use writer::{End, HardState, Layout, SegmentStart, Writer, entry_crc};

@@ -10,7 +10,7 @@ use kingbus_binlog::gtid::Uuid;
 use super::record::Kind;
 use super::scan::{Read, scan};
 use crate::state::base::Base;
-use crate::state::stored::{self, first, second};
+use crate::state::stored::{self, v1, v2};
 
 /// The start of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,20 +30,20 @@ impl LogStart {
             .map_or(Version::FIRST, |b| b.applied.cluster_version);
         let body = match cluster_version {
             Version::FIRST => {
-                let base = base.as_ref().map(first::Base::from);
+                let base = base.as_ref().map(v1::Base::from);
                 stored::encode(
                     &[1],
-                    &first::LogStart {
+                    &v1::LogStart {
                         first: *first,
                         base,
                     },
                 )
             }
             _ => {
-                let base = base.as_ref().map(second::Base::from);
+                let base = base.as_ref().map(v2::Base::from);
                 stored::encode(
                     &[2],
-                    &second::LogStart {
+                    &v2::LogStart {
                         first: *first,
                         base,
                     },
@@ -58,12 +58,12 @@ impl LogStart {
         Ok(
             match stored::version("a beginning", body, 1, supported_version)? {
                 (Version::FIRST, body) => {
-                    let first::LogStart { first, base } = stored::decode(body)?;
+                    let v1::LogStart { first, base } = stored::decode(body)?;
                     let base = base.map(Base::from);
                     LogStart { first, base }
                 }
                 (_, body) => {
-                    let second::LogStart { first, base } = stored::decode(body)?;
+                    let v2::LogStart { first, base } = stored::decode(body)?;
                     let base = base.map(Base::from);
                     LogStart { first, base }
                 }

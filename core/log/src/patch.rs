@@ -12,12 +12,12 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Term};
 use raft_proto::eraftpb::EntryType;
 
-use super::check::{CheckUnit, Checked, Gap, Walk, check};
 use super::job::{LogPosition, RepairCopy, StableLog, Store, record_end, record_start};
 use super::record::{
     Kind, PATCHED, RECORD_HEADER_LEN, RecordHeader, SEGMENT_HEADER_LEN, SegmentHeader, header_crc,
 };
 use super::record_reader::RecordReader;
+use super::verify_segments::{CheckUnit, Checked, Gap, Walk, check};
 use crate::state::index::{Content, Row};
 
 /// The longest body of padding.

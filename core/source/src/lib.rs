@@ -21,19 +21,19 @@ mod assembler;
 mod chunks;
 pub mod configured;
 mod dump;
-mod history;
 mod login;
+mod previous_gtids;
 mod release;
 mod reply;
 mod session;
 mod setup;
-mod stored;
+mod stored_binlog;
 
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
-pub use history::{History, HistoryMismatch};
+pub use previous_gtids::{History, HistoryMismatch};
 pub use session::Session;
-pub use stored::{StoredFile, number, raised};
+pub use stored_binlog::{StoredFile, number, raised};
 
 /// The settings of a connection to a source.
 #[derive(Clone)]

@@ -65,7 +65,7 @@ impl World {
             let follow = true;
             AdminInput::Follow { token, follow }
         } else if is_healed && self.hosts[node].process.is_unarchived {
-            AdminInput::Archive { trouble: None }
+            AdminInput::Archive { error: None }
         } else if !is_healed && self.admin.rng.chance(ASKS_PPM) {
             self.any_request(token, status)
         } else {
@@ -131,7 +131,7 @@ impl World {
                 to: "other.000001".to_owned(),
             },
             (11, _) => AdminInput::Archive {
-                trouble: rng.chance(700_000).then(|| "no bucket".to_owned()),
+                error: rng.chance(700_000).then(|| "no bucket".to_owned()),
             },
             (12, _) if rng.chance(300_000) => AdminInput::StepDown { token },
             (13 | 14, _) => AdminInput::ChangeFailover {

@@ -423,8 +423,8 @@ impl World {
                 host.process.orders.remove(number);
             }
             Input::Source(input) => self.keep_for_later(node, input),
-            Input::Admin(AdminInput::Archive { trouble }) => {
-                host.process.is_unarchived = trouble.is_some();
+            Input::Admin(AdminInput::Archive { error }) => {
+                host.process.is_unarchived = error.is_some();
             }
             Input::Admin(request) => {
                 let applied = Index(self.oracles.state.next(node).0 - 1);

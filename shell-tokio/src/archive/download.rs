@@ -138,7 +138,7 @@ impl Download {
     /// Waits for more data. Returns false at the end of the object, or if too much has arrived
     /// without a complete block.
     async fn receive(&mut self) -> Result<bool, ArchiveError> {
-        let mut trouble = ArchiveError::Unavailable(self.bucket.failed(
+        let mut last_error = ArchiveError::Unavailable(self.bucket.failed(
             &self.file.name,
             "read",
             "answers end too early",
@@ -155,7 +155,7 @@ impl Download {
                     self.packed.extend_from_slice(&bytes);
                     return Ok(true);
                 }
-                Some(Err(error)) => trouble = self.bucket.read_error(&self.file.name, &error),
+                Some(Err(error)) => last_error = self.bucket.read_error(&self.file.name, &error),
                 None => {}
             }
             self.body = stream::empty().boxed();
@@ -165,10 +165,10 @@ impl Download {
                 sleep(PAUSE).await;
             }
             if let Err(error) = self.request().await {
-                trouble = self.bucket.read_error(&self.file.name, &error);
+                last_error = self.bucket.read_error(&self.file.name, &error);
             }
         }
-        Err(trouble)
+        Err(last_error)
     }
 
     async fn request(&mut self) -> object_store::Result<()> {

@@ -46,8 +46,8 @@ pub enum ArchiveError {
 }
 
 impl From<ArchiveError> for String {
-    fn from(trouble: ArchiveError) -> String {
-        match trouble {
+    fn from(error: ArchiveError) -> String {
+        match error {
             ArchiveError::Unavailable(text) | ArchiveError::Lost(text) => text,
         }
     }

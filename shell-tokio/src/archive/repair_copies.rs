@@ -35,12 +35,12 @@ pub async fn serve_repair_copies(archive: Arc<Archive>, requests: Arc<NodeHandle
             continue;
         };
         let found = repair_copies(&archive, &requests, (&file, &rows), &mut open).await;
-        let repair_copies = found.map(Some).unwrap_or_else(|trouble| {
+        let repair_copies = found.map(Some).unwrap_or_else(|error| {
             open = None;
-            let is_lost = matches!(trouble, ArchiveError::Lost(_));
+            let is_lost = matches!(error, ArchiveError::Lost(_));
             warn!(
                 "the archive does not help with a repair: {}",
-                String::from(trouble)
+                String::from(error)
             );
             is_lost.then(Vec::new)
         });

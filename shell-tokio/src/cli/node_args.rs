@@ -85,12 +85,12 @@ impl NodeArgs {
             "KINGBUS_ADMIN_TOKEN",
         )?;
         let found = own.map_or(Ok(None), |own| own.token);
-        let (token, trouble) = match (given, found) {
+        let (token, token_error) = match (given, found) {
             (Some(given), _) => (Some(given), None),
             (None, Ok(found)) => (found, None),
-            (None, Err(trouble)) => (None, Some(trouble)),
+            (None, Err(token_error)) => (None, Some(token_error)),
         };
         let address = named.map_or_else(|| at.clone(), str::to_owned);
-        Client::new(address, at, encryption, ca.as_deref(), token, trouble)
+        Client::new(address, at, encryption, ca.as_deref(), token, token_error)
     }
 }

@@ -15,11 +15,11 @@ mod log_thread;
 pub mod open;
 mod preallocate_thread;
 mod purge_thread;
+mod read_windows;
 mod reader;
 mod retry;
 mod space;
 pub(crate) mod storage;
-mod windows;
 mod zero_fill;
 
 use std::path::{Path, PathBuf};

@@ -11,7 +11,7 @@ use kingbus_core::node::io::DiskInput;
 
 use super::cache::Cache;
 use super::files::{self, Files};
-use super::windows::{Buffer, Found, ReadGuard, WINDOWS_MAX, Windows, record_bytes, start_of};
+use super::read_windows::{Buffer, Found, ReadGuard, WINDOWS_MAX, Windows, record_bytes, start_of};
 use super::{DiskResponses, Stored};
 use crate::metrics::counters::READ_BYTES;
 use crate::os;
@@ -224,7 +224,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::super::files::write_at;
-    use super::super::windows::{STALL_TIMEOUT, WINDOW_BYTES};
+    use super::super::read_windows::{STALL_TIMEOUT, WINDOW_BYTES};
     use super::*;
 
     const SEGMENT: SegmentId = SegmentId(3);

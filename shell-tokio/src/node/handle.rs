@@ -255,9 +255,9 @@ impl NodeHandle {
     }
 
     /// Reports why archiving fails, or `None` once it works again.
-    pub async fn report_archive_error(&self, trouble: Option<String>) {
+    pub async fn report_archive_error(&self, error: Option<String>) {
         // Irrelevant if the node has stopped.
-        let _ = self.inbox.admin(AdminInput::Archive { trouble }).await;
+        let _ = self.inbox.admin(AdminInput::Archive { error }).await;
     }
 
     /// Delivers the archive's repair copies of the entries that the node requested.

@@ -86,11 +86,11 @@ async fn send(
             to.send(beat).await;
             due = Instant::now() + heartbeat;
         };
-        let block = block.map_err(|trouble| match trouble {
+        let block = block.map_err(|error| match error {
             ArchiveError::Lost(text) => {
                 ArchiveError::Lost(format!("{text}. Its transactions are '{}'", file.gtids))
             }
-            ArchiveError::Unavailable(_) => trouble,
+            ArchiveError::Unavailable(_) => error,
         })?;
         let mut out = Vec::with_capacity(block.as_ref().map_or(0, Vec::len));
         let taken = match &block {

@@ -6,7 +6,7 @@ use raft_proto::eraftpb::ConfChangeV2;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Members;
-use crate::state::stored::{self, first, second};
+use crate::state::stored::{self, v1, v2};
 
 /// A Raft configuration change, as stored in a log entry.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,8 +39,8 @@ impl Reconfiguration {
     pub fn encode(&self) -> Vec<u8> {
         let mut change = self.change.clone();
         let context = match self.members.future_voters().next() {
-            None => stored::encode(&[1], &first::members(&self.members)),
-            Some(_) => stored::encode(&[2], &second::Members::from(&self.members)),
+            None => stored::encode(&[1], &v1::members(&self.members)),
+            Some(_) => stored::encode(&[2], &v2::Members::from(&self.members)),
         };
         change.set_context(context.into());
         change
@@ -55,8 +55,8 @@ impl Reconfiguration {
         let context = change.take_context();
         let members: Members =
             match stored::version("a change of the members", &context, 1, supported_version)? {
-                (Version::FIRST, members) => stored::decode::<Vec<first::Member>>(members)?.into(),
-                (_, members) => stored::decode::<second::Members>(members)?.into(),
+                (Version::FIRST, members) => stored::decode::<Vec<v1::Member>>(members)?.into(),
+                (_, members) => stored::decode::<v2::Members>(members)?.into(),
             };
         let right =
             members.all.is_sorted_by(|a, b| a.id < b.id) && members.voters().next().is_some();

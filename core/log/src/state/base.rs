@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
 use super::index::{BinlogFile, Checkpoint};
-use super::stored::{self, first, second};
+use super::stored::{self, v1, v2};
 
 /// The state before the first entry of a log. Every GTID executed up to that point is purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,16 +27,16 @@ impl Base {
     /// postcard.
     pub fn encode(&self) -> Vec<u8> {
         match self.applied.cluster_version {
-            Version::FIRST => stored::encode(&[FIRST], &first::Base::from(self)),
-            _ => stored::encode(&[FIRST + 1], &second::Base::from(self)),
+            Version::FIRST => stored::encode(&[FIRST], &v1::Base::from(self)),
+            _ => stored::encode(&[FIRST + 1], &v2::Base::from(self)),
         }
     }
 
     /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
     pub fn decode(bytes: &[u8], supported_version: Version) -> Result<Base, Unreadable> {
         match stored::version("a snapshot", bytes, FIRST, supported_version)? {
-            (Version::FIRST, body) => stored::decode::<first::Base>(body).map(Into::into),
-            (_, body) => stored::decode::<second::Base>(body).map(Into::into),
+            (Version::FIRST, body) => stored::decode::<v1::Base>(body).map(Into::into),
+            (_, body) => stored::decode::<v2::Base>(body).map(Into::into),
         }
     }
 

@@ -15,7 +15,7 @@ use super::base::Base;
 use super::consumers::{ConsumerChange, Consumers};
 use super::failover_state::{FailoverChange, FailoverState};
 use super::schemas::NewSchemas;
-use super::stored::{self, first, second};
+use super::stored::{self, v1, v2};
 use crate::chunk::BODY_BYTES_MAX;
 
 /// Where a cluster that has no transactions yet starts replicating.
@@ -202,14 +202,14 @@ impl Command {
     /// Encodes the body of an entry: kind 2, the version, then the command (postcard). Uses the
     /// oldest version that can represent the command.
     pub fn encode(&self) -> Vec<u8> {
-        let v1_default = |command: first::Command| stored::encode(&[KIND, 1], &command);
-        let of_second = |command: second::Command| stored::encode(&[KIND, 2], &command);
+        let v1_default = |command: v1::Command| stored::encode(&[KIND, 1], &command);
+        let of_second = |command: v2::Command| stored::encode(&[KIND, 2], &command);
         match self {
             Command::SetSource {
                 by,
                 number,
                 definition: Some(definition),
-            } if definition.version() > Version::FIRST => of_second(second::Command::SetSource {
+            } if definition.version() > Version::FIRST => of_second(v2::Command::SetSource {
                 by: *by,
                 number: *number,
                 definition: definition.into(),
@@ -220,67 +220,65 @@ impl Command {
                 by,
                 number,
                 definition,
-            } => v1_default(first::Command::SetSource {
+            } => v1_default(v1::Command::SetSource {
                 by: *by,
                 number: *number,
                 definition: definition.as_ref().map(Into::into),
             }),
-            Command::Begin { purged } => v1_default(first::Command::Begin {
+            Command::Begin { purged } => v1_default(v1::Command::Begin {
                 purged: purged.clone(),
             }),
             Command::Identify(identity) if identity.variables.is_empty() => {
-                v1_default(first::Command::Identify(identity.into()))
+                v1_default(v1::Command::Identify(identity.into()))
             }
-            Command::Identify(identity) => of_second(second::Command::Identify(identity.into())),
+            Command::Identify(identity) => of_second(v2::Command::Identify(identity.into())),
             Command::Purge { by, number, base }
                 if base.applied.cluster_version == Version::FIRST =>
             {
-                v1_default(first::Command::Purge {
+                v1_default(v1::Command::Purge {
                     by: *by,
                     number: *number,
                     base: Box::new((&**base).into()),
                 })
             }
-            Command::Purge { by, number, base } => of_second(second::Command::Purge {
+            Command::Purge { by, number, base } => of_second(v2::Command::Purge {
                 by: *by,
                 number: *number,
                 base: Box::new((&**base).into()),
             }),
             Command::SetClusterVersion(version) => {
-                of_second(second::Command::SetClusterVersion(*version))
+                of_second(v2::Command::SetClusterVersion(*version))
             }
-            Command::Refuse(refusal) => of_second(second::Command::Refuse(refusal.into())),
-            Command::Skip(gtids) => of_second(second::Command::Skip(gtids.clone())),
-            Command::Account { by, number, change } => of_second(second::Command::Account {
+            Command::Refuse(refusal) => of_second(v2::Command::Refuse(refusal.into())),
+            Command::Skip(gtids) => of_second(v2::Command::Skip(gtids.clone())),
+            Command::Account { by, number, change } => of_second(v2::Command::Account {
                 by: *by,
                 number: *number,
                 change: change.clone(),
             }),
-            Command::Follow { by, number, follow } => of_second(second::Command::Follow {
+            Command::Follow { by, number, follow } => of_second(v2::Command::Follow {
                 by: *by,
                 number: *number,
                 follow: *follow,
             }),
-            Command::SetRetention { by, number, limits } => {
-                of_second(second::Command::SetRetention {
-                    by: *by,
-                    number: *number,
-                    limits: *limits,
-                })
-            }
+            Command::SetRetention { by, number, limits } => of_second(v2::Command::SetRetention {
+                by: *by,
+                number: *number,
+                limits: *limits,
+            }),
             Command::ChangeFailover { by, number, change } => {
-                of_second(second::Command::ChangeFailover {
+                of_second(v2::Command::ChangeFailover {
                     by: *by,
                     number: *number,
                     change: change.into(),
                 })
             }
-            Command::Schemas { by, number, new } => of_second(second::Command::Schemas {
+            Command::Schemas { by, number, new } => of_second(v2::Command::Schemas {
                 by: *by,
                 number: *number,
                 new: new.clone(),
             }),
-            Command::Consume { by, number, change } => of_second(second::Command::Consume {
+            Command::Consume { by, number, change } => of_second(v2::Command::Consume {
                 by: *by,
                 number: *number,
                 change: change.clone(),
@@ -299,8 +297,8 @@ impl Command {
             return Err("no command".into());
         };
         match stored::version("a command", body, 1, supported_version)? {
-            (Version::FIRST, body) => stored::decode::<first::Command>(body).map(Command::from),
-            (_, body) => stored::decode::<second::Command>(body).map(Command::from),
+            (Version::FIRST, body) => stored::decode::<v1::Command>(body).map(Command::from),
+            (_, body) => stored::decode::<v2::Command>(body).map(Command::from),
         }
     }
 }

@@ -12,7 +12,7 @@ use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
-use super::stored::{self, first, second};
+use super::stored::{self, v1, v2};
 use crate::chunk::Part;
 
 /// The index record of one applied entry.
@@ -225,16 +225,16 @@ impl Checkpoint {
     /// postcard.
     pub fn encode(&self) -> Vec<u8> {
         match self.applied.cluster_version {
-            Version::FIRST => stored::encode(&[FIRST], &first::Checkpoint::from(self)),
-            _ => stored::encode(&[FIRST + 1], &second::Checkpoint::from(self)),
+            Version::FIRST => stored::encode(&[FIRST], &v1::Checkpoint::from(self)),
+            _ => stored::encode(&[FIRST + 1], &v2::Checkpoint::from(self)),
         }
     }
 
     /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, Unreadable> {
         match stored::version("a checkpoint of the index", bytes, FIRST, Version::LAST)? {
-            (Version::FIRST, body) => stored::decode::<first::Checkpoint>(body).map(Into::into),
-            (_, body) => stored::decode::<second::Checkpoint>(body).map(Into::into),
+            (Version::FIRST, body) => stored::decode::<v1::Checkpoint>(body).map(Into::into),
+            (_, body) => stored::decode::<v2::Checkpoint>(body).map(Into::into),
         }
     }
 }

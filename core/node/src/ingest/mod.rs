@@ -2,9 +2,9 @@
 //! committed earlier. Chunks are proposed in order and acknowledged to the session when they are
 //! committed.
 
-mod chunks;
 mod connection;
-mod early_ack;
+mod propose_and_ack;
+mod slow_disk_ack;
 mod source_lag;
 mod source_reachability;
 mod source_validation;

@@ -91,7 +91,7 @@ pub enum AdminInput {
     /// Archiving has failed or has recovered. There is no response.
     Archive {
         /// The error, or `None` after recovery.
-        trouble: Option<String>,
+        error: Option<String>,
     },
     /// Set cluster-wide retention limits. With `None`, each leader uses its own configuration.
     SetLimits { token: u64, limits: Option<Limits> },

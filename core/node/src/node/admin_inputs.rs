@@ -60,7 +60,7 @@ impl Node {
             AdminInput::Configured { limits, options } => {
                 (self.state.config.limits, self.state.config.options) = (limits, options);
             }
-            AdminInput::Archive { trouble } => self.health.set_archive_error(trouble),
+            AdminInput::Archive { error } => self.health.set_archive_error(error),
             AdminInput::PurgeBefore { token, unix_s } => {
                 self.execute_or_forward(token, LeaderRequest::PurgeBefore(unix_s));
             }

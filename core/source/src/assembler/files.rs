@@ -7,8 +7,8 @@ use kingbus_binlog::event::{
 };
 use kingbus_binlog::gtid::GtidSet;
 
-use super::super::history::HistoryMismatch;
-use super::super::stored::{StoredFile, number, raise_after, raised};
+use super::super::previous_gtids::HistoryMismatch;
+use super::super::stored_binlog::{StoredFile, number, raise_after, raised};
 use super::super::{Failure, purged_text};
 use super::Assembler;
 

@@ -18,8 +18,8 @@ use kingbus_log::state::meta::LastTransaction;
 
 use self::files::{FIRST_POSITION, FileHead, FileHeader};
 use super::chunks::Chunks;
-use super::history::{History, HistoryMismatch};
-use super::stored::StoredFile;
+use super::previous_gtids::{History, HistoryMismatch};
+use super::stored_binlog::StoredFile;
 use super::{Failure, lost_text};
 
 /// Events up to this length must be passed whole.

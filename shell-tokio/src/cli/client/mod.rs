@@ -245,11 +245,11 @@ impl Client {
         match (answer.status().as_u16(), value["error"].as_str()) {
             (200 | 202, _) => Ok(value),
             (401, _) => {
-                let trouble = self.token_error.as_ref();
-                let trouble = trouble.map_or(String::new(), |text| format!(" ({text})"));
+                let token_error = self.token_error.as_ref();
+                let token_error = token_error.map_or(String::new(), |text| format!(" ({text})"));
                 let text = format!(
                     "{} needs a token: give admin.token of its configuration with --token-file FILE or \
-                     KINGBUS_ADMIN_TOKEN{trouble}",
+                     KINGBUS_ADMIN_TOKEN{token_error}",
                     self.address
                 );
                 Err(Refusal::new(ErrorCode::Unauthorized, text))

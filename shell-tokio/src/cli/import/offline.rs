@@ -60,7 +60,7 @@ impl OfflineNode {
         ]);
         given.limits = Limits::default();
         let opened =
-            open::open(&config.data, identity.server_uuid).map_err(|trouble| match trouble {
+            open::open(&config.data, identity.server_uuid).map_err(|error| match error {
                 OpenError::Corrupt(corruption) => corruption.to_string(),
                 OpenError::Failed(text) => text,
             })?;

@@ -29,7 +29,7 @@ const CLUSTER: Uuid = Uuid([7; 16]);
 /// Runs a standalone node in `data`, configures each of `sources` in turn and returns its last
 /// status.
 fn run(data: &Path, sources: &[&str]) -> Box<Status> {
-    let opened = open(data, CLUSTER).unwrap_or_else(|trouble| panic!("{trouble:?}"));
+    let opened = open(data, CLUSTER).unwrap_or_else(|error| panic!("{error:?}"));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let (inbox, answers, inputs) = inbox::queues();
     let cache = Arc::new(Cache::new(0));

@@ -5,8 +5,8 @@
 //! written by the release that introduced them. So far, numbers, sets, UUIDs and index rows have
 //! the same format in all versions. State is written in the current cluster version.
 
-pub mod first;
-pub mod second;
+pub mod v1;
+pub mod v2;
 
 use kingbus_base::version::{Unreadable, Version};
 use serde::Serialize;

@@ -12,7 +12,7 @@ use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::Encryption;
 use serde::{Deserialize, Serialize};
 
-use super::first;
+use super::v1;
 use crate::members;
 use crate::state::consumers::{ConsumerChange, Consumers};
 use crate::state::failover_state::{self, Policy, Server, Switch, Targets};
@@ -22,7 +22,7 @@ use crate::state::{applied, base, catalog, index};
 
 #[derive(Serialize, Deserialize)]
 pub struct Applied {
-    first: first::Applied,
+    first: v1::Applied,
     base: Option<Box<Base>>,
     cluster_version: Version,
     refusal: Option<Refusal>,
@@ -47,13 +47,13 @@ pub struct Applied {
 
 #[derive(Serialize, Deserialize)]
 pub struct Members {
-    first: Vec<first::Member>,
+    first: Vec<v1::Member>,
     future_voters: Vec<NodeId>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub struct Candidate {
-    definition: first::SourceDefinition,
+    definition: v1::SourceDefinition,
     compression: CompressionSettings,
     encryption: Encryption,
     priority: u32,
@@ -71,7 +71,7 @@ pub enum FailoverChange {
 
 #[derive(Serialize, Deserialize)]
 pub struct Identity {
-    first: first::Identity,
+    first: v1::Identity,
     variables: BTreeMap<String, String>,
 }
 
@@ -120,7 +120,7 @@ pub enum Command {
     SetSource {
         by: u64,
         number: u64,
-        definition: first::SourceDefinition,
+        definition: v1::SourceDefinition,
         compression: CompressionSettings,
         encryption: Encryption,
     },
@@ -227,7 +227,7 @@ impl From<Applied> for applied::Applied {
 impl From<&members::Members> for Members {
     fn from(of: &members::Members) -> Members {
         Members {
-            first: first::members(of),
+            first: v1::members(of),
             future_voters: of.future_voters().collect(),
         }
     }
