@@ -296,7 +296,8 @@ bugs! {
 
 /// Whether this bug is injected on this thread.
 #[cfg(feature = "injected-bugs")]
-pub(crate) fn injected(bug: Bug) -> bool {
+#[inline]
+pub fn injected(bug: Bug) -> bool {
     INJECTED.get() == Some(bug)
 }
 
