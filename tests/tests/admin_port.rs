@@ -35,10 +35,11 @@ fn run(node: &Node, arguments: &[&str]) -> (String, bool) {
     )
 }
 
-/// Waits until the admin port responds.
+/// Waits until the node has opened its log and reports its status.
 fn wait_open(node: &Node) {
-    wait::until("an answer", seconds(20), || {
-        http::request(node.admin(), "GET", "/healthz", "").ok()
+    let config = node.config().display().to_string();
+    wait::until("a status", seconds(20), || {
+        status(node, &["--config", &config]).1.then_some(())
     });
 }
 
@@ -121,18 +122,4 @@ fn admin_port_offers_tls_and_can_require_it() {
         let (text, done) = status(node, arguments);
         assert!(done, "{text}");
     }
-}
-
-#[test]
-fn cli_falls_back_to_plaintext_for_the_first_version_with_a_warning() {
-    let scratch = Scratch::new("operators-old");
-    let mut cluster = Cluster::prepare(&scratch, 1, false);
-    cluster.nodes[0].program = binaries::released("db0419e");
-    cluster.start_all();
-    let node = &cluster.nodes[0];
-    wait_open(node);
-    // A loopback address written so that the CLI treats it as remote.
-    let at = format!("127.1:{}", node.admin());
-    let (text, done) = status(node, &["--admin", &at]);
-    assert!(done && text.contains("has no encryption"), "{text}");
 }

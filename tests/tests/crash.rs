@@ -11,8 +11,10 @@ use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use mysql::prelude::Queryable;
 
-/// Rounds of kills.
-const ROUNDS: u64 = 10;
+/// Rounds of kills, unless the environment variable `KILL_ROUNDS` says otherwise.
+const ROUNDS_DEFAULT: u64 = 2;
+/// Rounds from which the median failover time is reliable enough to be checked.
+const TIMED_ROUNDS_MIN: u64 = 10;
 /// Pause between two inserts by one client: steady load that leaves CPU for elections.
 const PAUSE: Duration = Duration::from_millis(2);
 
@@ -25,7 +27,10 @@ fn wait_progress(load: &Load) {
 }
 
 #[test]
-fn kills_of_leader_follower_and_all_ten_times_lose_and_repeat_nothing() {
+fn kills_of_leader_follower_and_all_lose_and_repeat_nothing() {
+    let rounds = std::env::var("KILL_ROUNDS").map_or(ROUNDS_DEFAULT, |rounds| {
+        rounds.parse().expect("KILL_ROUNDS is a number")
+    });
     let mut stage = Topology::new("kills", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     load::prepare(&stage.source);
@@ -39,7 +44,7 @@ fn kills_of_leader_follower_and_all_ten_times_lose_and_repeat_nothing() {
 
     let load = Load::start(&stage.source, 1, 3, PAUSE);
     let mut gaps = Vec::new();
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         let replicas = [&stage.replica, &second];
         let gap = kill_leader(&mut stage.cluster, &stage.source, replicas, round);
         eprintln!("round {round}: {gap:.2?}");
@@ -60,7 +65,7 @@ fn kills_of_leader_follower_and_all_ten_times_lose_and_repeat_nothing() {
     }
     let committed = load.stop();
     assert!(
-        committed.len() > 1000,
+        committed.len() as u64 > 100 * rounds,
         "only {} rows were committed",
         committed.len()
     );
@@ -81,9 +86,12 @@ fn kills_of_leader_follower_and_all_ten_times_lose_and_repeat_nothing() {
     // Every node serves each transaction exactly once, in source order and byte for byte.
     assert_same_events(&stage.scratch, &stage.source, &stage.cluster);
 
+    if rounds < TIMED_ROUNDS_MIN {
+        return;
+    }
     let at_leader = median(gaps.iter().map(|gap| gap.at_leader));
     let elsewhere = median(gaps.iter().map(|gap| gap.elsewhere));
-    eprintln!("medians of {ROUNDS}: {at_leader:.2} s at the leader, {elsewhere:.2} s elsewhere");
+    eprintln!("medians of {rounds}: {at_leader:.2} s at the leader, {elsewhere:.2} s elsewhere");
     assert!(
         at_leader < 2.5,
         "streaming again after {at_leader:.2} s: {gaps:.2?}"

@@ -58,11 +58,11 @@ fn assert_catalog_of_296c620(node: &Node) {
     let status = node.status().expect("a status");
     assert_eq!(status["source"]["state"], "paused", "{status}");
     assert_eq!(status["retention_agreed"], true, "{status}");
-    assert_eq!(
-        status["consumers"].as_array().map(Vec::len),
-        Some(1),
-        "{status}"
-    );
+    let consumers = status["consumers"].as_array().expect("a list");
+    let cache = consumers
+        .iter()
+        .find(|consumer| consumer["name"] == "cache");
+    assert_eq!(cache.expect("the stored consumer")["scn"], 30, "{status}");
     let account = OptsBuilder::new()
         .ip_or_hostname(Some("127.0.0.1"))
         .tcp_port(node.port())

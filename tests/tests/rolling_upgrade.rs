@@ -1,6 +1,7 @@
 //! Tests rolling upgrades under load from the released binaries. `ci/upgrade` builds those and runs
 //! these tests.
 
+use std::process::Command;
 use std::time::Duration;
 
 use kingbus_tests::binaries;
@@ -15,6 +16,28 @@ use kingbus_tests::wait::{self, seconds};
 #[test]
 fn from_db0419e() {
     upgrade_under_load("db0419e", 1);
+}
+
+#[test]
+fn from_db0419e_the_cli_falls_back_to_plaintext_with_a_warning() {
+    let scratch = Scratch::new("old-admin-port");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    cluster.nodes[0].program = binaries::released("db0419e");
+    cluster.start_all();
+    cluster.leader();
+    // A loopback address written so that the CLI treats it as remote.
+    let at = format!("127.1:{}", cluster.nodes[0].admin());
+    let mut status = Command::new(binaries::kingbus());
+    status
+        .args(["status", "--admin", &at])
+        .env_clear()
+        .current_dir(scratch.path());
+    let output = status.output().expect("kingbus runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(
+        output.status.success() && text.contains("has no encryption"),
+        "{text}"
+    );
 }
 
 #[test]
