@@ -39,7 +39,8 @@ fn run(node: &Node, arguments: &[&str]) -> (String, bool) {
 fn wait_open(node: &Node) {
     let config = node.config().display().to_string();
     wait::until("a status", seconds(20), || {
-        status(node, &["--config", &config]).1.then_some(())
+        // The command runs in the data directory, which the node creates.
+        (node.data().exists() && status(node, &["--config", &config]).1).then_some(())
     });
 }
 

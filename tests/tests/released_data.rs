@@ -82,8 +82,14 @@ fn assert_changes_of_296c620(node: &Node, release: &Path) {
         let path = format!("/v1/changes?tables=g.t&after=earliest&until=latest{format}");
         let response = http::request(node.admin(), "GET", &path, "").expect("a response");
         let expected = fs::read_to_string(release.join(file)).expect("a file of the corpus");
-        assert_eq!(response.body, expected, "{file}");
+        assert_eq!(changes(&response.body), changes(&expected), "{file}");
     }
+}
+
+/// Returns the lines of a change stream without its heartbeats, which depend on timing.
+fn changes(stream: &str) -> Vec<&str> {
+    let lines = stream.lines();
+    lines.filter(|line| !line.contains("heartbeat")).collect()
 }
 
 /// Returns the release's directory in the corpus, and a temporary directory with its data.

@@ -26,7 +26,7 @@ pub struct Host {
     /// The node's input queue, while it is running.
     pub inbox: Option<mpsc::Sender<Input>>,
     /// Whether a firewall blocks its access to the sources.
-    pub source_unreachable: monitor::Sender<bool>,
+    pub source_unreachable: watch::Sender<bool>,
     /// It stays down until something starts it.
     pub down: bool,
     /// Number of faults that are pausing it.
@@ -101,7 +101,7 @@ impl Host {
             life: 0,
             supported_version: world.initial_version(number),
             inbox: None,
-            source_unreachable: monitor::Sender::new(false),
+            source_unreachable: watch::Sender::new(false),
             down: false,
             paused: 0,
             stopped: 0,

@@ -141,7 +141,7 @@ pub struct ChangeReader {
 }
 
 /// The configured part of the identity that the cluster presents to replicas and the source. The
-/// rest is in [`identity::Identity`](crate::node::identity::Identity).
+/// rest is in `node::identity`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// `@@server_id`.

@@ -2,7 +2,7 @@
 //! fourth maintains the index, and a shared reader returns stored bytes.
 //!
 //! Payload is written once, to the segments. A write is readable by its
-//! [`Span`](kingbus_core::types::Span) as soon as it is passed to [`Disk::carry_out`], because it
+//! [`Span`](kingbus_core::base::types::Span) as soon as it is passed to [`Disk::carry_out`], because it
 //! stays in the hot cache until it is in the file.
 
 mod cache;

@@ -1,7 +1,7 @@
 //! Formats the `Event_type` and `Info` columns of SHOW BINLOG EVENTS as MySQL 9.7 does.
 //!
 //! ```
-//! # use Listing;
+//! # use kingbus_binlog::event::listing::Listing;
 //! # let events: Vec<&[u8]> = Vec::new();
 //! let mut listing = Listing::default();
 //! // The file's FORMAT_DESCRIPTION comes first, also when rows from a later position are wanted.
