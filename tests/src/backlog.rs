@@ -70,7 +70,12 @@ impl Backlog {
 
 /// Starts a source with about `bytes` of binlog, generating it if it is not cached.
 pub fn source(size: Size, bytes: u64) -> Backlog {
-    let name = format!("{}-{}-{}mib", mysqld::version(), size.name(), bytes >> 20);
+    let name = format!(
+        "{}-{}-{}mib",
+        mysqld::exact_version(mysqld::Version::LATEST),
+        size.name(),
+        bytes >> 20
+    );
     let directory = cache().join("backlogs").join(name);
     fs::create_dir_all(&directory)
         .unwrap_or_else(|e| panic!("cannot make {}: {e}", directory.display()));

@@ -3,28 +3,50 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+use crate::mysqld::Version;
 use crate::scratch::cache;
 
-/// Returns the `mysqld` to use: `$KINGBUS_MYSQLD`, or the one that `ci/servers` installed in the
-/// cache.
-pub fn mysqld() -> PathBuf {
-    let path = match env::var_os("KINGBUS_MYSQLD") {
-        Some(path) => PathBuf::from(path),
-        None => cache().join("servers/mysql-9.7/bin/mysqld"),
-    };
-    assert!(
-        path.exists(),
-        "no mysqld at {}: run `ci/servers mysql-9.7 {}`, or set KINGBUS_MYSQLD to one of version 9.7",
-        path.display(),
-        cache().join("servers").display(),
-    );
-    path
+/// Returns the `mysqld` of a version, which `ci/servers` installed in the cache. `$KINGBUS_MYSQLD`
+/// replaces that of the latest version.
+pub fn mysqld(version: Version) -> PathBuf {
+    assert!(is_installed(version), "{}", not_installed(version));
+    mysqld_path(version)
 }
 
-/// Returns a tool that belongs to [`mysqld`]. It is searched for next to it, in the `bin` next to
-/// its `sbin`, and on `PATH`.
+/// Whether this version of MySQL is available.
+pub fn is_installed(version: Version) -> bool {
+    mysqld_path(version).exists()
+}
+
+/// Returns the error message for a missing version.
+pub(crate) fn not_installed(version: Version) -> String {
+    let alternative = match version {
+        Version::LATEST => ", or set KINGBUS_MYSQLD to a mysqld of that version",
+        _ => "",
+    };
+    format!(
+        "no MySQL {version} at {}: run `ci/servers mysql-{version} {}`{alternative}",
+        mysqld_path(version).display(),
+        cache().join("servers").display(),
+    )
+}
+
+fn mysqld_path(version: Version) -> PathBuf {
+    match env::var_os("KINGBUS_MYSQLD") {
+        Some(path) if version == Version::LATEST => PathBuf::from(path),
+        _ => cache().join(format!("servers/mysql-{version}/bin/mysqld")),
+    }
+}
+
+/// Returns a client tool of the latest version.
 pub fn mysql_tool(name: &str) -> PathBuf {
-    let mysqld = mysqld();
+    mysql_tool_of(Version::LATEST, name)
+}
+
+/// Returns a tool that belongs to a version's [`mysqld`]. It is searched for next to it, in the
+/// `bin` next to its `sbin`, and on `PATH`.
+pub fn mysql_tool_of(version: Version, name: &str) -> PathBuf {
+    let mysqld = mysqld(version);
     let directory = mysqld.parent().unwrap_or(Path::new("/"));
     let near = [directory.join(name), directory.join("../bin").join(name)];
     let path = env::var_os("PATH").unwrap_or_default();

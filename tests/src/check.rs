@@ -5,25 +5,28 @@ use std::time::{Duration, Instant};
 use mysql::Row;
 
 use crate::kingbus::Cluster;
-use crate::mysqld::{REPL, Server};
+use crate::mysqld::{REPL, Server, Version};
 use crate::scratch::Scratch;
 use crate::{binlog, wait};
 
-/// Points a replica at the first of `ports` on 127.0.0.1. If there are several, it uses MySQL's
-/// asynchronous connection failover across all of them.
+/// Points a replica at the first of `ports` on 127.0.0.1, without TLS. If there are several, it
+/// uses MySQL's asynchronous connection failover across all of them. A 5.7 replica has no such
+/// failover, and keeps retrying the first.
 pub fn follow(replica: &Server, ports: &[u16]) {
-    let several = ports.len() > 1;
-    let change = format!(
+    let has_failover = replica.version() >= Version::V8_0;
+    let fails_over = has_failover && ports.len() > 1;
+    let mut change = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={}, SOURCE_USER='{REPL}', \
          SOURCE_PASSWORD='{REPL}', SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_SSL=0, \
-         SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT={}, SOURCE_HEARTBEAT_PERIOD=0.5, \
-         SOURCE_CONNECTION_AUTO_FAILOVER={}",
+         SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT={}, SOURCE_HEARTBEAT_PERIOD=0.5",
         ports[0],
-        if several { 1 } else { 100_000 },
-        u8::from(several),
+        if fails_over { 1 } else { 100_000 },
     );
-    replica.run(&["SET GLOBAL replica_net_timeout = 2", &change]);
-    if several {
+    if has_failover {
+        change += &format!(", SOURCE_CONNECTION_AUTO_FAILOVER={}", u8::from(fails_over));
+    }
+    replica.run_translated(&["SET GLOBAL replica_net_timeout = 2", &change]);
+    if fails_over {
         for port in ports {
             // Use equal weights, or a node that comes back would attract every replica.
             let add = format!(
@@ -32,18 +35,19 @@ pub fn follow(replica: &Server, ports: &[u16]) {
             replica.run(&[&add]);
         }
     }
-    replica.run(&["START REPLICA"]);
+    replica.run_translated(&["START REPLICA"]);
 }
 
 /// Points a replica at another node, keeping its failover list.
 pub fn move_to(replica: &Server, port: u16) {
     let change = format!("CHANGE REPLICATION SOURCE TO SOURCE_PORT={port}");
-    replica.run(&["STOP REPLICA IO_THREAD", &change, "START REPLICA IO_THREAD"]);
+    replica.run_translated(&["STOP REPLICA IO_THREAD", &change, "START REPLICA IO_THREAD"]);
 }
 
-/// Returns one column of `SHOW REPLICA STATUS`.
+/// Returns one column of `SHOW REPLICA STATUS`, by the name that the latest version gives it.
 pub fn replica_status(replica: &Server, column: &str) -> String {
-    let row: Option<Row> = replica.row("SHOW REPLICA STATUS");
+    let column = replica.version().translate(column);
+    let row: Option<Row> = replica.row(&replica.version().translate("SHOW REPLICA STATUS"));
     let row = row.expect("a replica");
     let at = row
         .columns_ref()
@@ -127,8 +131,7 @@ fn checksums(server: &Server) -> Vec<(String, Option<u64>)> {
 /// Asserts that `mysqlbinlog` gets the same transactions from every node as from the source.
 /// Returns the number of transactions.
 pub fn assert_same_events(scratch: &Scratch, source: &Server, cluster: &Cluster) -> u64 {
-    let first: Option<(String, u64, String)> = source.row("SHOW BINARY LOGS");
-    let first = first.expect("a source has a binlog").0;
+    let (first, _) = source.binlog_files().remove(0);
     let wanted = scratch.directory("events-of-source");
     binlog::fetch(source.port(), &first, &wanted);
     let mut transactions = 0;

@@ -3,7 +3,7 @@
 //!
 //! A failure is a panic whose message says what was being waited for. Every process is killed and
 //! every directory removed when its value is dropped (`KEEP=1` keeps the directories). Binaries are
-//! located by [`programs`].
+//! located by [`binaries`], and [`matrix`] decides which MySQL versions a test uses.
 
 pub mod alerts;
 pub mod backlog;
@@ -22,6 +22,7 @@ pub mod failover;
 pub mod http;
 pub mod kingbus;
 pub mod load;
+pub mod matrix;
 pub mod mysqld;
 pub mod ports;
 pub mod process;

@@ -4,7 +4,8 @@ use std::process::{Command, Stdio};
 
 use crate::binaries;
 use crate::kingbus::Cluster;
-use crate::mysqld::{REPL, Server};
+use crate::matrix::Versions;
+use crate::mysqld::{REPL, Server, Version};
 use crate::scratch::Scratch;
 use crate::wait::seconds;
 
@@ -15,20 +16,29 @@ pub struct SideBySide {
     pub source: Server,
     /// A single-node cluster.
     pub cluster: Cluster,
+    /// The version of the client tools.
+    pub client: Version,
     /// Holds the files of both; dropped last.
     pub scratch: Scratch,
 }
 
 impl SideBySide {
-    /// Starts a source with these flags and a node, and executes the statements.
-    pub fn start(name: &str, flags: &[&str], statements: &[&str]) -> SideBySide {
+    /// Starts a source with these flags and a node, and executes the statements. The client tools
+    /// have the replicas' version.
+    pub fn start(
+        name: &str,
+        versions: Versions,
+        flags: &[&str],
+        statements: &[&str],
+    ) -> SideBySide {
         let scratch = Scratch::new(name);
-        let source = Server::start(&scratch, "source", flags);
+        let source = versions.start_source(&scratch, flags);
         let cluster = Cluster::start(&scratch, 1);
         cluster.follow(source.port(), "earliest");
         let both = SideBySide {
             source,
             cluster,
+            client: versions.replica(),
             scratch,
         };
         both.run(statements);
@@ -63,8 +73,8 @@ impl SideBySide {
     pub fn assert_same_output(&self, program: &str, cases: &[&[&str]]) {
         let mut differences = String::new();
         for case in cases {
-            let wanted = output(self.source.port(), program, case);
-            let found = output(self.node(), program, case);
+            let wanted = output_of(self.client, self.source.port(), program, case);
+            let found = output_of(self.client, self.node(), program, case);
             if let Some((wanted, found)) = first_difference(&wanted, &found) {
                 let case = case.join(" ");
                 differences +=
@@ -78,33 +88,44 @@ impl SideBySide {
     }
 }
 
-/// Builds a command that runs a MySQL client tool against `port` as [`REPL`].
+/// Like [`command_of`], with the latest version.
 pub fn command(port: u16, program: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new(binaries::mysql_tool(program));
+    command_of(Version::LATEST, port, program, arguments)
+}
+
+/// Builds a command that runs a MySQL client tool against `port` as [`REPL`]. Its flags are
+/// [translated](Version::translate_flag) for the version.
+pub fn command_of(version: Version, port: u16, program: &str, arguments: &[&str]) -> Command {
+    let login = match version {
+        Version::V5_7 => "--ssl-mode=DISABLED",
+        Version::V8_0 | Version::V8_4 | Version::V9_7 => "--get-server-public-key",
+    };
+    let mut command = Command::new(binaries::mysql_tool_of(version, program));
     command
-        .args([
-            "--no-defaults",
-            "--host=127.0.0.1",
-            "--get-server-public-key",
-        ])
+        .args(["--no-defaults", "--host=127.0.0.1", login])
         .args([
             format!("--port={port}"),
             format!("--user={REPL}"),
             format!("--password={REPL}"),
         ])
-        .args(arguments)
+        .args(arguments.iter().map(|flag| version.translate_flag(flag)))
         // mysqlbinlog prints local times.
         .env("TZ", "UTC")
         .stdin(Stdio::null());
     command
 }
 
+/// Like [`output_of`], with the latest version.
+pub fn output(port: u16, program: &str, arguments: &[&str]) -> String {
+    output_of(Version::LATEST, port, program, arguments)
+}
+
 /// Runs a MySQL client tool and returns its stderr, stdout and exit status, in that order.
 ///
 /// The artificial events of a binlog dump are omitted, because they carry the sender's own server
 /// ID.
-pub fn output(port: u16, program: &str, arguments: &[&str]) -> String {
-    let output = command(port, program, arguments).output();
+pub fn output_of(version: Version, port: u16, program: &str, arguments: &[&str]) -> String {
+    let output = command_of(version, port, program, arguments).output();
     let output = output.unwrap_or_else(|e| panic!("cannot run {program}: {e}"));
     let all = [output.stderr, output.stdout].concat();
     let text = String::from_utf8_lossy(&all);

@@ -3,14 +3,15 @@
 
 use crate::check::follow;
 use crate::kingbus::Cluster;
-use crate::mysqld::Server;
+use crate::matrix::Versions;
+use crate::mysqld::{Server, Version};
 use crate::scratch::Scratch;
 use crate::wait::seconds;
 
 /// A running source, cluster and replica.
 #[derive(Debug)]
 pub struct Topology {
-    /// Replicates from the nodes, and fails over between them.
+    /// Replicates from the nodes, and fails over between them unless it is 5.7.
     pub replica: Server,
     pub cluster: Cluster,
     /// The MySQL source.
@@ -20,22 +21,44 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// Starts all servers empty. The cluster replicates from the source's first transaction.
+    /// Like [`start`](Self::start), always with the latest MySQL version.
     pub fn new(name: &str, nodes: usize, source_flags: &[&str]) -> Topology {
+        Topology::start(name, nodes, Versions::LATEST, source_flags)
+    }
+
+    /// Starts all servers empty. The cluster replicates from the source's first transaction.
+    pub fn start(name: &str, nodes: usize, versions: Versions, source_flags: &[&str]) -> Topology {
         let scratch = Scratch::new(name);
         let cluster = Cluster::start(&scratch, nodes);
-        let source = Server::start(&scratch, "source", source_flags);
+        let source = versions.start_source(&scratch, source_flags);
         let port = source.port();
-        Topology::with(scratch, cluster, source, port)
+        Topology::with_replica(scratch, cluster, source, port, versions.replica())
+    }
+
+    /// Like [`with_replica`](Self::with_replica), with a replica of the source's version.
+    pub fn with(scratch: Scratch, cluster: Cluster, source: Server, port: u16) -> Topology {
+        let version = source.version();
+        Topology::with_replica(scratch, cluster, source, port, version)
     }
 
     /// Completes the topology from an existing cluster and source. The nodes connect to the source
     /// at `port`.
-    pub fn with(scratch: Scratch, cluster: Cluster, source: Server, port: u16) -> Topology {
+    pub fn with_replica(
+        scratch: Scratch,
+        cluster: Cluster,
+        source: Server,
+        port: u16,
+        version: Version,
+    ) -> Topology {
         cluster.follow(port, "earliest");
         cluster.wait_source("streaming", seconds(30));
         cluster.wait_serving();
-        let replica = Server::start(&scratch, "replica", &["--replica-parallel-workers=2"]);
+        let replica = Server::start_version(
+            &scratch,
+            "replica",
+            version,
+            &["--replica-parallel-workers=2"],
+        );
         follow(&replica, &cluster.ports());
         Topology {
             replica,

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kingbus_tests::check::{assert_same_data, connected_port, follow, wait_same_executed};
-use kingbus_tests::mysqld::Server;
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{self, V5_7, V8_0, V8_4, V9_7};
+use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::proxy::{Mode, Proxy};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
@@ -43,4 +45,44 @@ fn replica_behind_a_proxy_stops_and_resumes() {
     binlog::fetch(source.port(), "binlog.000001", &one);
     binlog::fetch(second.port(), "binlog.000001", &two);
     assert_eq!(binlog::assert_same(&one, &two), rows.len() as u64 + 2);
+}
+
+#[test]
+fn each_version_starts_with_semi_sync_and_keeps_persisted_variables() {
+    let scratch = Scratch::new("versions");
+    for version in Version::ALL {
+        let mut server = Server::start_version(&scratch, "server", version, &[SEMI_SYNC]);
+        let version = server.version();
+        let reported: String = server.row("SELECT @@version").expect("a version");
+        assert!(reported.starts_with(&version.to_string()), "{reported}");
+        assert_eq!(server.executed(), "");
+        assert_eq!(server.newest_binlog(), "binlog.000001");
+        server.semi_sync_on();
+        if version >= V8_0 {
+            server.run(&["SET PERSIST super_read_only = ON"]);
+            server.kill();
+            server.resume();
+            assert_eq!(server.row("SELECT @@super_read_only"), Some(1), "{version}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_is_never_older_than_its_source_or_its_minimum() {
+    let versions = Versions::new(V5_7, V8_4).replica_min(V8_0);
+    let all = |_| true;
+    assert_eq!(versions.resolve(None, all), [V5_7, V5_7, V8_4]);
+    assert_eq!(versions.resolve(Some(V5_7), all), [V5_7, V5_7, V8_0]);
+    assert_eq!(versions.resolve(Some(V9_7), all), [V9_7; 3]);
+    assert_eq!(
+        versions.source_min(V8_4).resolve(Some(V8_0), all),
+        [V8_4; 3]
+    );
+    assert_eq!(
+        versions.with_candidate(V9_7).resolve(None, all),
+        [V5_7, V9_7, V9_7]
+    );
+
+    assert_eq!(versions.resolve(None, |v| v != V5_7), [V9_7; 3]);
+    assert_eq!(versions.resolve(None, |v| v != V8_4), [V5_7, V5_7, V9_7]);
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use kingbus_tests::binlog;
+use kingbus_tests::matrix::Versions;
 use kingbus_tests::side_by_side::{SideBySide, command, output};
 use kingbus_tests::wait::{self, seconds};
 
@@ -25,7 +26,7 @@ fn start(name: &str) -> SideBySide {
         "FLUSH BINARY LOGS",
         "INSERT INTO d.t VALUES (5)",
     ];
-    SideBySide::start(name, &[], &statements)
+    SideBySide::start(name, Versions::LATEST, &[], &statements)
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Stdio;
 
 use kingbus_tests::browser;
+use kingbus_tests::matrix::Versions;
 use kingbus_tests::side_by_side::{SideBySide, command};
 use kingbus_tests::wait::{self, seconds};
 
@@ -13,7 +14,7 @@ const PASSWORD: &str = "of this test";
 
 #[test]
 fn web_ui_shows_cluster_health_and_escapes_names() {
-    let mut both = SideBySide::start("page", &[], &["CREATE DATABASE d"]);
+    let mut both = SideBySide::start("page", Versions::LATEST, &[], &["CREATE DATABASE d"]);
     let file = both.scratch.directory("account").join("password");
     fs::write(&file, PASSWORD).expect("written");
     let file = file.display().to_string();

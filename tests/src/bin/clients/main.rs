@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
+use kingbus_tests::matrix::Versions;
 use kingbus_tests::side_by_side::SideBySide;
 
 /// The source's initial data: columns of many types, three binlog files, and marker rows at which
@@ -118,7 +119,7 @@ fn main() -> ExitCode {
     let only = arguments.only.as_deref().unwrap_or_default();
     clients.retain(|client| client.name.contains(only));
 
-    let both = SideBySide::start("clients", FLAGS, BEFORE);
+    let both = SideBySide::start("clients", Versions::LATEST, FLAGS, BEFORE);
     both.source.run(&[
         "SET SESSION sql_log_bin = 0",
         "GRANT SELECT, RELOAD, SHOW DATABASES, LOCK TABLES ON *.* TO repl@'%'",

@@ -10,7 +10,7 @@ use crate::{Check, Client};
 const BY_GTID: &str = "--read-from-remote-source=BINLOG-DUMP-GTIDS";
 
 pub fn clients() -> Vec<Client> {
-    let version = mysqld::version();
+    let version = mysqld::exact_version(mysqld::Version::LATEST);
     let version: Vec<&str> = version.split('.').take(2).collect();
     let client = |name, settings, checks| Client {
         name,

@@ -21,7 +21,7 @@ const LATER: &str =
 
 pub fn clients(arguments: &Arguments) -> Vec<Client> {
     let (old, maria) = (arguments.servers.clone(), arguments.servers.clone());
-    let version = mysqld::version();
+    let version = mysqld::exact_version(mysqld::Version::LATEST);
     vec![
         Client {
             name: "MySQL replica",

@@ -1,5 +1,8 @@
 //! Runs a real MySQL server as a source or a replica.
 
+mod template;
+mod version;
+
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,15 +10,16 @@ use std::process::Command;
 use mysql::prelude::{FromRow, Queryable};
 use mysql::{Conn, OptsBuilder, Row};
 
+pub use self::version::Version;
 use crate::process::{Process, tail};
-use crate::scratch::{Scratch, cache, copy_directory};
+use crate::scratch::{Scratch, copy_directory};
 use crate::wait::seconds;
 use crate::{binaries, ports, wait};
 
 /// The account that kingbus and replicas use, and its password.
 pub const REPL: &str = "repl";
 
-/// The flag that loads the plugin for [`Server::semi_sync_on`].
+/// The flag that loads the plugin for [`Server::semi_sync_on`], on any version.
 pub const SEMI_SYNC: &str = "--plugin-load-add=semisync_source.so";
 
 /// Flags used on every start. Tests stop servers with signals and never simulate a power failure,
@@ -23,17 +27,25 @@ pub const SEMI_SYNC: &str = "--plugin-load-add=semisync_source.so";
 const FLAGS: &[&str] = &[
     "--innodb-use-native-aio=0",
     "--innodb-buffer-pool-size=64M",
-    "--innodb-redo-log-capacity=512M",
     "--innodb-doublewrite=OFF",
     "--innodb-flush-log-at-trx-commit=2",
     "--sync-binlog=0",
     "--performance-schema=OFF",
     "--skip-name-resolve",
     "--secure-file-priv=",
-    "--loose-mysqlx=OFF",
     "--bind-address=127.0.0.1",
     "--gtid-mode=ON",
     "--enforce-gtid-consistency=ON",
+];
+
+/// Additional flags for 8.0 and later.
+const FLAGS_8_0: &[&str] = &["--innodb-redo-log-capacity=512M", "--loose-mysqlx=OFF"];
+
+/// Additional flags for 5.7. The last two are the defaults of later versions.
+const FLAGS_5_7: &[&str] = &[
+    template::REDO_LOG_5_7,
+    "--log-slave-updates",
+    "--max-allowed-packet=64M",
 ];
 
 /// A running or stopped server with its data directory.
@@ -42,6 +54,7 @@ const FLAGS: &[&str] = &[
 #[derive(Debug)]
 pub struct Server {
     name: String,
+    version: Version,
     directory: PathBuf,
     port: u16,
     flags: Vec<String>,
@@ -49,25 +62,47 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a new, empty server in the directory `name`. `flags` override the defaults.
+    /// Starts a new, empty server of the latest version in the directory `name`. `flags` override
+    /// the defaults.
     pub fn start(scratch: &Scratch, name: &str, flags: &[&str]) -> Server {
-        Server::start_in(&scratch.directory(name), name, flags)
+        Server::start_version(scratch, name, Version::LATEST, flags)
     }
 
-    /// Starts a new, empty server in this directory.
+    /// Like [`start`](Self::start), with this version if it is installed. `flags` are
+    /// [translated](Version::translate_flag) for it. Tests get their versions from
+    /// [`Versions`](crate::matrix::Versions).
+    pub fn start_version(
+        scratch: &Scratch,
+        name: &str,
+        version: Version,
+        flags: &[&str],
+    ) -> Server {
+        Server::create(&scratch.directory(name), name, version.or_latest(), flags)
+    }
+
+    /// Starts a new, empty server of the latest version in this directory.
     pub fn start_in(directory: &Path, name: &str, flags: &[&str]) -> Server {
+        Server::create(directory, name, Version::LATEST, flags)
+    }
+
+    /// Starts a server of the latest version on the existing data in `directory/data`.
+    pub fn start_on(directory: &Path, name: &str, flags: &[&str]) -> Server {
+        Server::launch(directory, name, Version::LATEST, flags)
+    }
+
+    fn create(directory: &Path, name: &str, version: Version, flags: &[&str]) -> Server {
         let data = directory.join("data");
         let _ = fs::remove_dir_all(&data);
-        copy_directory(&template(), &data).expect("a copy of the prepared data");
-        Server::start_on(directory, name, flags)
+        copy_directory(&template::directory(version), &data).expect("a copy of the template");
+        Server::launch(directory, name, version, flags)
     }
 
-    /// Starts a server on the existing data in `directory/data`.
-    pub fn start_on(directory: &Path, name: &str, flags: &[&str]) -> Server {
+    fn launch(directory: &Path, name: &str, version: Version, flags: &[&str]) -> Server {
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         let directory = directory.to_owned();
         let mut server = Server {
             name: name.to_owned(),
+            version,
             directory,
             port: ports::free(),
             flags,
@@ -78,11 +113,18 @@ impl Server {
     }
 
     /// Restarts the server on the same port after [`stop`](Self::stop) or [`kill`](Self::kill).
+    /// Variables set with `SET PERSIST` take precedence over its flags.
     pub fn resume(&mut self) {
         assert!(self.process.is_none(), "{} is running", self.name);
-        let mut command = Command::new(binaries::mysqld());
+        let mut command = Command::new(binaries::mysqld(self.version));
         let directory = self.directory.display();
-        command.arg("--no-defaults").args(FLAGS).args([
+        // With `--no-defaults`, the server would also ignore its persisted variables.
+        command.arg("--defaults-file=/dev/null").args(FLAGS);
+        command.args(match self.version {
+            Version::V5_7 => FLAGS_5_7,
+            Version::V8_0 | Version::V8_4 | Version::V9_7 => FLAGS_8_0,
+        });
+        command.args([
             format!("--datadir={directory}/data"),
             format!("--socket={}", self.socket().display()),
             format!("--pid-file={directory}/pid"),
@@ -93,8 +135,13 @@ impl Server {
             format!("--server-id={}", self.port),
         ]);
         as_root(&mut command);
-        command.args(&self.flags);
-        let process = Process::start(&self.name, command, &self.directory.join("error.log"));
+        command.args(
+            self.flags
+                .iter()
+                .map(|flag| self.version.translate_flag(flag)),
+        );
+        let name = format!("{} (MySQL {})", self.name, self.version);
+        let process = Process::start(&name, command, &self.directory.join("error.log"));
         self.process = Some(process);
         self.wait_ready();
     }
@@ -118,6 +165,11 @@ impl Server {
     /// Kills the server, as in a crash.
     pub fn kill(&mut self) {
         self.process.take().expect("running").kill();
+    }
+
+    /// Returns the version that it actually runs.
+    pub fn version(&self) -> Version {
+        self.version
     }
 
     /// Returns its process.
@@ -178,6 +230,14 @@ impl Server {
         }
     }
 
+    /// Like [`run`](Self::run), but first [translates](Version::translate) the statements for the
+    /// server's version. Statements that kingbus prints must be run as they are.
+    pub fn run_translated(&self, statements: &[&str]) {
+        let translate = |statement: &&str| self.version.translate(statement);
+        let statements: Vec<String> = statements.iter().map(translate).collect();
+        self.run(&statements.iter().map(String::as_str).collect::<Vec<_>>());
+    }
+
     /// Returns the first row of a query.
     pub fn row<T: FromRow>(&self, query: &str) -> Option<T> {
         let answer = self.connect().query_first(query);
@@ -193,7 +253,7 @@ impl Server {
     /// Feeds a file of statements to the `mysql` client, ignoring statements that fail.
     pub fn run_file(&self, file: &Path) {
         let input = File::open(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        let output = Command::new(binaries::mysql_tool("mysql"))
+        let output = Command::new(binaries::mysql_tool_of(self.version, "mysql"))
             .args([
                 "--no-defaults",
                 "--user=root",
@@ -211,7 +271,7 @@ impl Server {
     /// Dumps the database `shop` together with the executed GTID set.
     pub fn back_up(&self, file: &Path) {
         let output = File::create(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        let ended = Command::new(binaries::mysql_tool("mysqldump"))
+        let ended = Command::new(binaries::mysql_tool_of(self.version, "mysqldump"))
             .args(["--no-defaults", "--user=root", "--single-transaction"])
             .args(["--set-gtid-purged=ON", "--databases", "shop"])
             .arg(format!("--socket={}", self.socket().display()))
@@ -233,11 +293,11 @@ impl Server {
             .expect("a server has a UUID")
     }
 
-    /// Makes every commit wait up to an hour for one acknowledgement. Requires the flag
-    /// [`SEMI_SYNC`], because replicas that connected before the plugin was loaded do not
-    /// acknowledge.
+    /// Makes every commit wait up to an hour for one acknowledgement, until the next restart.
+    /// Requires the flag [`SEMI_SYNC`], because replicas that connected before the plugin was
+    /// loaded do not acknowledge.
     pub fn semi_sync_on(&self) {
-        self.run(&[
+        self.run_translated(&[
             "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1",
             "SET GLOBAL rpl_semi_sync_source_timeout = 3600000",
             "SET GLOBAL rpl_semi_sync_source_enabled = ON",
@@ -246,23 +306,27 @@ impl Server {
 
     /// Returns the name of the current binlog file.
     pub fn newest_binlog(&self) -> String {
-        let row: Option<Row> = self.row("SHOW BINARY LOG STATUS");
-        row.and_then(|row| row.get(0))
-            .expect("a server has a binlog")
+        self.binlog_end().0
     }
 
     /// Returns the file and position of the end of the binlog.
     pub fn binlog_end(&self) -> (String, u64) {
-        let row: Option<Row> = self.row("SHOW BINARY LOG STATUS");
+        let row: Option<Row> = self.row(&self.version.translate("SHOW BINARY LOG STATUS"));
         let row = row.expect("a server has a binlog");
         let end = row.get(0).zip(row.get(1));
         end.expect("a file and a position")
     }
 
+    /// Returns the name and size of each binlog file, oldest first.
+    pub fn binlog_files(&self) -> Vec<(String, u64)> {
+        let files: Vec<Row> = self.rows("SHOW BINARY LOGS");
+        let name_and_size = |file: &Row| file.get(0).zip(file.get(1)).expect("a name and a size");
+        files.iter().map(name_and_size).collect()
+    }
+
     /// Returns the total size of its binlog files.
     pub fn binlog_bytes(&self) -> u64 {
-        let files: Vec<(String, u64, String)> = self.rows("SHOW BINARY LOGS");
-        files.iter().map(|file| file.1).sum()
+        self.binlog_files().iter().map(|file| file.1).sum()
     }
 }
 
@@ -282,83 +346,18 @@ pub fn as_root(command: &mut Command) {
     }
 }
 
-/// Returns a data directory with the test accounts, which is built once per server version and
-/// copied for each new server.
-fn template() -> PathBuf {
-    let directory = cache().join("templates");
-    fs::create_dir_all(&directory)
-        .unwrap_or_else(|e| panic!("cannot make {}: {e}", directory.display()));
-    let lock = File::create(directory.join("lock")).expect("a lock file in the cache");
-    lock.lock().expect("the lock of the prepared data");
-    let name = version().replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
-    let ready = directory.join(name);
-    if !ready.is_dir() {
-        let fresh = Scratch::new("template");
-        make_template(&fresh);
-        let part = directory.join("part");
-        let _ = fs::remove_dir_all(&part);
-        copy_directory(&fresh.path().join("template/data"), &part).expect("a copy into the cache");
-        fs::rename(&part, &ready).expect("a name for the prepared data");
-    }
-    ready
-}
-
-/// Returns the version of the server in use.
-pub fn version() -> String {
-    let output = Command::new(binaries::mysqld())
+/// Returns the full version number that a server reports, such as `8.4.2`.
+pub fn exact_version(version: Version) -> String {
+    let output = Command::new(binaries::mysqld(version))
         .args(["--no-defaults", "--version"])
         .output();
     let output = output.unwrap_or_else(|e| panic!("cannot run mysqld: {e}"));
     let text = String::from_utf8_lossy(&output.stdout);
-    let version = text
+    let number = text
         .split("Ver ")
         .nth(1)
         .and_then(|rest| rest.split_whitespace().next());
-    version
+    number
         .unwrap_or_else(|| panic!("mysqld --version answered: {text}"))
         .to_owned()
-}
-
-fn make_template(scratch: &Scratch) {
-    let directory = scratch.directory("template");
-    let log = directory.join("error.log");
-    let mut command = Command::new(binaries::mysqld());
-    command
-        .arg("--no-defaults")
-        .args(["--initialize-insecure", "--skip-log-bin"])
-        .args([
-            "--innodb-use-native-aio=0",
-            "--innodb-redo-log-capacity=8M",
-            &format!("--datadir={}/data", directory.display()),
-        ]);
-    as_root(&mut command);
-    let mut process = Process::start("mysqld --initialize", command, &log);
-    let ended = wait::until("mysqld --initialize ends", seconds(300), || process.ended());
-    assert!(
-        ended.success(),
-        "mysqld --initialize failed: {}",
-        tail(&log, 20)
-    );
-
-    let mut server = Server::start_on(&directory, "template", &["--innodb-redo-log-capacity=8M"]);
-    server.run(&[
-        "SET SESSION sql_log_bin = 0",
-        "CREATE USER 'root'@'%'",
-        "GRANT ALL ON *.* TO 'root'@'%' WITH GRANT OPTION",
-        "CREATE USER 'repl'@'%' IDENTIFIED BY 'repl'",
-        "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'repl'@'%'",
-        "RESET BINARY LOGS AND GTIDS",
-    ]);
-    server.stop();
-    for entry in fs::read_dir(directory.join("data"))
-        .expect("the data folder")
-        .flatten()
-    {
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        // Each server generates its own UUID and binlog.
-        if name == "auto.cnf" || name.starts_with("binlog.") || name.starts_with("relay") {
-            fs::remove_file(entry.path()).expect("a file of the prepared data");
-        }
-    }
 }
