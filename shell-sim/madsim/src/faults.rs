@@ -231,7 +231,7 @@ impl World {
             ActiveFault::Isolate(node, sides) => self.isolate(node, sides, false),
             ActiveFault::Cut(from, to) => self.restore_link(from, to),
             ActiveFault::SourceWall(node) => {
-                drop(self.hosts[node].source_unreachable.send_replace(false))
+                self.hosts[node].source_unreachable.send_replace(false);
             }
             ActiveFault::SlowDisk(node) => self.hosts[node].disk.slow_us = 0,
             ActiveFault::FullDisk(node) => self.disk_full(node, false),
