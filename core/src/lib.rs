@@ -5,6 +5,7 @@ pub use kingbus_api as api;
 pub use kingbus_archive as archive;
 pub use kingbus_base as base;
 pub use kingbus_binlog as binlog;
+pub use kingbus_failover as failover;
 pub use kingbus_log as log;
 pub use kingbus_node as node;
 pub use kingbus_protocol as protocol;

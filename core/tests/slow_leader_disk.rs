@@ -3,6 +3,8 @@
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
+use kingbus_core::failover::mysql::{Observation, VisitResult};
+use kingbus_core::failover::{Request, Switchover, Task, TaskResult};
 use kingbus_core::log::chunk::{ChunkBuilder, Part, Transaction};
 use kingbus_core::log::state::catalog::Start;
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange};
@@ -10,7 +12,7 @@ use kingbus_core::node::config::{
     AHEAD_BYTES_MAX, PENDING_MAX, PURGED_GTIDS_GRACE_MS, STEADY_MS, UNAPPLIED_ENTRIES_MAX,
 };
 use kingbus_core::node::io::{
-    AdminEffect, AdminInput, DiskInput, Input, Outcome, SourceEffect, SourceInput,
+    AdminEffect, AdminInput, DiskInput, Input, SourceEffect, SourceInput,
 };
 
 use crate::support::binlog::{Binlog, UUID};
@@ -79,21 +81,42 @@ impl Following {
         }));
         let token = 2;
         self.tell(Input::Admin(AdminInput::ChangeFailover { token, change }));
-        self.cluster.wait(100);
-        let mut effects = self.machine().for_source.iter();
-        let look = effects.find_map(|effect| match effect {
-            SourceEffect::Action {
-                number, definition, ..
-            } if definition.host == "db2" => Some(*number),
-            _ => None,
+        self.tell(Input::Source(SourceInput::Begun { epoch: EPOCH }));
+        let request = Request::Switchover(Switchover {
+            force: true,
+            ..Switchover::default()
         });
-        let number = look.expect("the candidate is asked how it is");
-        let result = Ok(Outcome::Facts(Box::new(upstream::empty(Uuid([2; 16])))));
-        self.tell(Input::Source(SourceInput::Executed { number, result }));
-        let told = self
-            .cluster
-            .ask(self.leader, AdminInput::SwitchSource { token, to: None });
-        assert!(matches!(told, AdminEffect::Done { .. }), "{told:?}");
+        self.tell(Input::Admin(AdminInput::Failover { token: 3, request }));
+        for effect in std::mem::take(&mut self.machine().for_source) {
+            let SourceEffect::Task {
+                number,
+                task: Task::Visit(server, _),
+            } = effect
+            else {
+                continue;
+            };
+            let on = ["log_bin", "gtid_mode"].map(|name| (name.to_owned(), "ON".to_owned()));
+            let observed = Ok(Observation {
+                uuid: if server.host == "db1" {
+                    UUID
+                } else {
+                    Uuid([2; 16])
+                },
+                variables: on.into(),
+                ..Observation::default()
+            });
+            let result = TaskResult::Visited(Box::new(VisitResult {
+                observed,
+                error: None,
+            }));
+            self.tell(Input::Source(SourceInput::TaskFinished { number, result }));
+        }
+        self.cluster.wait(100);
+        let told = self.machine().told.last();
+        assert!(
+            matches!(told, Some(AdminEffect::Done { token: 3 })),
+            "{told:?}"
+        );
     }
 
     /// The source reports that it has purged everything, and the leader gets time to react.

@@ -17,8 +17,7 @@ use kingbus_core::node::config::{
     RETRY_REFUSED_MS_MAX, RETRY_REFUSED_MS_MIN, STEADY_MS,
 };
 use kingbus_core::node::io::{
-    Action, AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, Outcome, SourceEffect,
-    SourceInput,
+    AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, SourceEffect, SourceInput,
 };
 use kingbus_core::node::{Config, Node};
 use kingbus_core::source::{Failure, HistoryMismatch, Retry};
@@ -41,8 +40,6 @@ struct Alone {
     refused: Option<String>,
     /// The entries of its checkpoints.
     checkpoints: Vec<Index>,
-    /// Unanswered actions for servers: number, host and action.
-    orders: Vec<(u64, String, Action)>,
 }
 
 impl Alone {
@@ -71,7 +68,6 @@ impl Alone {
             position: 0,
             refused: None,
             checkpoints: Vec::new(),
-            orders: Vec::new(),
         };
         alone.wait(10_000);
         alone
@@ -158,11 +154,6 @@ impl Alone {
                     (self.epoch, self.dumps) = (epoch, false);
                 }
                 Effect::Source(SourceEffect::Dump { .. }) => self.dumps = true,
-                Effect::Source(SourceEffect::Action {
-                    number,
-                    definition,
-                    order,
-                }) => self.orders.push((number, definition.host, order)),
                 Effect::Admin(AdminEffect::Refused {
                     refusal: Refusal { text, .. },
                     ..
@@ -365,68 +356,6 @@ fn binlog_waits_while_the_disk_is_nearly_full_and_commands_do_not() {
 }
 
 #[test]
-fn source_that_was_made_read_only_for_nothing_takes_writes_again_however_often_that_fails() {
-    switch_comes_to_nothing(|_| {});
-}
-
-#[test]
-fn source_that_is_named_again_during_a_switch_takes_writes_again() {
-    switch_comes_to_nothing(|alone| alone.set_source(Start::Earliest));
-}
-
-/// `retired` is called when the source has become read-only.
-fn switch_comes_to_nothing(fenced: fn(&mut Alone)) {
-    let mut alone = Alone::following();
-    alone.established(GtidSet::new());
-    alone.add_candidate();
-    // Both servers answer. The source becomes read-only when fenced, and the candidate disappears
-    // at that moment.
-    let (mut read_only, mut stays) = (false, 0);
-    let mut asked = false;
-    for _ in 0..90_000 / TICK_MS {
-        alone.wait(TICK_MS);
-        for (number, host, order) in std::mem::take(&mut alone.orders) {
-            let is_source = host == "db1";
-            let said = |read_only| Ok(Outcome::Facts(Box::new(facts(GtidSet::new(), read_only))));
-            let result = match order {
-                Action::Probe if is_source => said(read_only),
-                Action::Probe if read_only || stays > 0 => Err("it is gone".to_owned()),
-                Action::Probe => said(true),
-                Action::BeforeSwitch { .. } | Action::AfterSwitch { .. } => Ok(Outcome::Done),
-                Action::Fence => {
-                    read_only = true;
-                    fenced(&mut alone);
-                    Ok(Outcome::Done)
-                }
-                Action::Unfence => {
-                    stays += 1;
-                    read_only = stays < 5;
-                    match read_only {
-                        true => Err("the network is busy".to_owned()),
-                        false => Ok(Outcome::Done),
-                    }
-                }
-                order => panic!("{host} is told {order:?}"),
-            };
-            alone.tell(Input::Source(SourceInput::Executed { number, result }));
-        }
-        if !asked
-            && alone
-                .status()
-                .contains("it has everything and is read-only")
-        {
-            asked = true;
-            let (token, to) = (3, None);
-            alone.tell(Input::Admin(AdminInput::SwitchSource { token, to }));
-        }
-    }
-    assert!(asked && alone.refused.is_none(), "{:?}", alone.refused);
-    assert_eq!((stays, read_only), (5, false));
-    let status = alone.status();
-    assert!(status.contains("switching_to: None"), "{status}");
-}
-
-#[test]
 fn source_that_is_named_during_a_pause_is_followed() {
     let mut alone = Alone::following();
     alone.established(GtidSet::new());
@@ -491,22 +420,6 @@ fn store_does_without_what_the_source_purged_only_as_far_as_an_operator_says() {
         alone.established(pieces(3));
         assert_eq!(alone.node.commit().0, before.0 + entries);
     }
-}
-
-#[test]
-fn a_question_without_an_answer_is_repeated_soon() {
-    let mut alone = Alone::following();
-    alone.established(GtidSet::new());
-    alone.add_candidate();
-    let mut asked_after = |ms| {
-        alone.wait(ms);
-        alone
-            .orders
-            .iter()
-            .filter(|(_, host, _)| host == "db2")
-            .count()
-    };
-    assert_eq!([14_000, 7_000].map(&mut asked_after), [1, 2]);
 }
 
 /// Startup skips corruption before the last checkpoint.

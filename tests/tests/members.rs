@@ -178,7 +178,7 @@ fn a_standalone_node_grows_into_a_cluster_in_place() {
 fn the_cluster_remembers_pending_promotions() {
     let scratch = Scratch::new("future-voter");
     let mut cluster = Cluster::start(&scratch, 3);
-    wait_status(&cluster, 0, "speaks version 2", |s| s["speaks"] == 2);
+    wait_status(&cluster, 0, "cluster version 3", |s| s["speaks"] == 3);
     let wait_listed = |cluster: &Cluster, line: &str| {
         wait::until(line, seconds(30), || {
             let (list, _) = cluster.nodes[0].command(&["members", "list"], None);
@@ -218,7 +218,7 @@ fn the_cluster_remembers_pending_promotions() {
 fn no_change_locks_the_cluster_out() {
     let scratch = Scratch::new("lock-out");
     let mut cluster = Cluster::start(&scratch, 3);
-    wait_status(&cluster, 0, "speaks version 2", |s| s["speaks"] == 2);
+    wait_status(&cluster, 0, "cluster version 3", |s| s["speaks"] == 3);
     let leader = cluster.leader();
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.nodes[dead].kill();

@@ -49,7 +49,7 @@ fn copy_of_a_node_beside_the_original_is_noticed() {
     let scratch = Scratch::new("doubled");
     let mut cluster = Cluster::start(&scratch, 3);
     wait::until("nodes say how they are", seconds(30), || {
-        (cluster.nodes[2].status()?["speaks"] == 2).then_some(())
+        (cluster.nodes[2].status()?["speaks"] == 3).then_some(())
     });
     // The copy never hears from a leader. It needs later entries to know that the cluster version
     // was committed.

@@ -133,7 +133,7 @@ fn start_twice(cluster: &mut Cluster, release: &Path, fetch: impl Fn(&Node, &Pat
             let directory = node.config().with_file_name(start);
             fetch(node, &directory);
             run("sha256sum", &["-c", text(&sums)], &directory);
-            node.wait_cluster_version(2);
+            node.wait_cluster_version(3);
         }
         cluster.nodes.iter_mut().for_each(Node::stop);
     }

@@ -100,7 +100,7 @@ fn upgrade_under_load(commit: &str, version: u64) {
         .cluster
         .nodes
         .iter()
-        .for_each(|node| node.wait_cluster_version(2));
+        .for_each(|node| node.wait_cluster_version(3));
     let rows = load.stop();
     wait_same_executed(&stage.source, &stage.replica, seconds(60));
     assert_eq!(load::rows(&stage.replica), rows);

@@ -1,5 +1,6 @@
 //! Defines the alerts, with the severity and the text that operators see in every interface.
 
+use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 /// The severity of an alert.
@@ -79,6 +80,20 @@ pub enum Kind {
     DataCorrupt,
     /// Part of the log is corrupt and no intact copy exists.
     DataLost,
+    /// Every failover candidate has a blocker.
+    NoUsableCandidate,
+    /// A server other than the source accepts writes.
+    MultipleWritable,
+    /// The source is read-only.
+    NoWritable,
+    /// Semi-sync was enabled on the source or its predecessor, and is now disabled.
+    SemiSyncLost,
+    /// A failover hook has failed and is being retried.
+    HookFailed,
+    /// The source is no longer an online member of its replication group.
+    SourceLeftGroup,
+    /// Scheduled events are still disabled on a source that used to be a replica.
+    EventsDisabled,
 }
 
 impl Kind {
@@ -95,7 +110,14 @@ impl Kind {
             | Kind::SourceDoesNotWait
             | Kind::FailoverBlocked
             | Kind::CandidateDiverged
-            | Kind::NotArchived => true,
+            | Kind::NotArchived
+            | Kind::NoUsableCandidate
+            | Kind::MultipleWritable
+            | Kind::NoWritable
+            | Kind::SemiSyncLost
+            | Kind::HookFailed
+            | Kind::SourceLeftGroup
+            | Kind::EventsDisabled => true,
             Kind::NodeUnreachable
             | Kind::DiskCorrupt
             | Kind::DataCorrupt
@@ -113,7 +135,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 24] = [
+    pub const ALL: [Kind; 31] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -138,7 +160,22 @@ impl Kind {
         Kind::NotArchived,
         Kind::DataCorrupt,
         Kind::DataLost,
+        Kind::NoUsableCandidate,
+        Kind::MultipleWritable,
+        Kind::NoWritable,
+        Kind::SemiSyncLost,
+        Kind::HookFailed,
+        Kind::SourceLeftGroup,
+        Kind::EventsDisabled,
     ];
+
+    /// Returns the lowest cluster version in which every node can decode this kind.
+    pub fn version(self) -> Version {
+        match self > Kind::DataLost {
+            true => Version::THIRD,
+            false => Version::SECOND,
+        }
+    }
 
     /// Returns the alert's name, which is also its heading in the alert reference.
     pub fn name(self) -> &'static str {
@@ -324,6 +361,55 @@ impl Kind {
                 "Put back a copy of the segment, or purge up to the next binlog file. Make anew the replicas \
                  that lack these transactions.",
             ),
+            Kind::NoUsableCandidate => (
+                "no-usable-candidate",
+                Warning,
+                "If the source fails now, no candidate replaces it.",
+                "Run `kingbus source candidates` and fix the blockers, or add a candidate with `kingbus \
+                 source add`.",
+            ),
+            Kind::MultipleWritable => (
+                "multiple-writable-servers",
+                Critical,
+                "Writes to a server other than the source are not replicated, and the servers diverge.",
+                "Run `SET GLOBAL super_read_only = ON` on every server except the source. With `kingbus \
+                 source failover --promote`, kingbus does this itself.",
+            ),
+            Kind::NoWritable => (
+                "no-writable-server",
+                Critical,
+                "Applications cannot write to the source.",
+                "Make the source writable with `SET GLOBAL read_only = OFF`, or replace it with \
+                 `kingbus source switch`.",
+            ),
+            Kind::SemiSyncLost => (
+                "semi-sync-lost",
+                Warning,
+                "Commits no longer wait for a quorum, so a failover can lose acknowledged transactions.",
+                "Load and enable the semi-sync plugin on the source. To replicate asynchronously from \
+                 now on, run `kingbus source set` with `--no-semi-sync`.",
+            ),
+            Kind::HookFailed => (
+                "hook-failed",
+                Critical,
+                "The failover is incomplete, and applications may still use the old source. The hook is \
+                 retried.",
+                "Fix the hook, or do its work by hand and run `kingbus source skip-hook`.",
+            ),
+            Kind::SourceLeftGroup => (
+                "source-left-group",
+                Critical,
+                "The source no longer receives the group's transactions, so replicas get nothing new.",
+                "Run `START GROUP_REPLICATION` on it, or move to another member with `kingbus source \
+                 switch`.",
+            ),
+            Kind::EventsDisabled => (
+                "events-disabled",
+                Warning,
+                "MySQL disables replicated events, and they stay disabled after a promotion.",
+                "Run `ALTER EVENT ... ENABLE` on the source for each event that should run, and `ALTER \
+                 EVENT ... DISABLE` for the others.",
+            ),
             Kind::NotArchived => (
                 "not-archived",
                 Warning,
@@ -406,7 +492,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::DataLost as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::EventsDisabled as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

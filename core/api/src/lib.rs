@@ -7,6 +7,7 @@ pub mod alert;
 pub mod dump;
 pub mod dump_errors;
 pub mod facts;
+pub mod failover;
 pub mod refusal;
 pub mod report;
 pub mod retention;

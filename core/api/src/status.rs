@@ -6,6 +6,7 @@ use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
 use super::alert::AlertStatus;
+use super::failover::{self, FailoverStatus};
 use super::report::NodeReport;
 use super::retention::Limits;
 use super::states::{DiskState, MemberRole, NodeRole, ReplicaState, SourceState};
@@ -58,6 +59,10 @@ pub struct Status {
     pub quiet_ms: u64,
     /// Status of the source.
     pub source: SourceStatus,
+    /// `HOST:PORT` of the server that may take writes now. Null if there is none, or if this node
+    /// has lost contact with the leader.
+    #[serde(default)]
+    pub writer: Option<String>,
     /// Describes a recent cluster ID mismatch and how to fix it. This happens when one cluster is
     /// told to add a node that belongs to another.
     pub stranger: Option<String>,
@@ -130,55 +135,9 @@ pub struct SourceStatus {
     #[serde(default)]
     pub behind_ms: Option<u64>,
     /// Failover status. Present only on the leader.
-    #[serde(default, rename = "succession")]
+    #[serde(default, rename = "succession", with = "failover::compatible")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<FailoverStatus>"))]
     pub failover_state: Option<FailoverStatus>,
-}
-
-/// Status of failover and of the candidates.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "SuccessionStatus"))]
-pub struct FailoverStatus {
-    /// Milliseconds that the source must be unavailable before automatic failover. Null if
-    /// automatic failover is disabled.
-    pub after_ms: Option<u64>,
-    /// Whether automatic failover makes a read-only candidate writable.
-    pub promotes: bool,
-    /// The target of the switch in progress.
-    pub switching_to: Option<String>,
-    /// Why the last switch failed.
-    pub failed: Option<String>,
-    /// The candidate that would be chosen now.
-    pub next: Option<String>,
-    /// Whether the cluster was caught up at its last contact with the source. Automatic failover
-    /// requires this.
-    pub had_all: bool,
-    /// Whether the source supported semi-sync at that time.
-    pub had_semi_sync: bool,
-    /// All failover candidates.
-    pub candidates: Vec<CandidateStatus>,
-}
-
-/// A failover candidate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct CandidateStatus {
-    /// Host name or IP address.
-    pub host: String,
-    /// TCP port.
-    pub port: u16,
-    /// The replication user.
-    pub user: String,
-    /// Lower values are preferred.
-    pub priority: u32,
-    /// Whether it is the current source.
-    pub is_source: bool,
-    /// Whether it was read-only when last probed.
-    pub read_only: Option<bool>,
-    /// Whether it has every transaction that the cluster has.
-    pub ready: bool,
-    /// Description of its state.
-    pub text: String,
 }
 
 /// A member of the cluster.

@@ -4,10 +4,11 @@
 //! |---|---|---|
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | the version itself; persistent refusals; skipped GTIDs; compression; future voters |
+//! | 3 | 0.3 | the intents of the failover reconciler |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
-//! supported version. The leader raises the cluster version by one when all members support the
-//! next. Until then no node writes anything that an older binary cannot read, so every node can be
+//! supported version. The leader raises the cluster version to the highest that all members
+//! support. Until then no node writes anything that an older binary cannot read, so every node can be
 //! downgraded.
 //!
 //! A binary leaves data of an unsupported version untouched: it reports the version and refuses to
@@ -28,8 +29,11 @@ impl Version {
     /// Adds commands that set the version, refuse a source, or skip GTIDs.
     pub const SECOND: Version = Version(2);
 
+    /// Adds the intents of the failover reconciler.
+    pub const THIRD: Version = Version(3);
+
     /// The highest version that this binary supports.
-    pub const LAST: Version = Version::SECOND;
+    pub const LAST: Version = Version::THIRD;
 
     pub fn next(self) -> Version {
         Version(self.0 + 1)

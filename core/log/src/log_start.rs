@@ -10,7 +10,7 @@ use kingbus_binlog::gtid::Uuid;
 use super::record::Kind;
 use super::scan::{Read, scan};
 use crate::state::base::Base;
-use crate::state::stored::{self, v1, v2};
+use crate::state::stored::{self, v1, v2, v3};
 
 /// The start of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,29 +25,18 @@ impl LogStart {
     /// Encodes the record body: one byte for the cluster version, then postcard.
     pub fn encode(&self) -> Bytes {
         let LogStart { first, base } = self;
-        let cluster_version = base
-            .as_ref()
-            .map_or(Version::FIRST, |b| b.applied.cluster_version);
-        let body = match cluster_version {
-            Version::FIRST => {
-                let base = base.as_ref().map(v1::Base::from);
-                stored::encode(
-                    &[1],
-                    &v1::LogStart {
-                        first: *first,
-                        base,
-                    },
-                )
+        let first = *first;
+        let body = match base {
+            Some(base) if base.applied.cluster_version > Version::FIRST => {
+                let start = v2::LogStart {
+                    first,
+                    base: Some(base.into()),
+                };
+                v3::encode(1, &start, &base.applied)
             }
-            _ => {
-                let base = base.as_ref().map(v2::Base::from);
-                stored::encode(
-                    &[2],
-                    &v2::LogStart {
-                        first: *first,
-                        base,
-                    },
-                )
+            Some(_) | None => {
+                let base = base.as_ref().map(v1::Base::from);
+                stored::encode(&[1], &v1::LogStart { first, base })
             }
         };
         body.into()
@@ -62,9 +51,12 @@ impl LogStart {
                     let base = base.map(Base::from);
                     LogStart { first, base }
                 }
-                (_, body) => {
-                    let v2::LogStart { first, base } = stored::decode(body)?;
-                    let base = base.map(Base::from);
+                (version, body) => {
+                    let (v2::LogStart { first, base }, extensions) = v3::decode(version, body)?;
+                    let mut base = base.map(Base::from);
+                    if let Some(base) = &mut base {
+                        extensions.restore(&mut base.applied);
+                    }
                     LogStart { first, base }
                 }
             },

@@ -4,6 +4,7 @@ use kingbus_api::retention::Limits;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
+use kingbus_failover::HookOptions;
 use kingbus_log::Layout;
 use kingbus_log::members::Members;
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,8 @@ pub struct NodeOptions {
     pub rejoins: bool,
     /// The amount added to the node ID on rejoining: [`REJOIN_STEP`], except in the simulator.
     pub rejoin_step: u64,
+    /// The failover steps that hooks take over.
+    pub hooks: HookOptions,
 }
 
 impl Default for NodeOptions {
@@ -83,6 +86,7 @@ impl Default for NodeOptions {
             scrub_s: SCRUB_S_DEFAULT,
             rejoins: false,
             rejoin_step: REJOIN_STEP,
+            hooks: HookOptions::default(),
         }
     }
 }

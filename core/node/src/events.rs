@@ -68,6 +68,8 @@ pub enum Event {
     },
     /// Replication fails for a new reason. Retries that fail in the same way are not reported.
     SourceError(String),
+    /// The failover reconciler has done or found something.
+    Failover { is_warning: bool, text: String },
     /// The disk's state changed. A disk that is healthy at startup is not reported.
     DiskChanged {
         state: DiskState,

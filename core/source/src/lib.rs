@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 mod assembler;
 mod chunks;
+mod client;
 pub mod configured;
 mod dump;
 mod login;
@@ -31,7 +32,9 @@ mod stored_binlog;
 
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
+pub use client::{Client, ClientOutput, Reply};
 pub use previous_gtids::{History, HistoryMismatch};
+pub use release::Release;
 pub use session::Session;
 pub use stored_binlog::{StoredFile, number, raised};
 
@@ -141,6 +144,8 @@ pub struct Failure {
     pub mismatch: Option<HistoryMismatch>,
     /// When to retry.
     pub retry: Retry,
+    /// Whether the server sent anything on this connection, which proves that it is alive.
+    pub answered: bool,
     /// The misconfiguration of the source that caused it, if known. Only connection tests use this
     /// and the node never does, so recordings omit it.
     #[serde(skip)]
@@ -198,6 +203,7 @@ impl From<String> for Failure {
             text,
             mismatch: None,
             retry: Retry::Soon,
+            answered: false,
             cause: None,
         }
     }

@@ -1,5 +1,7 @@
 //! Describes the differences between MySQL releases that matter to a replica.
 
+use serde::{Deserialize, Serialize};
+
 use super::Settings;
 
 /// Earlier sources measure the heartbeat period in whole seconds. With less than one second, they
@@ -14,13 +16,13 @@ const SECONDS_HEARTBEAT_MS_MIN: u64 = 1_000;
 const SECONDS_TIMEOUT_MS_MIN: u64 = 10_000;
 
 /// The first three numbers of a version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Release([u32; 3]);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Release(pub [u32; 3]);
 
 impl Release {
     /// Parses `VERSION()`: `5.7.44-log`, `9.7.4-2`, `26.4.1.1`. Non-numeric parts count as 0, so
     /// `8.0.mysql_aurora.3.05.2` is treated as an early 8.0.
-    pub(super) fn of(version: &str) -> Release {
+    pub fn of(version: &str) -> Release {
         let mut numbers = version.split('.').map(|part| {
             let digits = part.bytes().take_while(u8::is_ascii_digit).count();
             part[..digits].parse().unwrap_or(0)

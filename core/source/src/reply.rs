@@ -12,7 +12,9 @@ const LOCAL_FILE: u8 = 0xfb;
 /// An EOF packet is shorter than this; a longer packet with the same first byte is a row.
 pub(super) const EOF_BYTES_MAX: usize = 9;
 /// Maximum columns in a result that kingbus requests.
-const COLUMNS_MAX: u64 = 64;
+const COLUMNS_MAX: u64 = 128;
+/// Longest column name that is kept.
+const NAME_BYTES_MAX: usize = 256;
 /// Memory limit for the rows of a result; the largest is a list of tables.
 const ROWS_BYTES_MAX: usize = 32 << 20;
 
@@ -87,6 +89,8 @@ pub(super) struct AnswerReader {
     columns: Option<u64>,
     /// Column definitions, and the EOF after them, that are still to come.
     definitions_left: u64,
+    /// The column names of the latest result set.
+    names: Vec<String>,
     rows: Vec<Vec<Value>>,
     rows_bytes: usize,
 }
@@ -98,11 +102,19 @@ impl AnswerReader {
         match self.take(payload) {
             Ok(None) => None,
             Ok(Some(answer)) => {
-                *self = AnswerReader::default();
+                *self = AnswerReader {
+                    names: self.take_names(),
+                    ..AnswerReader::default()
+                };
                 Some(Ok(answer))
             }
             Err(malformed) => Some(Err(malformed)),
         }
+    }
+
+    /// Returns the column names of the result set that was just completed.
+    pub(super) fn take_names(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.names)
     }
 
     fn take(&mut self, payload: &[u8]) -> Result<Option<Answer>, Malformed> {
@@ -116,6 +128,8 @@ impl AnswerReader {
         if self.definitions_left > 0 {
             self.definitions_left -= 1;
             let last = self.definitions_left == 0;
+            self.names
+                .extend((!last).then(|| column_name(payload).unwrap_or_default()));
             return if last == is_eof(payload) {
                 Ok(None)
             } else {
@@ -140,6 +154,7 @@ impl AnswerReader {
                 if !(1..=COLUMNS_MAX).contains(&columns) {
                     return Err(Malformed);
                 }
+                self.names.clear();
                 self.columns = Some(columns);
                 self.definitions_left = columns + 1;
                 Ok(None)
@@ -151,6 +166,18 @@ impl AnswerReader {
 /// The error for a response that violates MySQL's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
+
+/// Reads the name from a column definition. It follows the catalog, the schema and two table names.
+fn column_name(definition: &[u8]) -> Option<String> {
+    let mut reader = Reader::new(definition);
+    for _ in 0..4 {
+        reader.lenenc_bytes()?;
+    }
+    let name = reader
+        .lenenc_bytes()
+        .filter(|name| name.len() <= NAME_BYTES_MAX)?;
+    Some(String::from_utf8_lossy(name).into_owned())
+}
 
 fn parse_row(payload: &[u8], columns: u64) -> Option<Vec<Value>> {
     let mut reader = Reader::new(payload);

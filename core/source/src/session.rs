@@ -54,6 +54,8 @@ pub struct Session {
     now_ms: u64,
     /// When data last arrived, or when the session last was not waiting for any.
     heard_ms: u64,
+    /// Whether any data has arrived.
+    answered: bool,
 }
 
 /// The compression state after the login.
@@ -104,6 +106,7 @@ impl Session {
             failed: None,
             now_ms: 0,
             heard_ms: 0,
+            answered: false,
         }
     }
 
@@ -143,6 +146,7 @@ impl Session {
         let done = match input {
             Input::Received => {
                 self.heard_ms = self.now_ms;
+                self.answered = true;
                 self.read()
             }
             Input::Tick(now_ms) => self.tick(now_ms),
@@ -187,7 +191,11 @@ impl Session {
             self.phase = Phase::Over;
             self.input = BytesMut::new();
             self.packed = None;
-            self.failed = Some(failure);
+            let answered = self.answered;
+            self.failed = Some(Failure {
+                answered,
+                ..failure
+            });
         }
     }
 

@@ -42,6 +42,7 @@ pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
 pub(crate) fn status() -> Status {
     let executed: GtidSet = format!("{UUID}:1-5").parse().expect("a set");
     Status {
+        writer: None,
         node: 1,
         role: NodeRole::Leader,
         leader: Some(1),

@@ -1,21 +1,24 @@
 //! Implements `kingbus source candidates`, `add`, `remove`, `failover` and `switch`.
 
-use clap::Args;
-use kingbus_core::api::status::FailoverStatus;
-use kingbus_core::log::state::failover_state::Server;
-use serde_json::json;
+use std::time::{Duration, Instant};
 
-use super::client::{Method, encoded};
-use super::listings;
+use clap::Args;
+use kingbus_core::api::failover::{CheckCode, FailoverStatus};
+use serde_json::{Value, json};
+
+use super::client::{Client, Method, encoded};
 use super::node_args::NodeArgs;
 use super::output::{pretty, say};
 use super::source::SourceArgs;
-use super::status_text::table;
+use super::{failover_text, listings};
 use crate::config::user_input;
 
 const PATH: &str = "/v1/source/candidates";
 
-/// Lists them.
+/// How long a listing waits for the first check of a new candidate.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// Arguments of `source candidates`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
     #[command(flatten)]
@@ -25,116 +28,120 @@ pub struct ListArgs {
     json: bool,
 }
 
-/// Adds one.
+/// Arguments of `source add`.
 #[derive(Debug, Args)]
 pub struct AddArgs {
     #[command(flatten)]
     node: NodeArgs,
     #[command(flatten)]
     source: Box<SourceArgs>,
-    /// The lowest is taken first
+    /// Lower values are preferred
     #[arg(long, default_value_t = 100)]
     priority: u32,
 }
 
-/// Removes one.
+/// Arguments of `source remove`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Its name or address, and port
+    /// The candidate
     #[arg(value_name = "HOST:PORT")]
     server: String,
 }
 
-/// Says when it happens by itself.
+/// Arguments of `source failover`.
 #[derive(Debug, Args)]
 pub struct FailoverArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// After so long without a source, such as 5s
+    /// Fail over when the source has been unreachable for this long, such as 5s
     #[arg(long, value_name = "TIME", required_unless_present = "off")]
     after: Option<String>,
-    /// Make a candidate writable that is read-only; otherwise somebody else has to do that
+    /// Promote the best candidate, and keep all other servers read-only. Without this, kingbus only follows
+    /// a candidate that another tool has promoted
     #[arg(long)]
     promote: bool,
-    /// Never: an operator replaces the source
+    /// Attach the old source as a replica when it returns without errant GTIDs
+    #[arg(long, requires = "promote")]
+    attach_old_source: bool,
+    /// Disable automatic failover
     #[arg(long, conflicts_with_all = ["after", "promote"])]
     off: bool,
 }
 
-/// Has another one take over.
+/// Arguments of `source switch`.
 #[derive(Debug, Args)]
 pub struct SwitchArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Which candidate [default: the best]
+    /// The new source [default: the best candidate]
     #[arg(value_name = "HOST:PORT")]
     to: Option<String>,
-    /// Say what would be done, and do nothing
+    /// Show the checks and the steps, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Accept the blockers that --dry-run lists, which can lose data
+    #[arg(long)]
+    force: bool,
+    /// Attach the old source as a replica afterwards
+    #[arg(long)]
+    attach_old_source: bool,
 }
 
 impl ListArgs {
     pub(super) fn run(&self) -> Result<(), String> {
-        let value = self.node.client()?.ask(Method::Get, PATH)?;
+        let value = checked_status(&self.node.client()?)?;
         if self.json {
             return say(&pretty(&value));
         }
         let status = parse(value)?;
-        let rows = status.candidates.iter().map(|one| {
-            [
-                Server {
-                    host: one.host.clone(),
-                    port: one.port,
-                }
-                .to_string(),
-                one.priority.to_string(),
-                match one.read_only {
-                    Some(true) => "read-only".to_owned(),
-                    Some(false) => "writable".to_owned(),
-                    None => "?".to_owned(),
-                },
-                one.text.clone(),
-            ]
+        say(&(failover_text::candidates(&status) + "\n" + &failover_text::summary(&status)))
+    }
+}
+
+/// Returns the failover status once every server has been checked.
+fn checked_status(client: &Client) -> Result<Value, String> {
+    let start = Instant::now();
+    loop {
+        let value = client.ask(Method::Get, PATH)?;
+        let is_pending = parse(value.clone()).is_ok_and(|status| {
+            let candidates = status.candidates.iter().flat_map(|one| &one.blockers);
+            candidates
+                .chain(&status.source_blockers)
+                .any(|check| check.code == CheckCode::NotChecked)
         });
-        let rows: Vec<_> = rows.collect();
-        say(&(table(["SERVER", "PRIORITY", "WRITES", ""], &rows) + "\n" + &policy(&status)))
+        if !is_pending || start.elapsed() > FIRST_CHECK_TIMEOUT {
+            return Ok(value);
+        }
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
-fn parse(value: serde_json::Value) -> Result<FailoverStatus, String> {
+fn parse(value: Value) -> Result<FailoverStatus, String> {
     serde_json::from_value(value)
-        .map_err(|error| format!("a list of another version ({error}): use --json"))
+        .map_err(|error| format!("The node runs another version ({error}). Use --json."))
 }
 
-fn policy(status: &FailoverStatus) -> String {
-    let mut text = match (status.after_ms, status.promotes) {
-        (None, _) => "by itself: never; see kingbus source failover\n".to_owned(),
-        (Some(ms), true) => format!(
-            "by itself: after {} s, the best is made writable\n",
-            ms / 1_000
-        ),
-        (Some(ms), false) => format!(
-            "by itself: after {} s, to one that somebody made writable\n",
-            ms / 1_000
-        ),
-    };
-    if let Some(to) = &status.switching_to {
-        text += &format!("the store is going over to {to}\n");
+/// Adds the flags that are set to a request. An older node would reject the fields even if false.
+fn with_flags(mut body: Value, flags: &[(&str, bool)]) -> Value {
+    for (name, _) in flags.iter().filter(|(_, is_set)| *is_set) {
+        body[*name] = true.into();
     }
-    if let Some(failed) = &status.failed {
-        text += &format!("the last try failed: {failed}\n");
-    }
-    text
+    body
+}
+
+pub(super) fn skip_hook(node: &NodeArgs) -> Result<(), String> {
+    node.client()?
+        .ask(Method::Post(json!({})), "/v1/source/skip-hook")?;
+    say("Skipped the hook.\n")
 }
 
 impl AddArgs {
     pub(super) fn run(&self) -> Result<(), String> {
         let body = json!({ "server": self.source.body()?, "priority": self.priority });
         self.node.client()?.ask(Method::Post(body), PATH)?;
-        say("done: `kingbus source candidates` says how it is\n")
+        say("Added the candidate. Check it with `kingbus source candidates`.\n")
     }
 }
 
@@ -142,7 +149,7 @@ impl RemoveArgs {
     pub(super) fn run(&self) -> Result<(), String> {
         let path = format!("{PATH}/{}", encoded(&self.server));
         self.node.client()?.ask(Method::Delete, &path)?;
-        say("done: it does not take over\n")
+        say("Removed the candidate.\n")
     }
 }
 
@@ -154,12 +161,13 @@ impl FailoverArgs {
         });
         let after_ms = after.transpose()?.map(|span| span.as_millis() as u64);
         let body = json!({ "after_ms": after_ms, "promotes": self.promote });
+        let body = with_flags(body, &[("attach_old_source", self.attach_old_source)]);
         self.node
             .client()?
             .ask(Method::Put(body), "/v1/source/failover")?;
         say(match self.off {
-            true => "done: only an operator replaces the source\n",
-            false => "done: a majority of the nodes has it\n",
+            true => "Disabled automatic failover.\n",
+            false => "Enabled automatic failover.\n",
         })
     }
 }
@@ -168,50 +176,27 @@ impl SwitchArgs {
     pub(super) fn run(&self) -> Result<(), String> {
         let client = self.node.client()?;
         if self.dry_run {
-            let status = parse(client.ask(Method::Get, PATH)?)?;
-            return say(&self.plan(&status)?);
+            let to = self
+                .to
+                .as_deref()
+                .map(crate::http::failover::server)
+                .transpose()?;
+            let status = parse(checked_status(&client)?)?;
+            say(&(failover_text::candidates(&status) + "\n"))?;
+            let to = to.map(|to| to.to_string());
+            return say(&failover_text::plan(
+                &status,
+                to,
+                self.force,
+                self.attach_old_source,
+            )?);
         }
-        let body = json!({ "to": self.to });
+        let flags = [
+            ("force", self.force),
+            ("attach_old_source", self.attach_old_source),
+        ];
+        let body = with_flags(json!({ "to": self.to }), &flags);
         let begun = client.ask(Method::Post(body), "/v1/source/switch")?;
         say(&listings::wait_for_operation(&client, &begun)?)
-    }
-
-    /// Describes the steps of the switchover, or fails if it is not possible.
-    fn plan(&self, status: &FailoverStatus) -> Result<String, String> {
-        let to = match &self.to {
-            Some(to) => crate::http::failover::server(to)?.to_string(),
-            None => status
-                .next
-                .clone()
-                .ok_or("no candidate can take over now")?,
-        };
-        let name = |one: &&kingbus_core::api::status::CandidateStatus| {
-            format!("{}:{}", one.host, one.port) == to
-        };
-        let one = status.candidates.iter().find(name);
-        let one = one.ok_or_else(|| format!("{to} is no candidate"))?;
-        if one.is_source {
-            return Err(format!("{to} is the source already"));
-        }
-        let mut steps = vec![
-            "the source is made read-only, if it is there, and all that it has is stored"
-                .to_owned(),
-            "nothing more is acknowledged to it".to_owned(),
-        ];
-        if !one.ready {
-            steps.push(format!(
-                "{to} gets what it lacks from this store ({})",
-                one.text
-            ));
-        }
-        if one.read_only != Some(false) {
-            steps.push(format!("{to} is made writable, and replicates from nobody"));
-        }
-        steps.push(format!("{to} is followed"));
-        let steps = steps
-            .iter()
-            .zip(1..)
-            .map(|(step, number)| format!("{number}. {step}\n"));
-        Ok(steps.collect())
     }
 }

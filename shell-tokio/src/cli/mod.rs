@@ -6,6 +6,7 @@ mod client;
 mod consumers;
 mod dump;
 mod failover;
+mod failover_text;
 mod find;
 mod import;
 mod init;

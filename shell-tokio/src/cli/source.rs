@@ -35,16 +35,21 @@ pub enum SourceCommand {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// List the servers that can take the source's place, and how they are
+    /// List the failover candidates, with their blockers and warnings
     Candidates(ListArgs),
-    /// Add a server that can take the source's place, or change how it is followed
+    /// Add a failover candidate, or change its settings
     Add(AddArgs),
-    /// Have a server no more take the source's place
+    /// Remove a failover candidate
     Remove(RemoveArgs),
-    /// Say when another server takes the source's place by itself
+    /// Configure automatic failover
     Failover(FailoverArgs),
-    /// Have another server take the source's place
+    /// Switch over to a candidate
     Switch(SwitchArgs),
+    /// Treat the failover hook that is being retried as successful
+    SkipHook {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
     /// Stop following the source for a while; it stays named
     Pause {
         #[command(flatten)]
@@ -139,6 +144,7 @@ impl SourceCommand {
             SourceCommand::Remove(remove) => remove.run(),
             SourceCommand::Failover(failover) => failover.run(),
             SourceCommand::Switch(switch) => switch.run(),
+            SourceCommand::SkipHook { node } => super::failover::skip_hook(&node),
             SourceCommand::Pause { node } => {
                 let client = node.client()?;
                 client.ask(Method::Post(json!({})), "/v1/source/pause")?;

@@ -11,6 +11,8 @@ pub struct Hooks {
     pub url: Option<String>,
     /// Whether the hooks make the new source writable.
     pub promote: bool,
+    /// Whether the hooks fence a source that cannot be made read-only.
+    pub fence: bool,
 }
 
 /// Validates the section. The error holds the key and the problem.
@@ -19,6 +21,7 @@ pub(super) fn read(section: HooksSection) -> Result<Hooks, (&'static str, &'stat
         command,
         url,
         promote,
+        fence,
     } = section;
     let is_http = |url: &String| url.starts_with("http://") || url.starts_with("https://");
     if !url.iter().all(is_http) {
@@ -31,10 +34,15 @@ pub(super) fn read(section: HooksSection) -> Result<Hooks, (&'static str, &'stat
             "needs a `command` or a `url` that promotes",
         ));
     }
+    let fence = fence.unwrap_or(false);
+    if fence && command.is_none() && url.is_none() {
+        return Err(("hooks.fence", "needs a `command` or a `url` that fences"));
+    }
     Ok(Hooks {
         command,
         url,
         promote,
+        fence,
     })
 }
 

@@ -102,18 +102,22 @@ pub(super) struct ArchiveSection {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct HooksSection {
-    /// Run by `/bin/sh` before and after the change, with `KINGBUS_EVENT` (`before` or `after`),
-    /// `KINGBUS_FROM` and `KINGBUS_TO` (`HOST:PORT`). If the `before` run fails, the source is not
-    /// changed.
+    /// Run by `/bin/sh` with `KINGBUS_EVENT` (`before` or `after`), `KINGBUS_FROM` and `KINGBUS_TO`
+    /// (`HOST:PORT`), and `KINGBUS_OPERATION`. A failure of `before` vetoes the change, and `after` is
+    /// retried until it succeeds. The command and its children are killed after 30 s.
     pub(super) command: Option<String>,
     /// An `http://` or `https://` URL that receives the same events as a JSON `POST`: `{"event":
-    /// "before", "from": "db1:3306", "to": "db2:3306"}`. If it answers `before` with an error, the
-    /// source is not changed. Its certificate is verified against the system's CA certificates.
+    /// "before", "from": "db1:3306", "to": "db2:3306", "operation": 7}`. Any status but 2xx is a
+    /// failure. Its certificate is verified against the system's CA certificates.
     pub(super) url: Option<String>,
     /// Whether the hooks make the new source writable, on the `promote` event. Otherwise kingbus
     /// does so with SQL.
     /// Default: `false`
     pub(super) promote: Option<bool>,
+    /// Whether the hooks fence a source that kingbus cannot make read-only, on the `fence` event. The
+    /// failover waits until that succeeds.
+    /// Default: `false`
+    pub(super) fence: Option<bool>,
 }
 
 /// The server log, which is written to standard error.

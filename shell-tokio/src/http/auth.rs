@@ -22,8 +22,10 @@ use crate::tls::{self, Authority};
 /// Minimum interval between warnings that the token was sent unencrypted.
 const WARNING_PAUSE: Duration = Duration::from_secs(3600);
 
-/// Paths that need no token: probes have none, and these reveal nothing sensitive.
-pub const OPEN: [&str; 3] = ["/livez", "/readyz", "/healthz"];
+/// Whether a path needs no token: probes have none, and these reveal nothing sensitive.
+pub fn is_open(path: &str) -> bool {
+    ["/livez", "/readyz", "/healthz", "/writer"].contains(&path) || path.starts_with("/writer/")
+}
 
 /// The `Upgrade` header of a 426 response (RFC 9110, 15.5.22).
 const UPGRADE_HEADER: HeaderValue = HeaderValue::from_static("TLS/1.2, HTTP/1.1");
@@ -141,7 +143,7 @@ async fn admitted(
         return error(StatusCode::FORBIDDEN, text);
     }
     let needed = terms.token.as_ref();
-    let Some(token) = needed.filter(|_| !OPEN.contains(&request.uri().path())) else {
+    let Some(token) = needed.filter(|_| !is_open(request.uri().path())) else {
         return next.run(request).await;
     };
     let given = request.headers().get(header::AUTHORIZATION);

@@ -6,9 +6,11 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use kingbus_core::api::failover::{Check, FailoverStatus};
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::states::SourceState;
-use kingbus_core::api::status::{FailoverStatus, SourceStatus};
+use kingbus_core::api::status::SourceStatus;
+use kingbus_core::failover::{Request, Switchover};
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Policy, Server};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -25,7 +27,7 @@ use crate::config::user_input;
 const AFTER_MS_MIN: u64 = 1_000;
 
 /// A switchover completes or is abandoned within this time.
-const SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Body of `POST /v1/source/candidates`.
 #[derive(Deserialize, Serialize)]
@@ -52,6 +54,9 @@ pub struct NewFailover {
     /// externally.
     #[serde(default)]
     pub promotes: bool,
+    /// Whether the old source is attached as a replica when it returns without errant GTIDs.
+    #[serde(default)]
+    pub attach_old_source: bool,
 }
 
 /// Body of `POST /v1/source/switch`.
@@ -62,6 +67,12 @@ pub struct NewSwitch {
     /// `HOST:PORT` of the new source; defaults to the best candidate.
     #[serde(default)]
     pub to: Option<String>,
+    /// Whether to accept the forceable blockers.
+    #[serde(default)]
+    pub force: bool,
+    /// Whether the old source becomes a replica afterwards.
+    #[serde(default)]
+    pub attach_old_source: bool,
 }
 
 /// A node receives the leader's health report within this time.
@@ -113,14 +124,27 @@ pub(super) async fn failover(
     State(port): State<Port>,
     body: JsonBody<NewFailover>,
 ) -> Result<Json<Done>, Response> {
-    let NewFailover { after_ms, promotes } = body.parse().map_err(bad_request)?;
+    let NewFailover {
+        after_ms,
+        promotes,
+        attach_old_source: attaches,
+    } = body.parse().map_err(bad_request)?;
     if after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
-        let text =
-            "after_ms must be 1000 or more: a source that is only started again stays the source";
+        let text = "after_ms must be at least 1000, or a mere restart of the source would cause a failover.";
         return Err(error(StatusCode::BAD_REQUEST, text));
     }
-    info!("an operator changes when the source is replaced by itself");
-    let policy = Policy { after_ms, promotes };
+    if attaches && !promotes {
+        return Err(error(
+            StatusCode::BAD_REQUEST,
+            "attach_old_source requires promotes.",
+        ));
+    }
+    info!("an operator changes the failover policy");
+    let policy = Policy {
+        after_ms,
+        promotes,
+        attaches,
+    };
     change(&port, FailoverChange::Policy(policy)).await
 }
 
@@ -137,53 +161,125 @@ pub(super) async fn switch(
         true => Ok(NewSwitch::default()),
         false => body.parse(),
     };
-    let to = new.and_then(|new| new.to.as_deref().map(server).transpose());
-    let to = to.map_err(bad_request)?;
-    let what = match &to {
-        Some(to) => format!("have {to} take the source's place"),
-        None => "have the best candidate take the source's place".to_owned(),
-    };
-    info!("an operator begins: {what}");
+    let new = new.map_err(bad_request)?;
+    let to = new
+        .to
+        .as_deref()
+        .map(server)
+        .transpose()
+        .map_err(bad_request)?;
+    let target = to
+        .as_ref()
+        .map_or("the best candidate".to_owned(), Server::to_string);
+    let what = format!("switch over to {target}");
+    info!(
+        "an operator begins: {what}{}",
+        if new.force { ", with --force" } else { "" }
+    );
+    let request = Request::Switchover(Switchover {
+        to,
+        force: new.force,
+        attaches: new.attach_old_source,
+    });
     let this = port.clone();
     port.begin(what, async move {
-        let requests = this.node().await?;
         let before = this
             .status()
             .await
             .map_err(|_| Refusal::unavailable("the node is being stopped"))?;
-        requests.switch_source(to).await?;
-        this.switched(leaders_source(&before)).await
+        this.node().await?.failover(request).await?;
+        this.await_switchover(leaders_source(&before), new.force)
+            .await
     })
 }
 
+pub(super) async fn skip_hook(State(port): State<Port>) -> Result<Json<Done>, Response> {
+    info!("an operator skips the failing hook");
+    port.done(|node| async move { node.failover(Request::SkipHook).await })
+        .await
+}
+
 impl Port {
-    /// Waits until the cluster replicates from a different source. Fails with the reason if the
-    /// switchover was abandoned.
-    async fn switched(&self, before: &SourceStatus) -> Result<String, Refusal> {
-        let failed = |source: &SourceStatus| source.failover_state.as_ref()?.failed.clone();
+    /// Waits until the new source takes writes and the `after` hook has run once.
+    async fn await_switchover(
+        &self,
+        before: &SourceStatus,
+        force: bool,
+    ) -> Result<String, Refusal> {
+        let failed_before = before
+            .failover_state
+            .as_ref()
+            .and_then(|status| status.failed.as_ref());
         let begun = Instant::now();
         while begun.elapsed() < SWITCH_TIMEOUT {
             sleep(Duration::from_millis(100)).await;
             let Ok(status) = self.status().await else {
                 continue;
             };
-            let now = leaders_source(&status);
-            let runs = |one: &FailoverStatus| one.switching_to.is_some();
-            if now.failover_state.as_ref().is_none_or(runs) {
+            let source = leaders_source(&status);
+            let Some(now) = source
+                .failover_state
+                .as_ref()
+                .filter(|now| now.switching_to.is_none())
+            else {
                 continue;
-            }
+            };
             // If another node is the leader, its report may arrive here a little later.
-            let is_news = failed(now) != failed(before) || begun.elapsed() > REPORT_DELAY_MAX;
-            let is_other = (&now.host, now.port) != (&before.host, before.port);
-            match (failed(now), &now.host, now.port) {
-                (Some(text), ..) if is_news => return Err(Refusal::rejected(text)),
-                (_, Some(host), Some(port)) if is_other && now.state == SourceState::Streaming => {
-                    return Ok(format!("the source is {host}:{port} now\n"));
+            let is_news =
+                now.failed.as_ref() != failed_before || begun.elapsed() > REPORT_DELAY_MAX;
+            let is_other = (&source.host, source.port) != (&before.host, before.port);
+            let address = format!(
+                "{}:{}",
+                source.host.as_deref().unwrap_or_default(),
+                source.port.unwrap_or(0)
+            );
+            match (&now.failed, now.hook.as_ref().map(|hook| &hook.error)) {
+                (Some(text), _) if is_news => return Err(Refusal::rejected(text.clone())),
+                _ if !is_other || source.state != SourceState::Streaming => {}
+                (_, Some(None)) => {}
+                (_, Some(Some(error))) => {
+                    return Err(Refusal::rejected(format!(
+                        "The source is now {address}, but the `after` hook failed: {error}. It is retried \
+                         until it succeeds or you run `kingbus source skip-hook`."
+                    )));
                 }
-                (..) => {}
+                (_, None) => {
+                    return Ok(report(
+                        &address,
+                        before.failover_state.as_ref().filter(|_| force),
+                        now,
+                    ));
+                }
             }
         }
-        let text = "no other source took over in time: kingbus source candidates says how they are";
+        let text = "The switchover has not finished yet. See `kingbus source candidates`.";
         Err(Refusal::new(ErrorCode::Timeout, text))
     }
+}
+
+/// Describes a completed switchover. `forced` is the status before one that accepted blockers.
+fn report(address: &str, forced: Option<&FailoverStatus>, now: &FailoverStatus) -> String {
+    let accepted = forced.into_iter().flat_map(|before| {
+        let target = before
+            .candidates
+            .iter()
+            .filter(|one| format!("{}:{}", one.host, one.port) == address);
+        before
+            .source_blockers
+            .iter()
+            .chain(target.flat_map(|one| &one.blockers))
+    });
+    let line = |label: &str, check: &Check| format!("{label}: {}\n", check.text);
+    let mut text = format!("The source is now {address}.\n");
+    text.extend(
+        accepted
+            .filter(|check| check.forceable)
+            .map(|check| line("Accepted by --force", check)),
+    );
+    text.extend(
+        now.source_warnings
+            .iter()
+            .map(|check| line("Warning", check)),
+    );
+    text
 }

@@ -25,6 +25,7 @@ pub mod status;
 mod streaming;
 mod ui;
 pub mod users;
+mod writer;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 use super::signature::{JsonDocument, Signature};
 use super::{
     Port, binlogs, changes, consumers, databus, failover, files, members, operations, replicas,
-    retention, schema, source, status, ui, users,
+    retention, schema, source, status, ui, users, writer,
 };
 
 /// One endpoint.
@@ -54,6 +54,16 @@ fn unversioned() -> Vec<Route> {
             "`ok` while replicas are served; otherwise 503 and the reason",
         ),
         route("GET /healthz", status::healthz, "The same as `/readyz`"),
+        route(
+            "GET /writer/{server}",
+            writer::by_name,
+            "200 if the MySQL server `HOST:PORT` may take writes now; otherwise 503. Needs no token",
+        ),
+        route(
+            "GET /writer",
+            writer::by_haproxy_state,
+            "The same for the server in the header that HAProxy adds with `http-check send-state`",
+        ),
         route(
             "GET /metrics",
             status::metrics,
@@ -132,27 +142,32 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/source/candidates",
             failover::candidates,
-            "Who can take the source's place, as the leader sees it",
+            "The failover candidates with their blockers and warnings, as the leader sees them",
         ),
         route(
             "POST /v1/source/candidates",
             failover::add,
-            "Adds a server that can take the source's place, or changes how it is followed",
+            "Adds a failover candidate, or changes its settings",
         ),
         route(
             "DELETE /v1/source/candidates/{server}",
             failover::remove,
-            "Has a server (`HOST:PORT`) no more take the source's place",
+            "Removes a failover candidate (`HOST:PORT`)",
         ),
         route(
             "PUT /v1/source/failover",
             failover::failover,
-            "Says when another server takes the source's place by itself",
+            "Configures automatic failover",
         ),
         route(
             "POST /v1/source/switch",
             failover::switch,
-            "Begins to have another server take the source's place",
+            "Starts a switchover",
+        ),
+        route(
+            "POST /v1/source/skip-hook",
+            failover::skip_hook,
+            "Treats the failover hook that is being retried as successful",
         ),
         route(
             "POST /v1/source/pause",

@@ -52,6 +52,11 @@ pub fn write(event: &Event) {
                 DiskState::Ok => info!("disk: there is space again"),
             }
         }
+        Event::Failover {
+            is_warning: true,
+            text,
+        } => warn!("failover: {text}"),
+        Event::Failover { text, .. } => info!("failover: {text}"),
         Event::PurgeBlocked(text) => warn!("disk: {text}"),
         Event::Corrupt(range) if range.lost => {
             error!("disk: no copy is left of {range}; lost: '{}'", range.gtids);

@@ -10,11 +10,12 @@ use kingbus_core::api::retention::Limits;
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::Index;
+use kingbus_core::failover::Request;
 use kingbus_core::log::RepairCopy;
 use kingbus_core::log::members::MemberChange;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::log::state::consumers::ConsumerChange;
-use kingbus_core::log::state::failover_state::{FailoverChange, Server};
+use kingbus_core::log::state::failover_state::FailoverChange;
 use kingbus_core::log::state::index::{BinlogFile, Row};
 use kingbus_core::log::state::schemas::{NewSchemas, Schemas};
 use kingbus_core::node::config::NodeOptions;
@@ -241,8 +242,8 @@ impl NodeHandle {
     }
 
     /// Starts a switchover to another source.
-    pub async fn switch_source(&self, to: Option<Server>) -> Result<(), Refusal> {
-        self.request(|token| AdminInput::SwitchSource { token, to })
+    pub async fn failover(&self, request: Request) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::Failover { token, request })
             .await
     }
 

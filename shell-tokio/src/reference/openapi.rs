@@ -5,7 +5,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use super::schema::{Type, unwrapped};
-use crate::http::auth::OPEN;
+use crate::http::auth::is_open;
 use crate::http::errors::ErrorBody;
 use crate::http::routes::{self, Route};
 
@@ -62,7 +62,7 @@ fn operation(route: &Route, path: &str, types: &mut SchemaGenerator) -> Value {
             "default": { "description": "It is not done", "content": error },
         },
     });
-    if OPEN.contains(&path) {
+    if is_open(path) {
         operation["security"] = json!([]);
     }
     let parameters = parameters(route, path);

@@ -2,7 +2,7 @@
 
 use super::schema::Type;
 use super::table;
-use crate::http::auth::OPEN;
+use crate::http::auth;
 use crate::http::routes::{self, Route};
 use crate::http::status::NodeStatus;
 
@@ -42,7 +42,7 @@ const STATUS: &str = "\
 pub fn page() -> String {
     let all = routes::all();
     let rows = all.iter().map(|route| {
-        let is_open = OPEN.iter().any(|path| route.request.ends_with(path));
+        let is_open = route.request.split(' ').any(auth::is_open);
         let token = if is_open { "no" } else { "yes" };
         [
             format!("`{}`", route.request),

@@ -140,6 +140,7 @@ impl Driver {
         let now = Instant::now();
         if due + Duration::from_millis(CONFIRM_MS) < now {
             self.step(Input::Resumed)?;
+            self.step(Input::Clock(os::unix_time()))?;
         }
         for _ in 0..TICKS_BEHIND_MAX {
             if due > now {

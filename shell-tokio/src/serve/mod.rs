@@ -283,7 +283,7 @@ impl Startup<'_> {
             server_uuid: self.identity.server_uuid,
             port: self.ports.replicas_port,
             keys: self.keys.clone(),
-            means: Some(self.changes.clone()),
+            config: Some(self.changes.clone()),
         }
     }
 
@@ -415,6 +415,7 @@ fn corruption_found(node: u64, text: &str) -> AlertStatus {
 
 fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
     Status {
+        writer: None,
         node,
         role: NodeRole::Corrupt,
         leader: None,

@@ -115,7 +115,7 @@ impl Ports {
                     server_uuid: identity.server_uuid,
                     port: replicas_port,
                     keys: keys.clone(),
-                    means: None,
+                    config: None,
                 },
             )),
             own: Arc::new(http::ReplicaIdentity {

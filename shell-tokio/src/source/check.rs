@@ -26,7 +26,7 @@ pub async fn check(
         server_uuid: Uuid(os::random()),
         port: 0,
         keys: keys.clone(),
-        means: Default::default(),
+        config: Default::default(),
     };
     match source::test_connection(&identity, source).await {
         Ok(facts) => Ok((found(source, &facts), facts)),

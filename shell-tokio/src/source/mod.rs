@@ -4,9 +4,11 @@
 
 pub mod check;
 pub mod configured;
-mod failover_actions;
+mod hooks;
 mod queries;
 pub mod schema_tracker;
+mod tasks;
+mod visit;
 mod webhook;
 
 use std::collections::VecDeque;
@@ -26,9 +28,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout};
 use tracing::warn;
 
-use self::failover_actions::ConfigHandle;
 use self::queries::fetch_facts;
 pub use self::queries::{query, test_connection};
+use self::tasks::{ConfigHandle, Tasks};
 use crate::metrics::counters::SOURCES;
 use crate::metrics::gauge::CountGuard;
 use crate::metrics::histogram;
@@ -66,8 +68,8 @@ pub struct Identity {
     pub port: u16,
     /// Keys for decrypting the password.
     pub keys: Keys,
-    /// The configuration needed to execute failover actions.
-    pub means: ConfigHandle,
+    /// The configuration that failover tasks need.
+    pub config: ConfigHandle,
 }
 
 /// Interval and maximum count of the wakeup packets that a released connection sends to the source.
@@ -83,6 +85,7 @@ pub struct Connector {
     looking: Option<Task>,
     /// The previous connection, which another node may be taking over.
     leaving: Option<Task>,
+    tasks: Tasks,
 }
 
 /// A task that is aborted on drop.
@@ -109,6 +112,7 @@ impl Connector {
             running: None,
             looking: None,
             leaving: None,
+            tasks: Tasks::default(),
         }
     }
 
@@ -150,29 +154,28 @@ impl Connector {
             SourceEffect::Probe { epoch, definition } => {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
                 self.looking = Some(Task(tokio::spawn(async move {
-                    // Ignore failures, which the replication connection detects.
                     let mut looked = fetch_facts(epoch, &identity, &definition).await;
                     if let (Err(CloseReason::NotEncrypted(_)), Some(definition)) =
                         (&looked, unencrypted(&definition))
                     {
                         looked = fetch_facts(epoch, &identity, &definition).await;
                     }
-                    if let Ok(facts) = looked {
-                        let _ = inbox.source(SourceInput::Probed { epoch, facts }).await;
-                    }
+                    let input = match looked.map_err(CloseReason::failure) {
+                        Ok(facts) => SourceInput::Probed { epoch, facts },
+                        // The leader must know that the source is alive.
+                        Err(failure) if epoch == Epoch(0) && failure.answered => {
+                            SourceInput::Failed { epoch, failure }
+                        }
+                        // The replication connection detects everything else.
+                        Err(_) => return,
+                    };
+                    let _ = inbox.source(input).await;
                 })));
             }
-            SourceEffect::Action {
-                number,
-                definition,
-                order,
-            } => {
-                let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
-                tokio::spawn(async move {
-                    let result = failover_actions::execute(&identity, &definition, &order).await;
-                    let _ = inbox.source(SourceInput::Executed { number, result }).await;
-                });
+            SourceEffect::Task { number, task } => {
+                self.tasks.start(&self.identity, &self.inbox, number, task)
             }
+            SourceEffect::Permit { number, is_granted } => self.tasks.answer(number, is_granted),
             SourceEffect::Committed { epoch, seq } => self.order(epoch, Input::Committed { seq }),
             SourceEffect::Disconnect { epoch } => {
                 let running = self.running.take_if(|running| running.epoch == epoch);
@@ -234,7 +237,10 @@ impl CloseReason {
     fn failure(self) -> Failure {
         match self {
             CloseReason::Lost(failure) => failure,
-            CloseReason::NotEncrypted(text) => format!("no encrypted connection: {text}").into(),
+            CloseReason::NotEncrypted(text) => Failure {
+                answered: true,
+                ..format!("no encrypted connection: {text}").into()
+            },
             CloseReason::Told => unreachable!("no node is told"),
         }
     }
@@ -258,9 +264,9 @@ impl Connection {
         let failure = match over {
             CloseReason::Told => return,
             CloseReason::Lost(failure) => failure,
-            CloseReason::NotEncrypted(text) => Failure {
+            over @ CloseReason::NotEncrypted(_) => Failure {
                 retry: Retry::Seldom,
-                ..format!("no encrypted connection: {text}").into()
+                ..over.failure()
             },
         };
         let (epoch, failure) = (self.epoch, failure.at(&self.address));
@@ -368,13 +374,7 @@ fn session(
     identity: &Identity,
     definition: &SourceDefinition,
 ) -> Result<Session, CloseReason> {
-    let password = identity.keys.open(&definition.password);
-    let password = password.map_err(|wrong| CloseReason::Lost(wrong.to_string().into()))?;
-    let password = Password::new(password.reveal().as_bytes());
-    Ok(Session::new(
-        settings(identity, definition, password),
-        epoch,
-    ))
+    Ok(Session::new(settings(identity, definition)?, epoch))
 }
 
 /// Releases a connection. The source's acknowledgement receiver thread sleeps for up to a second
@@ -448,10 +448,12 @@ async fn connect(address: &str) -> Result<TcpStream, CloseReason> {
     Ok(stream)
 }
 
-fn settings(identity: &Identity, definition: &SourceDefinition, password: Password) -> Settings {
-    Settings {
+fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settings, CloseReason> {
+    let password = identity.keys.open(&definition.password);
+    let password = password.map_err(|wrong| CloseReason::Lost(wrong.to_string().into()))?;
+    Ok(Settings {
         user: definition.user.clone(),
-        password,
+        password: Password::new(password.reveal().as_bytes()),
         server_id: identity.server_id,
         uuid: identity.server_uuid,
         port: identity.port,
@@ -462,7 +464,7 @@ fn settings(identity: &Identity, definition: &SourceDefinition, password: Passwo
         ssl_mode: definition.encryption.mode,
         public_key: definition.encryption.public_key.clone(),
         rsa_encrypt: crate::secret::rsa::encrypt,
-    }
+    })
 }
 
 async fn read(stream: &mut Stream, session: &mut Session) -> io::Result<usize> {

@@ -3,21 +3,35 @@
 use std::time::Duration;
 
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Client, ClientBuilder};
+use reqwest::redirect::Policy;
+use reqwest::{Client, ClientBuilder, Url};
 use serde_json::Value;
 
 use crate::os::{self, http_error};
 
-/// Posts `body` to `url`. An HTTPS server is verified against the system's CA certificates. A
-/// status of 400 or above is an error.
+const REDIRECTS_MAX: usize = 5;
+
+/// Posts `body` to `url`. An HTTPS server is verified against the system's CA certificates. Any
+/// status but 2xx is an error.
 pub(super) async fn post(url: &str, body: &Value, timeout: Duration) -> Result<(), String> {
     let posted = send(Client::builder().timeout(timeout), url, body).await;
-    posted.map_err(|text| format!("{url}: {text}"))
+    // The rest of the URL often contains a token.
+    let host = Url::parse(url)
+        .ok()
+        .and_then(|url| url.host_str().map(str::to_owned));
+    posted.map_err(|text| format!("the webhook at {}: {text}", host.unwrap_or_default()))
 }
 
 async fn send(builder: ClientBuilder, url: &str, body: &Value) -> Result<(), String> {
-    // The URL often contains a token, so it is not passed on after a redirect.
-    let builder = builder.referer(false);
+    // These two redirects repeat the POST. Any other leads to a page that knows nothing of the event.
+    let builder = builder.referer(false).redirect(Policy::custom(|attempt| {
+        match matches!(attempt.status().as_u16(), 307 | 308)
+            && attempt.previous().len() <= REDIRECTS_MAX
+        {
+            true => attempt.follow(),
+            false => attempt.stop(),
+        }
+    }));
     let builder = match url.starts_with("https://") {
         true => builder.https_only(true),
         // Plain HTTP has to work on a host that has no CA certificates.
@@ -31,8 +45,8 @@ async fn send(builder: ClientBuilder, url: &str, body: &Value) -> Result<(), Str
     let response = request.body(body.to_string()).send().await;
     let response = response.map_err(|error| http_error::describe(&error))?;
     match response.status().as_u16() {
-        status @ 400.. => Err(format!("http status: {status}")),
-        _ => Ok(()),
+        200..300 => Ok(()),
+        status => Err(format!("http status: {status}")),
     }
 }
 
@@ -67,6 +81,11 @@ mod tests {
         };
         let routes = Router::new()
             .route("/", routing::post(hook))
+            .route(
+                "/moved",
+                routing::post(async || axum::response::Redirect::to("/login")),
+            )
+            .route("/login", routing::get(async || "Please log in"))
             .route("/hang", routing::post(std::future::pending::<()>));
         tokio::spawn(Connections::new(terms_of(tls)).serve(listener, routes));
         (address, Certificate::from_pem(pem.as_bytes()).expect("PEM"))
@@ -97,6 +116,17 @@ mod tests {
             let refused = refused.expect_err("a wrong certificate");
             assert!(refused.contains("invalid peer certificate"), "{refused}");
         }
+    }
+
+    #[tokio::test]
+    async fn redirect_to_a_login_page_is_not_consent_and_the_url_stays_secret() {
+        let (address, _) = server("127.0.0.1").await;
+        let url = format!("http://user:secret@{address}/moved?token=secret");
+        let refused = post(&url, &json!({}), Duration::from_secs(30)).await;
+        assert_eq!(
+            refused,
+            Err("the webhook at 127.0.0.1: http status: 303".to_owned())
+        );
     }
 
     #[tokio::test]

@@ -318,6 +318,10 @@ impl Applied {
                 self.catalog.accounts.change(*by, *number, change);
             }
             Command::ChangeFailover { change, .. } => self.catalog.failover_state.change(change),
+            Command::SetIntents(intents) => {
+                self.catalog.failover_state.switch = None;
+                self.catalog.failover_state.intents = (**intents).clone();
+            }
             Command::Consume { change, .. } => self.catalog.consumers.change(change),
             Command::Schemas { new: None, .. } => self.schemas = None,
             Command::Schemas { new: Some(new), .. } => {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
 use super::index::{BinlogFile, Checkpoint};
-use super::stored::{self, v1, v2};
+use super::stored::{self, v1, v2, v3};
 
 /// The state before the first entry of a log. Every GTID executed up to that point is purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ impl Base {
     pub fn encode(&self) -> Vec<u8> {
         match self.applied.cluster_version {
             Version::FIRST => stored::encode(&[FIRST], &v1::Base::from(self)),
-            _ => stored::encode(&[FIRST + 1], &v2::Base::from(self)),
+            _ => v3::encode(FIRST, &v2::Base::from(self), &self.applied),
         }
     }
 
@@ -36,7 +36,12 @@ impl Base {
     pub fn decode(bytes: &[u8], supported_version: Version) -> Result<Base, Unreadable> {
         match stored::version("a snapshot", bytes, FIRST, supported_version)? {
             (Version::FIRST, body) => stored::decode::<v1::Base>(body).map(Into::into),
-            (_, body) => stored::decode::<v2::Base>(body).map(Into::into),
+            (version, body) => {
+                let (base, extensions) = v3::decode::<v2::Base>(version, body)?;
+                let mut base = Base::from(base);
+                extensions.restore(&mut base.applied);
+                Ok(base)
+            }
         }
     }
 

@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::base::Base;
 use super::consumers::{ConsumerChange, Consumers};
 use super::failover_state::{FailoverChange, FailoverState};
+use super::intents::Intents;
 use super::schemas::NewSchemas;
-use super::stored::{self, v1, v2};
+use super::stored::{self, v1, v2, v3};
 use crate::chunk::BODY_BYTES_MAX;
 
 /// Where a cluster that has no transactions yet starts replicating.
@@ -170,6 +171,8 @@ pub enum Command {
         /// `None` removes the schema history.
         new: Option<NewSchemas>,
     },
+    /// Replace the failover reconciler's intents.
+    SetIntents(Box<Intents>),
 }
 
 /// The catalog after all commands so far.
@@ -204,7 +207,31 @@ impl Command {
     pub fn encode(&self) -> Vec<u8> {
         let v1_default = |command: v1::Command| stored::encode(&[KIND, 1], &command);
         let of_second = |command: v2::Command| stored::encode(&[KIND, 2], &command);
+        let of_third = |command: v3::Command| stored::encode(&[KIND, 3], &command);
         match self {
+            Command::SetIntents(intents) => of_third(v3::Command::SetIntents(intents.clone())),
+            Command::SetClusterVersion(version) if *version >= Version::THIRD => {
+                of_third(v3::Command::SetClusterVersion(*version))
+            }
+            Command::ChangeFailover {
+                by,
+                number,
+                change: FailoverChange::Policy(policy),
+            } if policy.attaches => of_third(v3::Command::SetPolicy {
+                by: *by,
+                number: *number,
+                policy: *policy,
+            }),
+            Command::Purge { by, number, base }
+                if !v3::Extensions::of(&base.applied).is_empty() =>
+            {
+                of_third(v3::Command::Purge {
+                    by: *by,
+                    number: *number,
+                    base: Box::new((&**base).into()),
+                    extensions: v3::Extensions::of(&base.applied),
+                })
+            }
             Command::SetSource {
                 by,
                 number,
@@ -298,7 +325,8 @@ impl Command {
         };
         match stored::version("a command", body, 1, supported_version)? {
             (Version::FIRST, body) => stored::decode::<v1::Command>(body).map(Command::from),
-            (_, body) => stored::decode::<v2::Command>(body).map(Command::from),
+            (Version::SECOND, body) => stored::decode::<v2::Command>(body).map(Command::from),
+            (_, body) => stored::decode::<v3::Command>(body).map(Command::from),
         }
     }
 }

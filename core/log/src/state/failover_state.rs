@@ -1,4 +1,4 @@
-//! Defines the replicated failover state: the candidates, the policy and the switch in progress.
+//! Defines the replicated failover state: the candidates, the policy and the reconciler's intents.
 
 use std::fmt;
 
@@ -6,6 +6,7 @@ use kingbus_base::injected::{Bug, injected};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{SourceDefinition, Start};
+use super::intents::Intents;
 
 /// Maximum number of failover candidates.
 pub const CANDIDATES_MAX: usize = 16;
@@ -69,9 +70,11 @@ pub struct Policy {
     /// Whether kingbus makes a read-only candidate writable. Otherwise, an operator or another tool
     /// must do so.
     pub promotes: bool,
+    /// Whether the old source is attached as a replica when it returns. Needs cluster version 3.
+    pub attaches: bool,
 }
 
-/// A failover or switchover in progress.
+/// A failover or switchover in progress, as cluster version 2 stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {
     /// The new source.
@@ -94,8 +97,9 @@ pub struct FailoverState {
     /// In no particular order.
     pub candidates: Vec<Candidate>,
     pub policy: Policy,
-    /// The switch in progress, if any.
+    /// The switch in progress, until the cluster version allows `intents`.
     pub switch: Option<Switch>,
+    pub intents: Intents,
 }
 
 /// A change to the failover state.
@@ -123,7 +127,13 @@ impl FailoverState {
     /// Whether the cluster has detached from the source because it is being replaced.
     pub fn is_detached(&self) -> bool {
         let left = self.switch.as_ref().is_some_and(|switch| switch.left);
-        left && !injected(Bug::LeftSourceFollowed)
+        (left || self.intents.is_detached()) && !injected(Bug::LeftSourceFollowed)
+    }
+
+    /// Whether applications must not write to the configured source.
+    pub fn blocks_writes(&self) -> bool {
+        let blocks = |switch: &Switch| switch.left || switch.stays;
+        self.switch.as_ref().is_some_and(blocks) || self.intents.blocks_writes()
     }
 
     pub fn change(&mut self, change: &FailoverChange) {
@@ -134,7 +144,10 @@ impl FailoverState {
                     self.candidates.push((**candidate).clone());
                 }
             }
-            FailoverChange::Remove(server) => self.remove(server),
+            FailoverChange::Remove(server) => {
+                self.remove(server);
+                self.intents.forget(server);
+            }
             FailoverChange::Policy(policy) => self.policy = *policy,
             FailoverChange::Switch(switch) => self.switch.clone_from(switch),
             FailoverChange::Resolved(service, targets) => self.named(service, targets),
@@ -183,15 +196,17 @@ impl FailoverState {
         before: Option<&SourceDefinition>,
         named: Option<Server>,
     ) {
-        let Some(switch) = self.switch.take() else {
-            return;
-        };
+        let (switch, had_operation) = (self.switch.take(), self.intents.operation.is_some());
+        self.intents.source_changed(before, named.as_ref());
         if named == before.map(SourceDefinition::server) {
-            self.switch = switch.fences.then_some(Switch {
+            self.switch = switch.filter(|switch| switch.fences).map(|switch| Switch {
                 left: false,
                 stays: true,
                 ..switch
             });
+            return;
+        }
+        if switch.is_none() && !had_operation {
             return;
         }
         let before = before.filter(|before| self.candidate(&before.server()).is_none());

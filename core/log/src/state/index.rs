@@ -12,7 +12,7 @@ use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
-use super::stored::{self, v1, v2};
+use super::stored::{self, v1, v2, v3};
 use crate::chunk::Part;
 
 /// The index record of one applied entry.
@@ -226,7 +226,7 @@ impl Checkpoint {
     pub fn encode(&self) -> Vec<u8> {
         match self.applied.cluster_version {
             Version::FIRST => stored::encode(&[FIRST], &v1::Checkpoint::from(self)),
-            _ => stored::encode(&[FIRST + 1], &v2::Checkpoint::from(self)),
+            _ => v3::encode(FIRST, &v2::Checkpoint::from(self), &self.applied),
         }
     }
 
@@ -234,7 +234,12 @@ impl Checkpoint {
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, Unreadable> {
         match stored::version("a checkpoint of the index", bytes, FIRST, Version::LAST)? {
             (Version::FIRST, body) => stored::decode::<v1::Checkpoint>(body).map(Into::into),
-            (_, body) => stored::decode::<v2::Checkpoint>(body).map(Into::into),
+            (version, body) => {
+                let (checkpoint, extensions) = v3::decode::<v2::Checkpoint>(version, body)?;
+                let mut checkpoint = Checkpoint::from(checkpoint);
+                extensions.restore(&mut checkpoint.applied);
+                Ok(checkpoint)
+            }
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod catalog;
 pub mod consumers;
 pub mod failover_state;
 pub mod index;
+pub mod intents;
 pub mod meta;
 pub mod schemas;
 pub mod scn;

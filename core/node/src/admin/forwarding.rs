@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kingbus_api::refusal::{ErrorCode, Refusal, released_code};
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
+use kingbus_failover::Request;
 use kingbus_log::members::MemberChange;
 use kingbus_log::state::failover_state::Server;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,8 @@ pub(crate) enum LeaderRequest {
     PurgeBefore(u64),
     /// Switch over to this server, or to the best candidate.
     SwitchSource(Option<Server>),
+    /// A failover request that cluster version 2 cannot express.
+    Failover(Request),
 }
 
 /// Admin requests that other nodes have forwarded to this one.

@@ -130,11 +130,11 @@ impl Consensus {
         all.map(|(id, progress)| (NodeId(*id), Progress::of(progress)))
     }
 
-    /// Asks a quorum to confirm that this node is still the leader. The confirmation echoes `now`.
-    pub(crate) fn confirm_leadership(&mut self, now: Tick) {
+    /// Asks a quorum to confirm that this node is still the leader. The answer echoes `purpose`.
+    pub(crate) fn confirm_leadership(&mut self, purpose: Confirmation) {
         // Responses to earlier requests are stale, and would accumulate while no `Ready` is taken.
         self.raft.raft.read_states.clear();
-        self.raft.read_index(now.0.to_le_bytes().to_vec());
+        self.raft.read_index(purpose.encode());
     }
 
     /// Returns the metadata of the entry being applied, so that its row can be marked void,
@@ -237,6 +237,34 @@ impl Consensus {
         self.leader()
             .filter(|_| node.disk.corrupt.is_none())
             .map(|id| id.0)
+    }
+}
+
+/// Why a leader asks a quorum to confirm it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Confirmation {
+    /// To connect to the source, as requested at this tick.
+    Connect(Tick),
+    /// To let this failover task change a server.
+    Task(u64),
+}
+
+impl Confirmation {
+    const TASK_BIT: u64 = 1 << 63;
+
+    fn encode(self) -> Vec<u8> {
+        let value = match self {
+            Confirmation::Connect(tick) => tick.0,
+            Confirmation::Task(number) => number | Confirmation::TASK_BIT,
+        };
+        value.to_le_bytes().to_vec()
+    }
+
+    fn decode(context: &[u8]) -> Option<Confirmation> {
+        Some(match u64::from_le_bytes(context.try_into().ok()?) {
+            value if value < Confirmation::TASK_BIT => Confirmation::Connect(Tick(value)),
+            value => Confirmation::Task(value - Confirmation::TASK_BIT),
+        })
     }
 }
 

@@ -93,11 +93,10 @@ pub(crate) struct Submitted {
 impl Submitted {
     /// Returns the times of the [`Consensus::confirm_leadership`] requests that a quorum has
     /// confirmed.
-    pub(crate) fn confirmations(&self) -> impl Iterator<Item = Tick> {
-        self.confirmed.iter().filter_map(|state| {
-            let bytes = state.request_ctx.as_slice().try_into().ok()?;
-            Some(Tick(u64::from_le_bytes(bytes)))
-        })
+    pub(crate) fn confirmations(&self) -> impl Iterator<Item = super::Confirmation> {
+        self.confirmed
+            .iter()
+            .filter_map(|state| super::Confirmation::decode(&state.request_ctx))
     }
 }
 

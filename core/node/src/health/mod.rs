@@ -15,9 +15,9 @@ pub(crate) mod round_trip;
 use std::collections::BTreeMap;
 
 use kingbus_api::alert::{Alert, AlertStatus, Kind};
+use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::{NodeReport, Report};
 use kingbus_api::states::NodeRole;
-use kingbus_api::status::FailoverStatus;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
@@ -122,15 +122,28 @@ impl Health {
         consensus: &Consensus,
         peers: &Peers,
         out: &mut Effects,
-        report: Report,
+        mut report: Report,
     ) {
-        let message = ControlMessage::Report(Box::new(report), self.ping(node));
+        // An older node would drop the whole report because of one alert that it does not know.
+        report
+            .alerts
+            .retain(|alert| alert.kind.version() <= node.applied.cluster_version);
+        let failover = report
+            .source
+            .as_ref()
+            .and_then(|source| source.failover_state.clone());
+        let mut payload = ControlMessage::Report(Box::new(report), self.ping(node))
+            .encode()
+            .to_vec();
+        if let Some(complete) = failover.filter(FailoverStatus::needs_trailer) {
+            payload = postcard::to_extend(&complete, payload).expect("a status can be encoded");
+        }
         let members = node.members().iter().map(|member| member.id);
-        peers.send_control(
+        peers.send_encoded(
             node,
             consensus,
             out,
-            &message,
+            payload.into(),
             members.filter(|id| *id != node.config.id),
         );
     }

@@ -17,6 +17,7 @@ use crate::config::{
     CONFIRM_MS, PROBE_INTERVAL_MS, RETRY_DUPLICATE_UUID_MS, RETRY_MID_TRANSACTION_MS_MAX,
     RETRY_MS_MAX, RETRY_MS_MIN, RETRY_REFUSED_MS_MAX, RETRY_REFUSED_MS_MIN, STEADY_MS,
 };
+use crate::consensus::Confirmation;
 use crate::io::{Effect, SourceEffect, StoredFile};
 use crate::state::NodeState;
 
@@ -107,7 +108,8 @@ impl IngestHandler<'_> {
             return self.connect();
         }
         self.ingest.state = State::Confirming(self.node.now);
-        self.consensus.confirm_leadership(self.node.now);
+        self.consensus
+            .confirm_leadership(Confirmation::Connect(self.node.now));
     }
 
     fn connect(&mut self) {
@@ -143,9 +145,6 @@ impl IngestHandler<'_> {
         self.ingest.ahead = None;
         self.ingest.semi_sync &= injected(Bug::SemiSyncStays);
         self.ingest.waits = None;
-        if self.ingest.lag_ms(self.node).is_some() {
-            self.ingest.was_caught_up = Some(self.ingest.caught_up_since.is_some());
-        }
         self.ingest.lagging = None;
         self.ingest.caught_up_since = None;
         self.ingest.not_waiting_since = None;
@@ -164,6 +163,9 @@ impl IngestHandler<'_> {
     }
 
     pub(super) fn source_failed(&mut self, failure: Failure) {
+        if failure.answered || !matches!(self.ingest.state, State::Connecting) {
+            self.ingest.answered_at = Some(self.node.now);
+        }
         match (&self.ingest.state, failure.retry) {
             (State::Connecting, Retry::Soon) => self.source_not_reached(),
             // The source is reachable.
@@ -193,6 +195,7 @@ impl IngestHandler<'_> {
 
     fn established(&mut self, facts: SourceFacts) {
         self.source_reached();
+        self.ingest.answered_at = Some(self.node.now);
         self.ingest.server_uuid = Some(facts.server_uuid);
         self.ingest.read_only = facts.read_only;
         if let Err(failure) = self.validate(&facts) {
@@ -314,6 +317,7 @@ impl IngestHandler<'_> {
             Command::SetSource { .. } => {
                 self.ingest.error = None;
                 self.ingest.refusal = None;
+                self.ingest.answered_at = None;
                 self.ingest.retry_ms = RETRY_MS_MIN;
                 self.disconnect(State::None);
             }
@@ -327,6 +331,7 @@ impl IngestHandler<'_> {
             }
             Command::ChangeFailover { .. } => self.ingest.retry_ms = RETRY_MS_MIN,
             Command::Purge { .. }
+            | Command::SetIntents(_)
             | Command::Account { .. }
             | Command::Schemas { .. }
             | Command::SetRetention { .. }

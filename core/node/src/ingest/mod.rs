@@ -85,9 +85,8 @@ pub(crate) struct Ingest {
     unreachable_since: Option<Tick>,
     /// Whether the source was read-only when last queried.
     read_only: bool,
-    /// Whether the cluster was caught up at the end of the last connection for which that was
-    /// known.
-    was_caught_up: Option<bool>,
+    /// When the source last answered this node or another voter, other than by streaming.
+    answered_at: Option<Tick>,
     /// Whether the most recent source supported semi-sync.
     was_semi_sync: Option<bool>,
     reachability: SourceReachability,
@@ -138,9 +137,18 @@ impl Ingest {
         matches!(self.state, State::Streaming(_))
     }
 
-    /// Returns since when connection attempts have been failing.
-    pub(crate) fn unreachable_since(&self) -> Option<Tick> {
-        self.unreachable_since
+    /// Whether the source has also started sending.
+    pub(crate) fn is_streaming_now(&self) -> bool {
+        self.is_dumping() && self.is_sending
+    }
+
+    /// Whether the cluster has what the source had a moment ago.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.caught_up_since.is_some()
+    }
+
+    pub(crate) fn answered_at(&self) -> Option<Tick> {
+        self.answered_at
     }
 
     /// Whether the connection uses semi-sync.
@@ -194,7 +202,7 @@ impl Ingest {
             | SourceInput::Waits { epoch, .. }
             | SourceInput::Begun { epoch }
             | SourceInput::Failed { epoch, .. } => !self.is_current(*epoch),
-            SourceInput::Executed { .. } => false,
+            SourceInput::AwaitsPermit { .. } | SourceInput::TaskFinished { .. } => false,
         }
     }
 
@@ -224,6 +232,10 @@ impl IngestHandler<'_> {
                 self.probed(&facts);
             }
             SourceInput::Probed { epoch: PROBE, .. } => self.probe_answered(),
+            SourceInput::Failed {
+                epoch: PROBE,
+                failure,
+            } if failure.answered => self.probe_refused(),
             SourceInput::Begun { epoch } if self.ingest.is_current(epoch) => {
                 self.ingest.is_sending = true
             }
@@ -244,7 +256,9 @@ impl IngestHandler<'_> {
             | SourceInput::Waits { .. }
             | SourceInput::Chunk { .. }
             | SourceInput::Failed { .. } => {}
-            SourceInput::Executed { .. } => unreachable!("the node routes it to failover"),
+            SourceInput::AwaitsPermit { .. } | SourceInput::TaskFinished { .. } => {
+                unreachable!("the node routes it to failover")
+            }
         }
     }
 }

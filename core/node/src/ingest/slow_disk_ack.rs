@@ -40,7 +40,9 @@ impl IngestHandler<'_> {
         };
         // The steps of a source switch wait until everything is applied, so acknowledgements must
         // wait too.
-        if self.node.applied.catalog.failover_state.switch.is_some()
+        let failover = &self.node.applied.catalog.failover_state;
+        if failover.switch.is_some()
+            || failover.intents.operation.is_some()
             || injected(Bug::OwnDiskAwaited)
         {
             return;
@@ -97,6 +99,7 @@ fn affects_source_connection(command: &Command) -> bool {
         | Command::Begin { .. }
         | Command::Follow { .. }
         | Command::ChangeFailover { .. }
+        | Command::SetIntents(_)
         | Command::Refuse(_)
         | Command::Skip(_) => true,
         Command::Identify(_)

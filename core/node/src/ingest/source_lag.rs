@@ -62,15 +62,6 @@ impl Ingest {
         self.was_semi_sync.or_else(reported).unwrap_or(false)
     }
 
-    /// Whether the cluster was caught up with the source when this node or another leader last had
-    /// contact with it.
-    pub(crate) fn was_caught_up(&self, node: &NodeState, health: &Health) -> bool {
-        let now = self.lag_ms(node).map(|_| self.caught_up_since.is_some());
-        let reported = || Some(health.reported_failover_status()?.had_all);
-        let known = now.or(self.was_caught_up).or_else(reported);
-        known.unwrap_or(false)
-    }
-
     /// Returns the alert conditions of a source that is streaming.
     pub(crate) fn stream_alerts(&self, node: &NodeState, address: &str) -> Vec<(Kind, String)> {
         let mut all = Vec::new();

@@ -187,6 +187,23 @@ impl IngestHandler<'_> {
         }
     }
 
+    /// Tells the leader that the source is alive, although it refused this node's probe.
+    pub(super) fn probe_refused(&mut self) {
+        if let Some((leader, false, _)) = self.ingest.reachability.asked_by.take() {
+            let message = ControlMessage::SourceAnswered;
+            self.peers
+                .send_control(self.node, self.consensus, self.out, &message, [leader]);
+        }
+    }
+
+    /// Handles a voter's report that the source is alive.
+    pub(crate) fn voter_heard_source(&mut self) {
+        if self.consensus.is_leader() {
+            self.ingest.reachability.reached = Some(self.node.now);
+            self.ingest.answered_at = Some(self.node.now);
+        }
+    }
+
     /// Handles a voter's report that it can reach the source. This node retries first, since the
     /// source may be reachable again.
     pub(crate) fn voter_reached_source(&mut self, voter: NodeId) {
@@ -194,7 +211,7 @@ impl IngestHandler<'_> {
             && self.ingest.unreachable_since.is_some()
             && self.node.members().is_voter(voter)
         {
-            self.ingest.reachability.reached = Some(self.node.now);
+            self.voter_heard_source();
             self.ingest.reachability.connected_voter = Some(voter);
             self.retry_now();
         }

@@ -5,11 +5,12 @@ use kingbus_api::retention::Limits;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_base::types::{Index, NodeId};
+use kingbus_failover::Request;
 use kingbus_log::RepairCopy;
 use kingbus_log::members::MemberChange;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::consumers::ConsumerChange;
-use kingbus_log::state::failover_state::{FailoverChange, Server};
+use kingbus_log::state::failover_state::FailoverChange;
 use kingbus_log::state::index::{BinlogFile, ListedFile, Row};
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_protocol::accounts::AccountChange;
@@ -82,12 +83,8 @@ pub enum AdminInput {
     },
     /// Record the position of a row change consumer, or remove the consumer.
     Consume { token: u64, change: ConsumerChange },
-    /// Switch over to another source.
-    SwitchSource {
-        token: u64,
-        /// The new source, or `None` for the best candidate.
-        to: Option<Server>,
-    },
+    /// Switch over to another source, or skip a hook.
+    Failover { token: u64, request: Request },
     /// Archiving has failed or has recovered. There is no response.
     Archive {
         /// The error, or `None` after recovery.

@@ -13,6 +13,7 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, Epoch, NodeId, ReplicaId, Slice, Span};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_failover::{Task, TaskResult};
 pub use kingbus_log::DiskEffect;
 use kingbus_log::Done;
 use kingbus_log::members::Members;
@@ -26,7 +27,6 @@ use serde::{Deserialize, Serialize};
 pub use self::admin::{AdminEffect, AdminInput};
 use crate::consensus::envelope::Envelope;
 pub use crate::events::Event;
-pub use crate::failover::action::{Action, Outcome};
 
 /// An input from the shell to the node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,13 +100,10 @@ pub enum SourceInput {
     Begun { epoch: Epoch },
     /// The connection ended or could not be established. The node reconnects after a delay.
     Failed { epoch: Epoch, failure: Failure },
-    /// The result of an action on a server.
-    Executed {
-        /// Identifies the action.
-        number: u64,
-        /// The outcome, or the reason for the failure.
-        result: Result<Outcome, String>,
-    },
+    /// A task is about to change something, and waits for [`SourceEffect::Permit`].
+    AwaitsPermit { number: u64 },
+    /// The result of [`SourceEffect::Task`].
+    TaskFinished { number: u64, result: TaskResult },
 }
 
 /// An effect on the source connection.
@@ -135,8 +132,8 @@ pub enum SourceEffect {
         /// The last committed chunk.
         seq: u64,
     },
-    /// Query the source's current state on a separate connection. Reply with `Probed`, or not at
-    /// all.
+    /// Query the source's current state on a separate connection. Reply with `Probed`, or with
+    /// `Failed` if the epoch is 0 and the server answered with an error.
     Probe {
         /// Identifies the current dump connection.
         epoch: Epoch,
@@ -144,14 +141,10 @@ pub enum SourceEffect {
     },
     /// Close the connection.
     Disconnect { epoch: Epoch },
-    /// Execute an action on a server, on a separate connection. Reply with `Executed`.
-    Action {
-        /// Echoed in the reply.
-        number: u64,
-        /// The target server.
-        definition: SourceDefinition,
-        order: Action,
-    },
+    /// Run a task of the failover reconciler. Reply with `TaskFinished`.
+    Task { number: u64, task: Task },
+    /// Answers `AwaitsPermit`. No answer means that the permit is denied.
+    Permit { number: u64, is_granted: bool },
 }
 
 /// An input from a client connection.

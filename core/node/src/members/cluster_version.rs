@@ -1,5 +1,5 @@
-//! Manages the cluster version. The leader raises it by one when all members support the next
-//! version.
+//! Manages the cluster version. The leader raises it to the highest version that all members
+//! support.
 //!
 //! No member is sent anything that it may be unable to read. This covers members that have not been
 //! seen yet, and members whose binary is older than the cluster version, for example after a
@@ -42,7 +42,7 @@ impl Membership {
 }
 
 impl MembershipHandler<'_> {
-    /// Proposes the next cluster version once all members support it.
+    /// Proposes a higher cluster version once all members support it.
     pub(crate) fn raise_version(&mut self) {
         let next = self.node.applied.cluster_version.next();
         if next > self.node.config.supported_version || !self.consensus.leads_with_all_applied() {
@@ -56,14 +56,19 @@ impl MembershipHandler<'_> {
         if !self.membership.version.proposed.is_none_or(due) || !is_settled {
             return;
         }
-        let is_ready =
-            |id| id == self.node.config.id || self.peers.supports_now(self.node, id, next);
-        let all = self.node.applied.members.iter().all(|one| is_ready(one.id));
-        if (all || injected(Bug::VersionRaisedEarly))
-            && self
-                .consensus
-                .propose_command(self.node, &Command::SetClusterVersion(next))
-        {
+        let is_supported = |version: &Version| {
+            let is_ready =
+                |id| id == self.node.config.id || self.peers.supports_now(self.node, id, *version);
+            self.node.applied.members.iter().all(|one| is_ready(one.id))
+                || injected(Bug::VersionRaisedEarly)
+        };
+        let highest = (next.0..=self.node.config.supported_version.0)
+            .map(Version)
+            .rfind(is_supported);
+        if highest.is_some_and(|version| {
+            self.consensus
+                .propose_command(self.node, &Command::SetClusterVersion(version))
+        }) {
             self.membership.version.proposed = Some(self.node.now);
         }
     }

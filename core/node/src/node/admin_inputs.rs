@@ -1,6 +1,8 @@
 //! Routes admin requests to the components that execute them.
 
 use kingbus_api::refusal::ErrorCode;
+use kingbus_base::version::Version;
+use kingbus_failover::{Request, Switchover};
 
 use super::Node;
 use crate::admin::LeaderRequest;
@@ -75,9 +77,23 @@ impl Node {
             AdminInput::ChangeFailover { token, change } => {
                 self.failover_handler().change_failover(token, change);
             }
-            AdminInput::SwitchSource { token, to } => {
-                self.execute_or_forward(token, LeaderRequest::SwitchSource(to));
-            }
+            AdminInput::Failover { token, request } => match request {
+                Request::Switchover(Switchover {
+                    to,
+                    force: false,
+                    attaches: false,
+                }) => {
+                    self.execute_or_forward(token, LeaderRequest::SwitchSource(to));
+                }
+                request
+                    if self
+                        .failover_handler()
+                        .require_version(token, Version::THIRD) =>
+                {
+                    self.execute_or_forward(token, LeaderRequest::Failover(request));
+                }
+                Request::Switchover(_) | Request::SkipHook => {}
+            },
         }
     }
 
@@ -105,8 +121,14 @@ impl Node {
                     .request_purge_before(token, unix_s, index_error);
             }
             LeaderRequest::SwitchSource(to) => {
-                self.failover_handler().request_switchover(token, to)
+                let switchover = Switchover {
+                    to,
+                    ..Switchover::default()
+                };
+                self.failover_handler()
+                    .request(token, Request::Switchover(switchover));
             }
+            LeaderRequest::Failover(request) => self.failover_handler().request(token, request),
             LeaderRequest::TransferLeadership => self.transfer_handler().request(token),
         }
     }

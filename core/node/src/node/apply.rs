@@ -9,6 +9,7 @@ use kingbus_log::state::catalog::Command;
 use kingbus_log::state::meta::Change;
 
 use super::Node;
+use crate::consensus::Confirmation;
 use crate::io::{DiskEffect, Effect};
 
 impl Node {
@@ -26,8 +27,13 @@ impl Node {
                 self.apply_to(last);
             }
             self.replication_handler().finish_batch(&submitted);
-            for asked in submitted.confirmations() {
-                self.ingest.leadership_confirmed(&self.state, asked);
+            for confirmation in submitted.confirmations() {
+                match confirmation {
+                    Confirmation::Connect(asked) => {
+                        self.ingest.leadership_confirmed(&self.state, asked)
+                    }
+                    Confirmation::Task(number) => self.failover_handler().answer_permit(number),
+                }
             }
         }
     }
@@ -85,6 +91,7 @@ impl Node {
 
     /// Answers the request that proposed a command, and notifies the components that it concerns.
     fn command_applied(&mut self, command: &Command) {
+        self.failover.command_applied(command);
         match command {
             Command::SetSource { by, number, .. }
             | Command::Follow { by, number, .. }
@@ -108,6 +115,7 @@ impl Node {
             ),
             Command::SetClusterVersion(_) => self.membership.version_raised(),
             Command::Refuse(_)
+            | Command::SetIntents(_)
             | Command::Begin { .. }
             | Command::Identify(_)
             | Command::Skip(_) => {}

@@ -3,9 +3,9 @@
 //! with its limit.
 
 use kingbus_binlog::event::HEADER_LEN;
+use kingbus_failover::SERVERS_MAX;
 use kingbus_log::chunk::{BODY_BYTES_MAX, HEAD_LEN};
 use kingbus_log::members::MEMBERS_MAX;
-use kingbus_log::state::failover_state::CANDIDATES_MAX;
 use kingbus_source::UNCOMMITTED_BYTES_MAX;
 
 use super::Node;
@@ -16,7 +16,6 @@ use crate::config::{
 };
 use crate::consensus::envelope::MESSAGE_ENTRIES_MAX;
 use crate::consensus::{FETCH_ROWS_MAX, MESSAGE_BYTES_MAX};
-use crate::failover::ACTIONS_MAX;
 use crate::maintenance::{CORRUPT_RANGES_MAX, SUSPECTS_MAX};
 
 /// Maximum bytes a source session can have in flight. It stops reading once it exceeds its limit,
@@ -136,9 +135,9 @@ impl Node {
                 MEMBERS_MAX * 2 * INFLIGHT_MESSAGES_MAX,
             ),
             (
-                "candidates and what they were told",
-                self.failover.tracked(),
-                (CANDIDATES_MAX + 1) * (1 + ACTIONS_MAX),
+                "watched MySQL servers",
+                self.failover.watched(),
+                SERVERS_MAX,
             ),
             // Entries that are already in the log are still applied after the limit is reached.
             (

@@ -80,7 +80,6 @@ impl Node {
             consensus: &mut self.consensus,
             peers: &self.peers,
             ingest: &self.ingest,
-            health: &self.health,
             requests: &mut self.requests,
             out: &mut self.out,
         }

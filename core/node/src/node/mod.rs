@@ -104,8 +104,11 @@ impl Node {
             Input::Peer(PeerInput::IdentityMismatch(what)) => {
                 self.peers.record_identity_mismatch(&self.state, what)
             }
-            Input::Source(SourceInput::Executed { number, result }) => {
-                self.failover_handler().action_finished(number, result)
+            Input::Source(SourceInput::TaskFinished { number, result }) => {
+                self.failover_handler().task_finished(number, result)
+            }
+            Input::Source(SourceInput::AwaitsPermit { number }) => {
+                self.failover_handler().request_permit(number)
             }
             Input::Source(input) => self.ingest_handler().handle_input(input),
             Input::Replica(input) => self.dump_handler().handle_input(input),

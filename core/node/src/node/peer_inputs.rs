@@ -84,7 +84,17 @@ impl Node {
         };
         let from = envelope.from;
         match message {
-            ControlMessage::Report(report, ping) => {
+            ControlMessage::Report(mut report, ping) => {
+                if let Some(source) = &mut report.source {
+                    if let Ok(complete) = postcard::from_bytes(trailer) {
+                        source.failover_state = Some(complete);
+                    }
+                    if self.consensus.leader() == Some(from) && report.term == self.consensus.term()
+                    {
+                        self.failover
+                            .leader_reported(&self.state, &self.ingest, source);
+                    }
+                }
                 let is_short = report.disk != DiskState::Ok;
                 if self.health.record_report(&self.state, from, *report, &ping) {
                     self.state.set_nearly_full(from, is_short);
@@ -111,6 +121,7 @@ impl Node {
             ControlMessage::Measure => self.ingest_handler().probe_for_leader(from, true),
             ControlMessage::Measured(ms) => self.ingest_handler().voter_reported_latency(from, ms),
             ControlMessage::Reached => self.ingest_handler().voter_reached_source(from),
+            ControlMessage::SourceAnswered => self.ingest_handler().voter_heard_source(),
             ControlMessage::RequestRepairCopies { first, last } => {
                 self.maintenance.queue_copy_request(from, first, last)
             }

@@ -28,7 +28,7 @@ use crate::state::{Effects, NodeState};
 /// A control message between two nodes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ControlMessage {
-    /// The sender's health report.
+    /// The sender's health report. The complete failover status may follow it.
     Report(Box<Report>, Ping),
     /// An admin request forwarded to the leader.
     Forward {
@@ -65,10 +65,12 @@ pub(crate) enum ControlMessage {
     },
     /// Reply to `MemberUnreachable`: that member's disk was replaced.
     DiskReplaced(NodeId),
+    /// Reply to `TryReach`: the source answered, but with an error.
+    SourceAnswered,
 }
 
 impl ControlMessage {
-    fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         Bytes::from(postcard::to_stdvec(self).expect("a control message can be encoded"))
     }
 

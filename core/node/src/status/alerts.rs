@@ -74,13 +74,7 @@ impl Reporter<'_> {
             if let Some(text) = self.health.archive_error() {
                 add(Kind::NotArchived, format!("the archive is behind: {text}"));
             }
-            if let Some(text) = self
-                .failover
-                .blocked_reason(self.node, self.ingest, self.health)
-            {
-                add(Kind::FailoverBlocked, text);
-            }
-            all.extend(self.candidate_alerts());
+            all.extend(self.failover.alerts(self.node, self.ingest));
         }
         all.extend(self.errant_gtid_alerts());
         all
@@ -139,20 +133,6 @@ impl Reporter<'_> {
         });
         let older: Vec<String> = older.map(|member| member.id.to_string()).collect();
         (!older.is_empty()).then(|| format!("an older program runs on node {}", older.join(", ")))
-    }
-
-    fn candidate_alerts(&self) -> Vec<(Kind, String, String)> {
-        let found = self
-            .failover
-            .diverged_candidates(self.node)
-            .map(|(server, gtids)| {
-                let gtids = truncate_gtids(gtids);
-                let text = format!(
-                    "{server} has transactions that the store lacks, and lacks others: {gtids}"
-                );
-                (Kind::CandidateDiverged, server.to_string(), text)
-            });
-        found.collect()
     }
 
     /// Returns alerts for replicas that have been sent everything and have errant GTIDs.

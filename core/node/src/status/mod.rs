@@ -2,11 +2,14 @@
 
 mod alerts;
 
+use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::Report;
-use kingbus_api::states::DiskState;
+use kingbus_api::states::{DiskState, SourceState};
 use kingbus_api::status::{ConsumerStatus, DiskStatus, MemberStatus, SourceStatus, Status};
 use kingbus_base::types::{Coordinate, NodeId, TICK_MS, Tick};
+use kingbus_log::state::intents::Stage;
 
+use crate::config::CONTACT_LOST_MS;
 use crate::consensus::{Consensus, Replication};
 use crate::failover::Failover;
 use crate::health::Health;
@@ -75,6 +78,7 @@ impl Reporter<'_> {
                 .last_commit()
                 .map_or(0, |(_, at)| (self.node.now.0 - at.0) * TICK_MS),
             source: self.source_status(),
+            writer: self.writer(),
             stranger: self.peers.cluster_mismatch(self.node).map(|(_, text)| text),
             impostor: self.peers.identity_mismatch(self.node),
             members: self.member_status(),
@@ -135,11 +139,61 @@ impl Reporter<'_> {
     /// Returns the status of the source, including that of failover on the leader.
     fn source_status(&self) -> SourceStatus {
         let leads = self.consensus.is_leader() && self.node.disk.corrupt.is_none();
-        SourceStatus {
-            failover_state: leads
-                .then(|| self.failover.status(self.node, self.ingest, self.health)),
-            ..self.ingest.status(self.node, self.consensus)
+        let mut status = self.ingest.status(self.node, self.consensus);
+        status.failover_state = leads.then(|| FailoverStatus {
+            had_semi_sync: self.ingest.had_semi_sync_source(self.health),
+            ..self.failover.status(self.node, self.ingest)
+        });
+        // Scripts send writes to the source that the status shows, so it changes once that works.
+        let promotion = self.failover.intents(self.node).promotion.as_ref();
+        if let Some(origin) = promotion
+            .filter(|one| one.stage < Stage::Finishing)
+            .and_then(|one| one.origin.as_ref())
+        {
+            (status.host, status.port) = (Some(origin.host.clone()), Some(origin.port));
+            if status.state == SourceState::Streaming {
+                status.state = SourceState::Connecting;
+            }
         }
+        status
+    }
+
+    /// Returns the server that may take writes. The log decides that; `read_only` can only veto it.
+    fn writer(&self) -> Option<String> {
+        let catalog = &self.node.applied.catalog;
+        let source = catalog.source.as_ref()?.server();
+        let is_fresh = self
+            .freshness
+            .caught_up()
+            .is_some_and(|at| self.node.ms_since(at) <= CONTACT_LOST_MS);
+        let is_blocked = catalog.failover_state.blocks_writes()
+            || self.failover.intents(self.node).blocks_writes();
+        if !is_fresh || is_blocked || self.node.disk.corrupt.is_some() {
+            return None;
+        }
+        let is_read_only = match self
+            .consensus
+            .leader()
+            .and_then(|leader| self.health.report_of(leader))
+        {
+            _ if self.consensus.is_leader() => {
+                self.failover
+                    .status(self.node, self.ingest)
+                    .source_read_only
+            }
+            report => report
+                .and_then(|report| report.source.as_ref())
+                .is_some_and(|reported| {
+                    let is_same = reported.host.as_ref() == Some(&source.host)
+                        && reported.port == Some(source.port);
+                    is_same
+                        && reported
+                            .failover_state
+                            .as_ref()
+                            .is_some_and(|status| status.source_read_only)
+                }),
+        };
+        (!is_read_only).then(|| source.to_string())
     }
 
     fn member_status(&self) -> Vec<MemberStatus> {

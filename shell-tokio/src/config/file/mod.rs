@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, Limits};
 use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::failover::HookOptions;
 use kingbus_core::node::config::{LEARNER_BYTES_S_DEFAULT, NodeOptions, SEGMENT_BYTES_DEFAULT};
 use kingbus_core::node::members::rejoin::REJOIN_STEP;
 use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
@@ -60,7 +61,12 @@ pub(super) fn parse(
         .map(|section| at.cluster(section))
         .transpose()?;
     let identity = at.identity(file.identity)?;
+    let hooks = hooks::read(file.hooks).map_err(|(key, text)| at.error(key, text))?;
     let options = NodeOptions {
+        hooks: HookOptions {
+            promotes: hooks.promote,
+            fences: hooks.fence,
+        },
         serves_alone: file.replicas.serve_without_leader,
         learner_bytes_s: at.join_rate(file.join_bytes_per_second)?,
         scrub_s: at.scrub_s(file.scrub_within)?,
@@ -102,7 +108,7 @@ pub(super) fn parse(
         log: log::read(file.log).map_err(|(key, text)| at.error(key, text))?,
         name_servers: user_input::name_servers(&file.name_servers)
             .map_err(|text| at.error("name_servers", &text))?,
-        hooks: hooks::read(file.hooks).map_err(|(key, text)| at.error(key, text))?,
+        hooks,
         archive: (file.archive.map(archive::read).transpose())
             .map_err(|(key, text)| at.error(key, text))?,
         certificates: at.certificates.into_inner(),

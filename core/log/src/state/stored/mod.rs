@@ -7,6 +7,7 @@
 
 pub mod v1;
 pub mod v2;
+pub mod v3;
 
 use kingbus_base::version::{Unreadable, Version};
 use serde::Serialize;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::v1;
 use crate::members;
 use crate::state::consumers::{ConsumerChange, Consumers};
-use crate::state::failover_state::{self, Policy, Server, Switch, Targets};
+use crate::state::failover_state::{self, Server, Switch, Targets};
 use crate::state::meta::LastTransaction;
 use crate::state::schemas::{NewSchemas, StoredSchemas};
 use crate::state::{applied, base, catalog, index};
@@ -58,6 +58,12 @@ pub struct Candidate {
     encryption: Encryption,
     priority: u32,
     named_by: Option<Server>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Policy {
+    after_ms: Option<u64>,
+    promotes: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -175,7 +181,7 @@ impl From<&applied::Applied> for Applied {
                 .iter()
                 .map(Candidate::from)
                 .collect(),
-            policy: failover_state.policy,
+            policy: failover_state.policy.into(),
             switch: failover_state.switch.clone(),
             ancestors: of.ancestors.clone(),
             generations: of.generations.clone(),
@@ -205,8 +211,9 @@ impl From<Applied> for applied::Applied {
         applied.catalog.limits = is.limits;
         applied.catalog.failover_state = failover_state::FailoverState {
             candidates: is.candidates.into_iter().map(Into::into).collect(),
-            policy: is.policy,
+            policy: is.policy.into(),
             switch: is.switch,
+            ..Default::default()
         };
         if let Some(identity) = &mut applied.catalog.identity {
             identity.variables = is.variables.into();
@@ -265,6 +272,25 @@ impl From<Candidate> for failover_state::Candidate {
     }
 }
 
+impl From<failover_state::Policy> for Policy {
+    fn from(of: failover_state::Policy) -> Policy {
+        Policy {
+            after_ms: of.after_ms,
+            promotes: of.promotes,
+        }
+    }
+}
+
+impl From<Policy> for failover_state::Policy {
+    fn from(is: Policy) -> failover_state::Policy {
+        failover_state::Policy {
+            after_ms: is.after_ms,
+            promotes: is.promotes,
+            attaches: false,
+        }
+    }
+}
+
 impl From<&failover_state::FailoverChange> for FailoverChange {
     fn from(of: &failover_state::FailoverChange) -> FailoverChange {
         match of {
@@ -274,7 +300,9 @@ impl From<&failover_state::FailoverChange> for FailoverChange {
             failover_state::FailoverChange::Remove(server) => {
                 FailoverChange::Remove(server.clone())
             }
-            failover_state::FailoverChange::Policy(policy) => FailoverChange::Policy(*policy),
+            failover_state::FailoverChange::Policy(policy) => {
+                FailoverChange::Policy((*policy).into())
+            }
             failover_state::FailoverChange::Resolved(service, targets) => {
                 FailoverChange::Resolved(service.clone(), targets.clone())
             }
@@ -292,7 +320,7 @@ impl From<FailoverChange> for failover_state::FailoverChange {
                 failover_state::FailoverChange::Add(Box::new((*one).into()))
             }
             FailoverChange::Remove(server) => failover_state::FailoverChange::Remove(server),
-            FailoverChange::Policy(policy) => failover_state::FailoverChange::Policy(policy),
+            FailoverChange::Policy(policy) => failover_state::FailoverChange::Policy(policy.into()),
             FailoverChange::Switch(switch) => failover_state::FailoverChange::Switch(switch),
             FailoverChange::Resolved(service, targets) => {
                 failover_state::FailoverChange::Resolved(service, targets)

@@ -228,7 +228,8 @@ impl LogWriter {
             SourceEffect::Dump { epoch, .. } => self.epoch = Some(epoch),
             SourceEffect::Committed { .. } => self.committed += 1,
             SourceEffect::Probe { .. }
-            | SourceEffect::Action { .. }
+            | SourceEffect::Task { .. }
+            | SourceEffect::Permit { .. }
             | SourceEffect::Disconnect { .. } => {}
         }
     }

@@ -1,0 +1,259 @@
+//! Evaluates the alert conditions about the source and the candidates.
+
+use kingbus_api::alert::Kind;
+use kingbus_api::failover::CheckCode;
+use kingbus_log::state::failover_state::Server;
+
+use crate::checks::{self, gtids};
+use crate::choice::Verdict;
+use crate::mysql::{Observation, Privilege};
+use crate::reconciler::Reconciler;
+use crate::servers::{Reach, Watch};
+use crate::topology::Topology;
+use crate::view::View;
+
+/// An operation may leave no server writable for this long before that raises an alert.
+const STEP_MS_MAX: u64 = 10_000;
+
+/// An alert condition: its kind, the server concerned or an empty string, and its text.
+type Condition = (Kind, String, String);
+
+impl Reconciler {
+    /// Returns the current alert conditions on the leader.
+    pub fn alerts(&self, view: &View<'_>) -> Vec<Condition> {
+        let topology = self.topology(view);
+        let mut all = Vec::new();
+        let mut add =
+            |kind, text: Option<String>| all.extend(text.map(|text| (kind, String::new(), text)));
+        let runs = self.hook.as_ref();
+        add(
+            Kind::HookFailed,
+            runs.and_then(|runs| {
+                let (event, operation) = (runs.hook.event.as_str(), runs.hook.operation);
+                Some(format!(
+                    "The `{event}` hook of operation {operation} failed: {}",
+                    runs.error()?
+                ))
+            }),
+        );
+        let Some(source) = view.source() else {
+            return all;
+        };
+        add(Kind::FailoverBlocked, self.blocked_failover(view, &source));
+        add(Kind::NoUsableCandidate, no_usable_candidate(topology));
+        if let Some(seen) = topology.current(&source) {
+            add(Kind::SourceLeftGroup, left_group(&source, seen));
+            if view.manages_servers() {
+                add(Kind::NoWritable, self.no_writable(topology, &source, seen));
+                add(Kind::SemiSyncLost, semi_sync_lost(topology, &source, seen));
+                let events = checks::disabled_events(seen).filter(|_| seen.is_writable());
+                add(
+                    Kind::EventsDisabled,
+                    events.map(|check| format!("{source}: {}", check.text)),
+                );
+            }
+        }
+        for (server, watch) in topology.others() {
+            let texts = [
+                (
+                    Kind::MultipleWritable,
+                    also_writable(topology, &source, server, watch),
+                ),
+                (Kind::CandidateDiverged, diverged(topology, server, watch)),
+            ];
+            all.extend(
+                texts
+                    .into_iter()
+                    .filter_map(|(kind, text)| Some((kind, server.to_string(), text?))),
+            );
+        }
+        all
+    }
+
+    fn blocked_failover(&self, view: &View<'_>, source: &Server) -> Option<String> {
+        let failure = view.intents.failure.as_deref().unwrap_or_default();
+        let is_stuck =
+            view.intents.blocks_writes() && view.ms_since(self.progress.since) > STEP_MS_MAX;
+        let text = match self.chooser(view).automatic() {
+            Verdict::Blocked(reason) => {
+                format!("Automatic failover from {source} cannot start. {reason}")
+            }
+            _ if is_stuck && view.intents.operation.is_none() => {
+                let topology = self.topology(view);
+                let mut rivals = topology.others().filter(|(server, watch)| {
+                    topology.awaits_fence(server) && !watch.is_silent()
+                        || watch.writable_since.is_some()
+                });
+                match rivals.next() {
+                    Some((rival, watch)) => format!(
+                        "{source} is not promoted while {rival} may be writable: {}",
+                        fence_error(watch)
+                    ),
+                    None => format!("The promotion of {source} is not complete."),
+                }
+            }
+            Verdict::NotDue | Verdict::Start(_) => return None,
+        };
+        Some(format!("{text} {failure}").trim_end().to_owned())
+    }
+
+    fn no_writable(
+        &self,
+        topology: Topology<'_>,
+        source: &Server,
+        seen: &Observation,
+    ) -> Option<String> {
+        let (view, intents) = (topology.view, topology.view.intents);
+        let is_changing = intents.operation.is_some() || intents.promotion.is_some();
+        // A source that is itself a replica or a secondary is read-only by design.
+        let is_relay =
+            seen.group.is_some() || seen.channels.iter().flatten().any(|one| one.is_running());
+        if seen.is_writable()
+            || is_relay
+            || is_changing && view.ms_since(self.progress.since) <= STEP_MS_MAX
+        {
+            return None;
+        }
+        let rejected = topology
+            .source_watch()
+            .and_then(|watch| watch.rejected.as_ref());
+        let mut others = topology.others();
+        Some(
+            match (
+                rejected,
+                others.find(|(_, watch)| watch.current().is_some_and(|seen| seen.is_writable())),
+            ) {
+                (Some((_, error)), _) => format!("The source {source} is read-only, and {error}."),
+                (None, Some((other, _))) => {
+                    format!("The source {source} is read-only, and {other} is writable.")
+                }
+                (None, None) => {
+                    format!("The source {source} is read-only, and no candidate is writable.")
+                }
+            },
+        )
+    }
+}
+
+fn no_usable_candidate(topology: Topology<'_>) -> Option<String> {
+    let (view, source) = (topology.view, topology.view.source());
+    let policy = view.policy();
+    // Privileges to promote do not matter where another tool or the group promotes.
+    let follows =
+        policy.after_ms.is_some() && !policy.promotes || topology.source_group().is_some();
+    let mut reasons = Vec::new();
+    for server in view.candidates().iter().map(|one| one.definition.server()) {
+        if Some(&server) == source.as_ref() || server.is_service() {
+            continue;
+        }
+        let blockers = checks::candidate(topology, &server).blockers;
+        let blocker = blockers
+            .iter()
+            .find(|check| !follows || check.code != CheckCode::Privileges)?;
+        if blocker.code == CheckCode::NotChecked {
+            return None;
+        }
+        reasons.push(format!("{server}: {}", blocker.text));
+    }
+    match reasons.is_empty() {
+        true => policy
+            .after_ms
+            .map(|_| "Automatic failover is enabled, but there is no candidate.".to_owned()),
+        false => Some(format!(
+            "No failover candidate is usable. {}",
+            reasons[..reasons.len().min(3)].join(" ")
+        )),
+    }
+}
+
+fn left_group(source: &Server, seen: &Observation) -> Option<String> {
+    let group = seen
+        .group
+        .as_ref()
+        .filter(|group| group.is_online == Some(false))?;
+    Some(format!(
+        "The source {source} is not an online member of the replication group {}.",
+        group.name
+    ))
+}
+
+fn semi_sync_lost(topology: Topology<'_>, source: &Server, seen: &Observation) -> Option<String> {
+    topology
+        .wanted_semi_sync(source)
+        .filter(|_| seen.semi_sync().is_none() && seen.is_writable())?;
+    Some(match seen.has_semi_sync_plugin() {
+        true => format!("Semi-sync is disabled on the source {source}."),
+        false => format!("The source {source} has no semi-sync plugin."),
+    })
+}
+
+fn also_writable(
+    topology: Topology<'_>,
+    source: &Server,
+    server: &Server,
+    watch: &Watch,
+) -> Option<String> {
+    let writable = |seen: &&std::sync::Arc<Observation>| seen.is_writable();
+    let Some(seen) = watch.current() else {
+        let may_be = topology.awaits_fence(server) && matches!(watch.reach, Reach::Answered(_));
+        return may_be.then(|| {
+            format!(
+                "The former source {server} may be writable: {}",
+                fence_error(watch)
+            )
+        });
+    };
+    let others = topology.others().filter(|(other, _)| *other != server);
+    let mut rivals = others.chain(topology.source_watch().map(|watch| (source, watch)));
+    let rival = rivals
+        .rfind(|(_, watch)| watch.current().filter(writable).is_some())?
+        .0;
+    if !seen.is_writable() || topology.is_in_source_group(seen) {
+        return None;
+    }
+    let why = watch
+        .rejected
+        .as_ref()
+        .map(|_| format!(" It cannot be made read-only: {}", fence_error(watch)));
+    Some(format!(
+        "{server} and {rival} are both writable.{}",
+        why.unwrap_or_default()
+    ))
+}
+
+fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
+    let errant = topology.errant(server, watch.current()?);
+    (!errant.is_empty()).then(|| format!("{server} has errant GTIDs: {}", gtids(&errant)))
+}
+
+/// Explains why a server could not be made read-only, and what to do about it.
+pub(crate) fn fence_error(watch: &Watch) -> String {
+    let (Some((_, error)), Some(seen)) = (&watch.rejected, &watch.seen) else {
+        return format!(
+            "{}.",
+            watch.error().unwrap_or("it does not respond in time")
+        );
+    };
+    let remedy = match (
+        seen.long_write(1),
+        seen.missing_grant(&[Privilege::Process]),
+    ) {
+        _ if !watch.is_lock_blocked() => {
+            let grant =
+                seen.missing_grant(&[Privilege::SystemVariablesAdmin, Privilege::ConnectionAdmin]);
+            grant.map_or_else(String::new, |grant| format!(" Run {grant};"))
+        }
+        (Some(session), _) => format!(
+            " There, {session}. Wait for it to end, or run KILL {}.",
+            session.id
+        ),
+        (None, Some(grant)) => format!(
+            " A running write or a table lock is in the way. SHOW PROCESSLIST shows it, and kingbus can name \
+             it after {grant};"
+        ),
+        (None, None) => {
+            " A table lock or a backup is in the way. SHOW PROCESSLIST shows it.".to_owned()
+        }
+    };
+    format!("{error}.{remedy}")
+}

@@ -1,0 +1,399 @@
+//! Checks whether a candidate can replace the source. A blocker keeps it from being chosen, and a
+//! warning only informs.
+
+use kingbus_api::failover::{Check, CheckCode};
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::failover_state::Server;
+
+use crate::mysql::{Observation, Privilege, printable};
+use crate::topology::Topology;
+
+/// The privileges without which a server cannot be checked and replicated from.
+const TO_FOLLOW: [Privilege; 2] = [Privilege::ReplicationSlave, Privilege::ReplicationClient];
+
+const TO_PROMOTE: [Privilege; 5] = [
+    Privilege::ReplicationSlave,
+    Privilege::ReplicationClient,
+    Privilege::Reload,
+    Privilege::ReplicationSlaveAdmin,
+    Privilege::SystemVariablesAdmin,
+];
+
+const TO_ELECT: [Privilege; 2] = [
+    Privilege::ReplicationSlave,
+    Privilege::GroupReplicationAdmin,
+];
+
+const RECOMMENDED: [Privilege; 3] = [
+    Privilege::Process,
+    Privilege::Event,
+    Privilege::ConnectionAdmin,
+];
+
+/// The result of checking one server.
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    pub(crate) blockers: Vec<Check>,
+    pub(crate) warnings: Vec<Check>,
+}
+
+impl Checks {
+    /// Adds a blocker that an operator can override.
+    pub(crate) fn block(&mut self, code: CheckCode, text: String) {
+        self.blockers.push(Check {
+            code,
+            text,
+            forceable: true,
+        });
+    }
+
+    /// Adds a blocker with which the operation cannot succeed.
+    pub(crate) fn forbid(&mut self, code: CheckCode, text: String) {
+        self.blockers.push(Check {
+            code,
+            text,
+            forceable: false,
+        });
+    }
+
+    pub(crate) fn warn(&mut self, code: CheckCode, text: String) {
+        self.warnings.push(Check {
+            code,
+            text,
+            forceable: true,
+        });
+    }
+
+    /// Returns the blockers that `force` does not override.
+    pub(crate) fn remaining(&self, force: bool) -> impl Iterator<Item = &Check> {
+        self.blockers
+            .iter()
+            .filter(move |one| !(force && one.forceable))
+    }
+
+    /// Whether no blocker matters for a server that somebody else promotes.
+    pub(crate) fn allow_following(&self) -> bool {
+        self.blockers.iter().all(|one| !matters_when_following(one))
+    }
+}
+
+/// Whether a blocker also stops kingbus from following a server that somebody else has promoted.
+pub(crate) fn matters_when_following(check: &Check) -> bool {
+    !check.forceable || check.code == CheckCode::ErrantGtids
+}
+
+pub(crate) fn gtids(set: &GtidSet) -> String {
+    printable(&set.to_string())
+}
+
+/// Checks a candidate that is not the source.
+pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
+    let mut checks = Checks::default();
+    let Some(seen) = topology.current(server) else {
+        match topology.servers.get(server).and_then(|watch| watch.error()) {
+            Some(error) => checks.forbid(
+                CheckCode::Unreachable,
+                format!("Cannot be checked: {error}."),
+            ),
+            None => checks.forbid(
+                CheckCode::NotChecked,
+                "Has not been checked yet.".to_owned(),
+            ),
+        }
+        return checks;
+    };
+    let mut checker = Checker {
+        topology,
+        server,
+        seen,
+        checks,
+    };
+    if Some(seen.uuid) == topology.source_uuid() {
+        let text = "Has the server_uuid of the source. If it is a copy, remove its auto.cnf and restart it.";
+        checker
+            .checks
+            .forbid(CheckCode::SameServer, text.to_owned());
+        return checker.checks;
+    }
+    checker.history();
+    checker.binlog();
+    if topology.source_group().is_some() || seen.group.is_some() {
+        checker.group();
+    }
+    if !topology.is_in_source_group(seen) {
+        checker.role();
+        checker.channels();
+        checker.semi_sync();
+        checker.privileges();
+    }
+    checker.checks.warnings.extend(disabled_events(seen));
+    checker.checks
+}
+
+/// Returns a warning about scheduled events that do not run on this server.
+pub(crate) fn disabled_events(seen: &Observation) -> Option<Check> {
+    (!seen.disabled_events.is_empty()).then(|| Check {
+        code: CheckCode::Events,
+        text: format!(
+            "Replicated scheduled events stay disabled until you run ALTER EVENT ... ENABLE on the new \
+             source: {}.",
+            seen.disabled_events.join(", ")
+        ),
+        forceable: true,
+    })
+}
+
+struct Checker<'a> {
+    topology: Topology<'a>,
+    server: &'a Server,
+    seen: &'a Observation,
+    checks: Checks,
+}
+
+impl Checker<'_> {
+    fn history(&mut self) {
+        let (topology, seen) = (self.topology, self.seen);
+        let errant = topology.errant(self.server, seen);
+        if !errant.is_empty() {
+            let text = format!(
+                "Has errant GTIDs, which would spread to every replica: {}. Rebuild it from a backup.",
+                gtids(&errant)
+            );
+            self.checks.block(CheckCode::ErrantGtids, text);
+        }
+        let missing = topology.missing(seen);
+        let lost = missing.of_uuid(seen.uuid);
+        // A commit that waits for semi-sync is in the binlog, but is not executed yet.
+        if !lost.is_empty() && seen.waiting_commits() == 0 {
+            let text = format!(
+                "Has lost its own transactions {}. Rebuild it from a backup.",
+                gtids(&lost)
+            );
+            self.checks.forbid(CheckCode::LostGtids, text);
+        }
+        let gone = missing.intersection(&topology.view.applied.purged);
+        if !gone.is_empty() {
+            let text = format!(
+                "Is missing {}, which kingbus has purged. Rebuild it from a backup.",
+                gtids(&gone)
+            );
+            self.checks.forbid(CheckCode::PurgedGtids, text);
+        }
+        let undeliverable = seen.purged.minus(&topology.view.applied.executed);
+        if !undeliverable.is_empty()
+            && topology
+                .source_watch()
+                .is_some_and(|source| source.is_silent())
+        {
+            let text = format!(
+                "Has purged {}, which kingbus has not stored.",
+                gtids(&undeliverable)
+            );
+            self.checks.block(CheckCode::PurgedGtids, text);
+        }
+    }
+
+    fn binlog(&mut self) {
+        let (seen, checks) = (self.seen, &mut self.checks);
+        for name in ["log_bin", "gtid_mode"]
+            .into_iter()
+            .filter(|name| !seen.is_on(name))
+        {
+            checks.forbid(CheckCode::BinlogDisabled, format!("{name} must be ON."));
+        }
+        if !seen.is_on("log_replica_updates") {
+            let text =
+                "log_replica_updates is OFF, so its binlog is missing what it has replicated.";
+            checks.block(CheckCode::BinlogDisabled, text.to_owned());
+        }
+        let expected = &self.topology.view.intents.source.binlog_filters;
+        if let Some(filters) = seen
+            .binlog_filters
+            .as_ref()
+            .filter(|is| !is.is_empty() && *is != expected)
+        {
+            checks.block(
+                CheckCode::Filter,
+                format!("Has a binlog filter that the source does not: {filters}."),
+            );
+        }
+        let Some(source) = &self.topology.view.applied.catalog.identity else {
+            return;
+        };
+        for name in ["binlog_format", "binlog_row_image", "binlog_row_metadata"] {
+            let (is, was) = (
+                seen.variable(name),
+                source.variables.get(name).map_or("", String::as_str),
+            );
+            let text = format!("{name} is {is}, but {was} on the source.");
+            match name {
+                _ if is == was || is.is_empty() || was.is_empty() => {}
+                "binlog_format" if was == "ROW" => checks.block(CheckCode::BinlogFormat, text),
+                _ => checks.warn(CheckCode::BinlogFormat, text),
+            }
+        }
+        let series = |version: &str| kingbus_source::Release::of(version).0[..2].to_vec();
+        if series(&seen.version) != series(&source.version) {
+            let text = format!(
+                "Runs MySQL {}, and the source {}. A replica must not be older than its source.",
+                seen.version, source.version
+            );
+            checks.warn(CheckCode::Version, text);
+        }
+    }
+
+    /// A member of a replication group is never made writable, and nothing is promoted beside a group.
+    fn group(&mut self) {
+        let (topology, seen) = (self.topology, self.seen);
+        match &seen.group {
+            Some(group) if group.is_online == Some(false) => {
+                let text = format!(
+                    "Is not an online member of its replication group {}.",
+                    group.name
+                );
+                self.checks.forbid(CheckCode::Group, text);
+            }
+            _ if topology.was_promoted(self.server, seen) => {}
+            Some(_) if topology.is_in_source_group(seen) => {
+                self.require(&TO_ELECT, "elect it primary")
+            }
+            Some(group) => {
+                let text = format!(
+                    "Belongs to the replication group {}, and the source does not.",
+                    group.name
+                );
+                self.checks.forbid(CheckCode::Group, text);
+            }
+            None => {
+                let text = "Is not in the source's replication group, which may still take writes."
+                    .to_owned();
+                match topology
+                    .source_watch()
+                    .is_some_and(|source| source.is_silent())
+                {
+                    true => self.checks.block(CheckCode::Group, text),
+                    false => self.checks.forbid(CheckCode::Group, text),
+                }
+            }
+        }
+    }
+
+    fn role(&mut self) {
+        let (seen, checks) = (self.seen, &mut self.checks);
+        if self.topology.awaits_fence(self.server) {
+            let text = "Is a former source that has not been made read-only yet.";
+            checks.block(CheckCode::NotFenced, text.to_owned());
+        } else if seen.is_writable() && !self.topology.was_promoted(self.server, seen) {
+            checks.warn(
+                CheckCode::Writable,
+                "Is writable. Set super_read_only = ON.".to_owned(),
+            );
+        }
+        if seen.is_on("offline_mode") {
+            checks.block(
+                CheckCode::OfflineMode,
+                "offline_mode is ON, so it refuses applications.".to_owned(),
+            );
+        }
+        let skipped = seen.variable("replica_skip_errors");
+        if !matches!(skipped, "" | "OFF") {
+            let text = format!(
+                "Skips replication errors ({skipped}), so its data may differ from the source's."
+            );
+            checks.block(CheckCode::SkipsErrors, text);
+        }
+    }
+
+    fn channels(&mut self) {
+        let (seen, checks) = (self.seen, &mut self.checks);
+        let own = self.topology.own_channels(self.server, seen);
+        for channel in seen
+            .channels
+            .iter()
+            .flatten()
+            .filter(|one| !own.contains(one))
+        {
+            let (name, host, port) = (&channel.name, &channel.host, channel.port);
+            let text =
+                format!("Channel {name:?} replicates from {host}:{port}, and is left as it is.");
+            checks.warn(CheckCode::OtherChannel, text);
+        }
+        for channel in &own {
+            if !channel.filters.is_empty() {
+                let text = format!(
+                    "Has a replication filter, so it may be missing data: {}.",
+                    channel.filters
+                );
+                checks.block(CheckCode::Filter, text);
+            }
+            if channel.delay_s > 0 {
+                let text = format!("Is a delayed replica (SOURCE_DELAY = {}).", channel.delay_s);
+                checks.block(CheckCode::Delayed, text);
+            }
+            if let Some(error) = channel.applier_error.as_ref().filter(|_| !channel.applier) {
+                checks.block(
+                    CheckCode::ApplierError,
+                    format!("Its applier has stopped with {error}"),
+                );
+            }
+            if let Some(error) = channel
+                .receiver_error
+                .as_ref()
+                .filter(|_| !channel.is_connected)
+            {
+                checks.warn(
+                    CheckCode::ReceiverError,
+                    format!("Its receiver fails with {error}"),
+                );
+            }
+        }
+        let replicates = own.iter().any(|one| one.receiver && one.applier);
+        if !replicates && seen.channels.is_some() && !self.topology.was_promoted(self.server, seen)
+        {
+            let text = "Is not replicating, so it has to catch up before a promotion.";
+            checks.warn(CheckCode::NotReplicating, text.to_owned());
+        }
+    }
+
+    fn semi_sync(&mut self) {
+        let is_used = self.topology.view.intents.source.semi_sync.is_some();
+        if is_used && self.topology.wanted_semi_sync(self.server).is_none() {
+            let text = "Was added with --no-semi-sync, so its commits would not wait for kingbus.";
+            self.checks.warn(CheckCode::SemiSync, text.to_owned());
+        } else if is_used && !self.seen.has_semi_sync_plugin() {
+            let name = if self.seen.release().0 < [8, 0, 26] {
+                "master"
+            } else {
+                "source"
+            };
+            let text = format!(
+                "Has no semi-sync plugin, so its commits would not wait for kingbus. Add \
+                 plugin-load-add=semisync_{name}.so to its option file and restart it."
+            );
+            self.checks.block(CheckCode::SemiSync, text);
+        }
+    }
+
+    fn privileges(&mut self) {
+        match self.topology.view.hooks.promotes {
+            true => self.require(&TO_FOLLOW, "check it"),
+            false => self.require(&TO_PROMOTE, "check and promote it"),
+        }
+        if let Some(grant) = self.seen.missing_grant(&RECOMMENDED) {
+            let text = format!(
+                "To find long transactions and scheduled events, and to fence a busy server, run this on the \
+                 source: {grant};"
+            );
+            self.checks.warn(CheckCode::Privileges, text);
+        }
+    }
+
+    fn require(&mut self, needed: &[Privilege], purpose: &str) {
+        if let Some(grant) = self.seen.missing_grant(needed) {
+            let text = format!(
+                "kingbus is missing privileges to {purpose}. Run this on the source: {grant};"
+            );
+            self.checks.block(CheckCode::Privileges, text);
+        }
+    }
+}

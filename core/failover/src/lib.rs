@@ -1,0 +1,34 @@
+//! Reconciles the MySQL servers with the desired state: exactly one is writable, and it is the source.
+//!
+//! ```text
+//!  intents (Raft log) ─┐
+//!                      ├─> plan ─> at most one task per server ─> the shell runs the SQL or the hook
+//!  observations ───────┘     ^                                              │
+//!                            └────────────────── observe again <────────────┘
+//! ```
+//!
+//! The leader runs the plan all the time. The reply to a statement is only a hint: an effect counts
+//! once it has been observed. `docs/internals/failover.md` has the guarantees and their reasons.
+
+#![forbid(unsafe_code)]
+
+mod alerts;
+mod checks;
+mod choice;
+mod hooks;
+mod liveness;
+pub mod mysql;
+mod plan;
+mod reconciler;
+mod servers;
+mod status;
+mod task;
+mod topology;
+mod view;
+
+pub use hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent};
+pub use liveness::{GAP_MS_MAX, GAP_SEMI_SYNC_MS_MAX};
+pub use reconciler::{Output, Proposal, Reconciler, Request, Switchover};
+pub use servers::SERVERS_MAX;
+pub use task::{Task, TaskResult};
+pub use view::{HookOptions, Stream, View};

@@ -1,0 +1,116 @@
+//! Decides whether the cluster was current when the source vanished.
+//!
+//! It was if it had caught up with the source at the source's last sign of life, and some leader has
+//! been watching ever since. A source that nobody watches may have committed anything.
+
+use kingbus_base::types::{TICK_MS, Tick};
+use kingbus_log::state::failover_state::Server;
+use serde::Serialize;
+
+use crate::view::{Stream, View};
+
+/// A sign of life this soon after the cluster was current belongs to the same disappearance: a server
+/// that shuts down answers with errors for a moment.
+const LAST_WORDS_MS: u64 = 1_000;
+
+/// The longest time without a watching leader, such as an election, that is tolerated.
+pub const GAP_MS_MAX: u64 = 10_000;
+
+/// The same for a source that cannot commit without kingbus, unless an operator intervenes.
+pub const GAP_SEMI_SYNC_MS_MAX: u64 = 60_000;
+
+/// After a suspension, the stream and the queued health reports describe the past for this long.
+const DISTRUST_MS: u64 = 12_000;
+
+/// What this node knows about the life of one source. Followers keep it too, for when they lead.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Liveness {
+    source: Option<Server>,
+    /// The latest time at which the cluster had everything that the source had.
+    current_at: Option<Tick>,
+    /// The source's latest sign of life.
+    alive_at: Tick,
+    /// The latest time at which a leader is known to have been watching.
+    watched_at: Tick,
+    /// The wall clock at the previous update.
+    clock: Option<(u64, Tick)>,
+    /// When this node last found that it had been suspended.
+    resumed_at: Option<Tick>,
+}
+
+impl Liveness {
+    pub(crate) fn is_current(&self) -> bool {
+        self.current_at
+            .is_some_and(|at| at.after_ms(LAST_WORDS_MS) >= self.alive_at)
+    }
+
+    pub(crate) fn alive_at(&self) -> Tick {
+        self.alive_at
+    }
+
+    /// Updates the state on the leader.
+    pub(crate) fn watch(&mut self, view: &View<'_>) {
+        self.follow(view);
+        if view.ms_since(self.watched_at) > gap_ms_max(view) {
+            self.current_at = None;
+        }
+        self.watched_at = view.now;
+        if let Some(at) = view.answered_at {
+            self.answered(at);
+        }
+        if view.stream == Stream::CaughtUp && !self.is_distrusted(view) {
+            self.current_at = Some(view.now);
+        }
+    }
+
+    /// Updates the state on any node.
+    pub(crate) fn follow(&mut self, view: &View<'_>) {
+        let source = view.applied.catalog.source.as_ref();
+        let address = source.map(|source| (&source.host, source.port));
+        if self.source.as_ref().map(|known| (&known.host, known.port)) != address {
+            (self.source, self.current_at, self.alive_at) = (view.source(), None, Tick(0));
+        }
+        let clock = view.unix_s.map(|unix_s| (unix_s, view.now));
+        if let (Some((before_s, at)), Some((now_s, _))) = (self.clock, clock) {
+            let ticked_ms = (view.now.0 - at.0) * TICK_MS;
+            if now_s.saturating_sub(before_s).saturating_mul(1_000) > ticked_ms + gap_ms_max(view) {
+                (self.current_at, self.resumed_at) = (None, Some(view.now));
+            }
+        }
+        self.clock = clock;
+    }
+
+    /// Adopts the judgement in the leader's health report about `source`.
+    pub(crate) fn reported(&mut self, view: &View<'_>, source: &Server, is_current: bool) {
+        self.follow(view);
+        if self.source.as_ref() == Some(source) && !self.is_distrusted(view) {
+            self.current_at = is_current.then_some(view.now);
+            (self.alive_at, self.watched_at) = (view.now, view.now);
+        }
+    }
+
+    /// Records a sign of life.
+    pub(crate) fn answered(&mut self, at: Tick) {
+        self.alive_at = self.alive_at.max(at);
+    }
+
+    /// Records that the cluster has everything that the source had in an observation requested at
+    /// `asked_at` and received at `at`.
+    pub(crate) fn proven(&mut self, asked_at: Tick, at: Tick) {
+        if self.resumed_at < Some(asked_at) {
+            self.current_at = self.current_at.max(Some(at));
+        }
+    }
+
+    fn is_distrusted(&self, view: &View<'_>) -> bool {
+        self.resumed_at
+            .is_some_and(|at| view.ms_since(at) < DISTRUST_MS)
+    }
+}
+
+fn gap_ms_max(view: &View<'_>) -> u64 {
+    match view.intents.source.waits_forever {
+        true => GAP_SEMI_SYNC_MS_MAX,
+        false => GAP_MS_MAX,
+    }
+}

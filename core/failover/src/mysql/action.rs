@@ -1,0 +1,282 @@
+//! Defines the changes that kingbus makes to a server, and their SQL in each MySQL version. Every
+//! action can be repeated.
+
+use std::fmt;
+
+use kingbus_binlog::gtid::Uuid;
+use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
+use kingbus_source::Release;
+use serde::Serialize;
+
+const CHANNELS: Release = Release([5, 7, 6]);
+const REPLICA_KEYWORDS: Release = Release([8, 0, 23]);
+
+/// One change to a server. Channels are identified by name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub enum Action {
+    Fence,
+    Unfence,
+    /// Make `read_only` and `super_read_only` have these values after a restart.
+    Persist(Persisted),
+    /// Set `offline_mode`, which disconnects and refuses unprivileged clients.
+    SetOffline(bool),
+    /// End a session.
+    Kill(u64),
+    EnableSemiSync(SemiSyncSettings),
+    /// This also lets waiting commits complete.
+    DisableSemiSync {
+        persist: bool,
+    },
+    Start(String, Threads),
+    Stop(String, Threads),
+    /// Point a stopped or new channel at the node that executes the action.
+    Connect(String),
+    /// Remove a stopped channel.
+    Remove(String),
+    /// Start a new binlog file, so that a later dump need not scan the current one.
+    RotateBinlog,
+    /// Make this member the primary of its replication group.
+    ElectPrimary(Uuid),
+}
+
+/// The threads of a channel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum Threads {
+    Both,
+    Receiver,
+    Applier,
+}
+
+/// The properties of a server that determine its SQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Dialect {
+    pub release: Release,
+    pub can_persist: bool,
+    pub has_super_read_only: bool,
+    pub has_old_semi_sync: bool,
+    /// Whether it supports TLS 1.2, which a node requires. Builds with yaSSL do not.
+    pub has_modern_tls: bool,
+}
+
+/// The address and account with which a server replicates from a node.
+#[derive(Clone)]
+pub struct StoreAccount {
+    pub host: String,
+    pub port: u16,
+    pub user: String,
+    pub password: String,
+}
+
+impl Dialect {
+    pub(super) fn replica(self) -> &'static str {
+        match self.release >= REPLICA_KEYWORDS {
+            true => "REPLICA",
+            false => "SLAVE",
+        }
+    }
+
+    fn channel(self, name: &str) -> String {
+        match self.release >= CHANNELS {
+            true => format!(" FOR CHANNEL {}", quoted(name)),
+            false => String::new(),
+        }
+    }
+
+    fn set_semi_sync(self, persist: bool, name: &str, value: impl fmt::Display) -> String {
+        let scope = if persist && self.can_persist {
+            "PERSIST"
+        } else {
+            "GLOBAL"
+        };
+        match self.has_old_semi_sync {
+            true => format!(
+                "SET {scope} rpl_semi_sync_master_{} = {value}",
+                name.replace("replica", "slave")
+            ),
+            false => format!("SET {scope} rpl_semi_sync_source_{name} = {value}"),
+        }
+    }
+}
+
+impl Action {
+    /// Returns the statements, for a session whose SQL mode is `NO_BACKSLASH_ESCAPES`.
+    pub fn statements(&self, dialect: Dialect, store: &StoreAccount) -> Vec<String> {
+        let replica = dialect.replica();
+        let statement = match self {
+            Action::Fence if dialect.has_super_read_only => {
+                "SET GLOBAL super_read_only = ON".to_owned()
+            }
+            Action::Fence => "SET GLOBAL read_only = ON".to_owned(),
+            // This also clears `super_read_only`.
+            Action::Unfence => "SET GLOBAL read_only = OFF".to_owned(),
+            Action::Persist(values) => return persist(*values, dialect),
+            Action::SetOffline(is_on) => format!("SET GLOBAL offline_mode = {}", on_off(*is_on)),
+            Action::Kill(session) => format!("KILL {session}"),
+            Action::EnableSemiSync(settings) => return enable_semi_sync(*settings, dialect),
+            Action::DisableSemiSync { persist } => {
+                dialect.set_semi_sync(*persist, "enabled", "OFF")
+            }
+            Action::Start(name, threads) => {
+                format!("START {replica}{}{}", threads.sql(), dialect.channel(name))
+            }
+            Action::Stop(name, threads) => {
+                format!("STOP {replica}{}{}", threads.sql(), dialect.channel(name))
+            }
+            Action::Connect(name) => connect(name, dialect, store),
+            Action::Remove(name) => format!("RESET {replica} ALL{}", dialect.channel(name)),
+            Action::RotateBinlog => "FLUSH LOCAL BINARY LOGS".to_owned(),
+            Action::ElectPrimary(uuid) => {
+                format!("SELECT group_replication_set_as_primary('{uuid}')")
+            }
+        };
+        vec![statement]
+    }
+}
+
+impl Threads {
+    fn sql(self) -> &'static str {
+        match self {
+            Threads::Both => "",
+            Threads::Receiver => " IO_THREAD",
+            Threads::Applier => " SQL_THREAD",
+        }
+    }
+}
+
+fn persist(values: Persisted, dialect: Dialect) -> Vec<String> {
+    let all = [
+        ("super_read_only", values.super_read_only),
+        ("read_only", values.read_only),
+    ];
+    let statement = |(name, value): (&str, Option<bool>)| match value {
+        Some(value) => format!("SET PERSIST {name} = {}", on_off(value)),
+        None => format!("RESET PERSIST IF EXISTS {name}"),
+    };
+    all.into_iter()
+        .filter(|_| dialect.can_persist)
+        .map(statement)
+        .collect()
+}
+
+fn enable_semi_sync(settings: SemiSyncSettings, dialect: Dialect) -> Vec<String> {
+    let mut all = vec![
+        dialect.set_semi_sync(true, "timeout", settings.timeout_ms),
+        dialect.set_semi_sync(
+            true,
+            "wait_no_replica",
+            on_off(settings.waits_without_replica),
+        ),
+    ];
+    if dialect.release >= CHANNELS {
+        let point = if settings.after_commit {
+            "'AFTER_COMMIT'"
+        } else {
+            "'AFTER_SYNC'"
+        };
+        all.push(dialect.set_semi_sync(true, "wait_point", point));
+    }
+    all.push(dialect.set_semi_sync(true, "enabled", "ON"));
+    all
+}
+
+fn connect(name: &str, dialect: Dialect, store: &StoreAccount) -> String {
+    let (verb, source) = match dialect.release >= REPLICA_KEYWORDS {
+        true => ("CHANGE REPLICATION SOURCE TO", "SOURCE"),
+        false => ("CHANGE MASTER TO", "MASTER"),
+    };
+    let options = [
+        ("HOST", quoted(&store.host)),
+        ("PORT", store.port.to_string()),
+        ("USER", quoted(&store.user)),
+        ("PASSWORD", quoted(&store.password)),
+        ("AUTO_POSITION", "1".to_owned()),
+        ("SSL", u8::from(dialect.has_modern_tls).to_string()),
+        ("CONNECT_RETRY", "1".to_owned()),
+        ("RETRY_COUNT", "86400".to_owned()),
+    ];
+    let options = options.map(|(option, value)| format!("{source}_{option} = {value}"));
+    format!("{verb} {}{}", options.join(", "), dialect.channel(name))
+}
+
+fn on_off(is_on: bool) -> &'static str {
+    if is_on { "ON" } else { "OFF" }
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// Describes the action for the server log.
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Action::Fence => f.write_str("set super_read_only"),
+            Action::Unfence => f.write_str("clear read_only"),
+            Action::Persist(_) => f.write_str("persist its role"),
+            Action::SetOffline(is_on) => write!(f, "set offline_mode to {}", on_off(*is_on)),
+            Action::Kill(session) => write!(f, "kill session {session}"),
+            Action::EnableSemiSync(_) => f.write_str("enable semi-sync"),
+            Action::DisableSemiSync { .. } => f.write_str("disable semi-sync"),
+            Action::Start(name, _) => write!(f, "start channel {name:?}"),
+            Action::Stop(name, _) => write!(f, "stop channel {name:?}"),
+            Action::Connect(name) => write!(f, "point channel {name:?} at this node"),
+            Action::Remove(name) => write!(f, "remove channel {name:?}"),
+            Action::RotateBinlog => f.write_str("rotate the binlog"),
+            Action::ElectPrimary(_) => f.write_str("elect it primary of its group"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sql(action: Action, version: &str) -> String {
+        let is_8 = !version.starts_with('5');
+        let dialect = Dialect {
+            release: Release::of(version),
+            can_persist: is_8,
+            has_super_read_only: true,
+            has_old_semi_sync: !is_8,
+            has_modern_tls: is_8,
+        };
+        let store = StoreAccount {
+            host: "10.0.0.1".to_owned(),
+            port: 3307,
+            user: "r'epl".to_owned(),
+            password: "a\\b'".to_owned(),
+        };
+        action.statements(dialect, &store).join("; ")
+    }
+
+    #[test]
+    fn statements_use_the_terms_of_the_release_and_name_one_channel() {
+        let remove = || Action::Remove("a'b".to_owned());
+        assert_eq!(
+            sql(remove(), "8.0.23"),
+            "RESET REPLICA ALL FOR CHANNEL 'a''b'"
+        );
+        assert_eq!(
+            sql(remove(), "8.0.22"),
+            "RESET SLAVE ALL FOR CHANNEL 'a''b'"
+        );
+        assert_eq!(sql(remove(), "5.6.24"), "RESET SLAVE ALL");
+        assert_eq!(sql(Action::Persist(Persisted::both(true)), "5.7.44"), "");
+        let disable = Action::DisableSemiSync { persist: true };
+        assert_eq!(
+            sql(disable, "5.7.44"),
+            "SET GLOBAL rpl_semi_sync_master_enabled = OFF"
+        );
+    }
+
+    #[test]
+    fn account_is_quoted_and_tls_is_used_only_where_it_works() {
+        let new = sql(Action::Connect(String::new()), "8.4.2");
+        assert!(
+            new.contains("SOURCE_USER = 'r''epl', SOURCE_PASSWORD = 'a\\b'''"),
+            "{new}"
+        );
+        assert!(new.contains("SOURCE_SSL = 1"), "{new}");
+        assert!(sql(Action::Connect(String::new()), "5.7.20").contains("MASTER_SSL = 0"));
+    }
+}

@@ -1,0 +1,226 @@
+//! Runs the statements of one visit to a server.
+//!
+//! ```text
+//! same boot? ── take the lock ── permit ── actions ── release the lock ──┐
+//!                                                                        ├──> observe
+//! nothing to change ─────────────────────────────────────────────────────┘
+//! ```
+//!
+//! The lock and the permit keep a change from arriving late. A node grants the permit only after a
+//! quorum has confirmed that it is still the leader. A session of a deposed leader therefore either
+//! never gets its permit, or already holds the lock, where the next leader sees it and kills it.
+
+use std::collections::VecDeque;
+
+use kingbus_source::Reply;
+use serde::{Deserialize, Serialize};
+
+use super::action::{Action, Dialect, StoreAccount};
+use super::observation::Observation;
+use super::questions::{LOCK, Question};
+use super::{printable, without_literals};
+
+/// `ER_PARSE_ERROR`, whose message quotes the statement.
+const PARSE_ERROR: u16 = 1064;
+/// `ER_NO_SUCH_THREAD`: the session to kill has already ended.
+const NO_SUCH_THREAD: u16 = 1094;
+
+/// Time limits of a whole visit, including the login.
+const OBSERVE_MS_MAX: u64 = 5_000;
+const CHANGE_MS_MAX: u64 = 10_000;
+
+/// What to do on one connection to a server. It always ends with an observation.
+#[derive(Clone, Debug, Serialize)]
+pub struct Visit {
+    pub change: Option<Change>,
+    /// Whether to list the client sessions, which is too expensive to do all the time.
+    pub with_sessions: bool,
+}
+
+/// Actions that were planned for one run of a server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Change {
+    /// The actions are skipped if the server has restarted since it was observed.
+    pub boot: i64,
+    pub dialect: Dialect,
+    pub actions: Vec<Action>,
+    /// False only for killing the holder of the lock.
+    pub needs_lock: bool,
+}
+
+/// The result of a [`Visit`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct VisitResult {
+    /// Without an observation, any of the actions may have happened or may still happen.
+    pub observed: Result<Observation, Unobserved>,
+    pub error: Option<ChangeError>,
+}
+
+/// Why a visit produced no observation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Unobserved {
+    /// Whether the server sent anything at all, which proves that it is alive.
+    pub answered: bool,
+    pub text: String,
+}
+
+/// Why not all actions were executed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChangeError {
+    /// None was: the server has restarted, the lock is held, or the permit was denied.
+    Skipped,
+    /// The server rejected a statement.
+    Rejected { code: u16, text: String },
+}
+
+/// The next step of a [`Conversation`].
+#[derive(Debug)]
+pub enum Next {
+    /// Execute this, and pass the reply to [`Conversation::receive`].
+    Query(String),
+    /// Ask the node for a permit, and pass the answer to [`Conversation::permit`].
+    AwaitPermit,
+    /// Close the connection.
+    Done(Box<VisitResult>),
+}
+
+enum Step {
+    Ask(Question),
+    CheckBoot(i64),
+    Lock,
+    Permit,
+    Execute(String),
+    Unlock,
+}
+
+/// The state of a visit after the login.
+pub struct Conversation {
+    steps: VecDeque<Step>,
+    /// The step whose reply is awaited.
+    current: Option<Step>,
+    seen: Result<Observation, String>,
+    with_sessions: bool,
+    error: Option<ChangeError>,
+}
+
+impl Visit {
+    pub fn timeout_ms(&self) -> u64 {
+        match self.change {
+            Some(_) => CHANGE_MS_MAX,
+            None => OBSERVE_MS_MAX,
+        }
+    }
+}
+
+impl VisitResult {
+    /// Returns the result of a visit whose connection failed or timed out.
+    pub fn interrupted(answered: bool, text: &str) -> VisitResult {
+        let text = printable(text);
+        VisitResult {
+            observed: Err(Unobserved { answered, text }),
+            error: None,
+        }
+    }
+}
+
+impl Conversation {
+    pub fn new(visit: &Visit, store: &StoreAccount) -> Conversation {
+        let mut steps = VecDeque::from([Step::Ask(Question::Session)]);
+        if let Some(change) = &visit.change {
+            let statements = change
+                .actions
+                .iter()
+                .flat_map(|one| one.statements(change.dialect, store));
+            steps.extend([Step::Ask(Question::Status), Step::CheckBoot(change.boot)]);
+            steps.extend(
+                [Step::Lock, Step::Permit]
+                    .into_iter()
+                    .filter(|_| change.needs_lock),
+            );
+            steps.extend(statements.map(Step::Execute));
+            steps.extend(change.needs_lock.then_some(Step::Unlock));
+        }
+        steps.extend(Question::ALL.map(Step::Ask));
+        Conversation {
+            steps,
+            current: None,
+            seen: Ok(Observation::default()),
+            with_sessions: visit.with_sessions,
+            error: None,
+        }
+    }
+
+    /// Returns what to do next.
+    pub fn advance(&mut self) -> Next {
+        while let Ok(seen) = &self.seen
+            && let Some(step) = self.steps.pop_front()
+        {
+            let next = match &step {
+                Step::Ask(question) => question.sql(seen, self.with_sessions).map(Next::Query),
+                Step::Unlock => Some(Next::Query(format!("DO RELEASE_LOCK('{LOCK}')"))),
+                _ if self.error.is_some() => None,
+                Step::CheckBoot(boot) => {
+                    self.error = (*boot != seen.boot).then_some(ChangeError::Skipped);
+                    None
+                }
+                Step::Lock => Some(Next::Query(format!("SELECT GET_LOCK('{LOCK}', 0)"))),
+                Step::Permit => Some(Next::AwaitPermit),
+                Step::Execute(statement) => Some(Next::Query(statement.clone())),
+            };
+            if let Some(next) = next {
+                self.current = Some(step);
+                return next;
+            }
+        }
+        let observed = self.seen.clone().map_err(|text| Unobserved {
+            answered: true,
+            text,
+        });
+        let error = self.error.clone();
+        Next::Done(Box::new(VisitResult { observed, error }))
+    }
+
+    /// Handles the reply to [`Next::Query`].
+    pub fn receive(&mut self, reply: Reply) {
+        let (Some(step), Ok(seen)) = (self.current.take(), &mut self.seen) else {
+            return;
+        };
+        match (step, reply) {
+            (Step::Ask(question), reply) => {
+                if let Err(text) = question.record(seen, reply) {
+                    self.seen = Err(text);
+                }
+            }
+            (Step::Lock, Reply::Rows { rows, .. }) if rows == [["1"]] => {}
+            (Step::Lock, Reply::Error { code, message }) => {
+                self.reject("SELECT GET_LOCK()", code, &message)
+            }
+            (Step::Lock, _) => self.error = Some(ChangeError::Skipped),
+            (Step::Execute(statement), Reply::Error { code, message })
+                if code != NO_SUCH_THREAD =>
+            {
+                self.reject(&statement, code, &message);
+            }
+            (Step::Execute(_) | Step::Unlock | Step::CheckBoot(_) | Step::Permit, _) => {}
+        }
+    }
+
+    /// Handles the answer to [`Next::AwaitPermit`].
+    pub fn permit(&mut self, is_granted: bool) {
+        if !is_granted {
+            self.error = Some(ChangeError::Skipped);
+        }
+    }
+
+    fn reject(&mut self, statement: &str, code: u16, message: &str) {
+        let message = match code {
+            PARSE_ERROR => "syntax error".to_owned(),
+            _ => printable(message.trim_end_matches('.')),
+        };
+        let statement = without_literals(statement);
+        let text = format!("`{statement}` failed with error {code}: {message}");
+        self.error = Some(ChangeError::Rejected { code, text });
+        // The sessions show what blocked the statement.
+        self.with_sessions = true;
+    }
+}

@@ -1,0 +1,39 @@
+//! Builds the SQL that observes and changes a MySQL server, and parses the replies. The shell only
+//! carries statements and results.
+
+mod action;
+mod conversation;
+mod observation;
+mod privileges;
+mod questions;
+
+pub use action::{Action, Dialect, StoreAccount, Threads};
+pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
+pub use observation::{Channel, Group, Observation, Session};
+pub use privileges::Privilege;
+
+/// `ER_LOCK_WAIT_TIMEOUT`.
+pub(crate) const LOCK_WAIT_TIMEOUT: u16 = 1205;
+
+/// Maximum length of text from a server in a message.
+const TEXT_CHARS_MAX: usize = 300;
+
+/// Makes text from a server fit for a log line or an alert: one line of bounded length.
+pub(crate) fn printable(text: &str) -> String {
+    let chars = text.chars().take(TEXT_CHARS_MAX);
+    let mut line: String = chars
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
+    if text.chars().nth(TEXT_CHARS_MAX).is_some() {
+        line.push_str(" ...");
+    }
+    line
+}
+
+/// Returns a statement up to its first string literal, which may be a password or a user's data.
+pub(crate) fn without_literals(statement: &str) -> String {
+    match statement.split_once(['\'', '"']) {
+        Some((head, _)) => printable(head) + "...",
+        None => printable(statement),
+    }
+}

@@ -1,0 +1,262 @@
+//! Defines what is known about a server after one visit.
+//!
+//! Names of variables and columns are in lower case and in the terms of MySQL 8.4 on every version:
+//! `source` for `master`, and `replica` for `slave`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::intents::{ChannelGoal, Persisted, SemiSyncSettings};
+use kingbus_source::Release;
+use serde::{Deserialize, Serialize};
+
+use super::action::Dialect;
+
+/// A semi-sync timeout from this value on outlasts any failover.
+const FOREVER_MS: u64 = 3_600_000;
+
+const ENABLED: &str = "rpl_semi_sync_source_enabled";
+const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
+const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
+const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
+
+/// The state of a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observation {
+    pub version: String,
+    pub uuid: Uuid,
+    /// `CURRENT_USER()`.
+    pub account: String,
+    /// Changes whenever the server restarts.
+    pub boot: i64,
+    /// A session of kingbus that may still change the server.
+    pub lock_holder: Option<u64>,
+    /// Global variables.
+    pub variables: BTreeMap<String, String>,
+    /// Global status variables.
+    pub status: BTreeMap<String, String>,
+    /// The contents of `mysqld-auto.cnf`, or `None` if the server cannot persist variables.
+    pub persisted: Option<BTreeMap<String, String>>,
+    /// Variables whose current value does not come from an option file or the command line.
+    pub set_at_runtime: BTreeSet<String>,
+    /// Whether the semi-sync plugin names its variables with `master` and `slave`.
+    pub has_old_semi_sync: bool,
+    /// Read after `variables`, so it is final if the server is read-only and does not replicate.
+    pub executed: GtidSet,
+    pub purged: GtidSet,
+    /// `None` if the account may not see them.
+    pub channels: Option<Vec<Channel>>,
+    /// `binlog-do-db` and `binlog-ignore-db`, if they were read.
+    pub binlog_filters: Option<String>,
+    /// The account's global privileges.
+    pub privileges: BTreeSet<String>,
+    /// Some of the events that are disabled because they were replicated.
+    pub disabled_events: Vec<String>,
+    pub group: Option<Group>,
+    /// The client sessions, oldest work first, if they were requested and the account may see them.
+    pub sessions: Option<Vec<Session>>,
+}
+
+/// A replication channel.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Channel {
+    pub name: String,
+    pub host: String,
+    pub port: u16,
+    /// `None` until it has connected to that host.
+    pub source_uuid: Option<Uuid>,
+    /// Whether the receiver thread runs. It may still be connecting.
+    pub receiver: bool,
+    pub is_connected: bool,
+    pub applier: bool,
+    pub receiver_error: Option<String>,
+    pub applier_error: Option<String>,
+    pub delay_s: u64,
+    /// The replication filters, or an empty string.
+    pub filters: String,
+    /// The transactions in its relay log.
+    pub retrieved: GtidSet,
+}
+
+/// A server's place in a replication group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Group {
+    pub name: String,
+    /// Whether the server is online in a group that has a quorum. `None` if that is unknown.
+    pub is_online: Option<bool>,
+}
+
+/// A client session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Session {
+    pub id: u64,
+    /// `user@host`.
+    pub client: String,
+    /// Whether its connection is closed, so that its client can no longer be told of a commit.
+    pub is_killed: bool,
+    /// The age of its write transaction or write statement, if it has one.
+    pub writing_s: Option<u64>,
+    /// Its current statement, without literals.
+    pub statement: String,
+}
+
+impl Observation {
+    pub fn release(&self) -> Release {
+        Release::of(&self.version)
+    }
+
+    pub fn dialect(&self) -> Dialect {
+        Dialect {
+            release: self.release(),
+            can_persist: self.persisted.is_some(),
+            has_super_read_only: self.variables.contains_key("super_read_only"),
+            has_old_semi_sync: self.has_old_semi_sync,
+            has_modern_tls: ["TLSv1.2", "TLSv1.3"]
+                .iter()
+                .any(|v| self.variable("tls_version").contains(v)),
+        }
+    }
+
+    /// Returns a global variable, or an empty string if the server does not have it.
+    pub fn variable(&self, name: &str) -> &str {
+        self.variables.get(name).map_or("", String::as_str)
+    }
+
+    pub fn is_on(&self, name: &str) -> bool {
+        self.variable(name) == "ON"
+    }
+
+    pub fn is_writable(&self) -> bool {
+        !self.is_on("read_only")
+    }
+
+    /// Whether nobody can write, not even after a restart if the server can persist variables.
+    pub fn is_fenced(&self) -> bool {
+        !self.is_writable()
+            && self.variable("super_read_only") != "OFF"
+            && self
+                .persisted_read_only()
+                .is_none_or(|is| is == Persisted::both(true))
+    }
+
+    /// Returns `None` if the server cannot persist variables.
+    pub fn persisted_read_only(&self) -> Option<Persisted> {
+        let persisted = self.persisted.as_ref()?;
+        let value = |name| persisted.get(name).map(|value| value == "ON");
+        Some(Persisted {
+            read_only: value("read_only"),
+            super_read_only: value("super_read_only"),
+        })
+    }
+
+    pub fn has_semi_sync_plugin(&self) -> bool {
+        self.variables.contains_key(ENABLED)
+    }
+
+    /// Returns the source-side semi-sync settings, if semi-sync is enabled.
+    pub fn semi_sync(&self) -> Option<SemiSyncSettings> {
+        self.is_on(ENABLED).then(|| SemiSyncSettings {
+            timeout_ms: self.variable(TIMEOUT).parse().unwrap_or(0),
+            after_commit: self.variable(WAIT_POINT) != "AFTER_SYNC",
+            waits_without_replica: self.is_on(WAIT_NO_REPLICA),
+        })
+    }
+
+    /// Whether a restart would keep the semi-sync settings. MySQL 5.7 cannot tell.
+    pub fn semi_sync_survives_restart(&self) -> bool {
+        let Some(persisted) = &self.persisted else {
+            return false;
+        };
+        let survives = |name: &str| match persisted.get(name) {
+            Some(value) => value == self.variable(name),
+            None => !self.set_at_runtime.contains(name),
+        };
+        [ENABLED, TIMEOUT, WAIT_NO_REPLICA]
+            .into_iter()
+            .all(survives)
+    }
+
+    /// Whether a commit waits for an acknowledgement even if no replica is connected.
+    pub fn blocks_without_replica(&self) -> bool {
+        let is_active = self
+            .status
+            .get("rpl_semi_sync_source_status")
+            .is_some_and(|is| is == "ON");
+        is_active
+            && self
+                .semi_sync()
+                .is_some_and(|semi_sync| semi_sync.waits_without_replica)
+    }
+
+    pub fn semi_sync_clients(&self) -> u64 {
+        self.counter("rpl_semi_sync_source_clients")
+    }
+
+    /// Returns the number of commits that are waiting for an acknowledgement.
+    pub fn waiting_commits(&self) -> u64 {
+        self.counter("rpl_semi_sync_source_wait_sessions")
+    }
+
+    fn counter(&self, name: &str) -> u64 {
+        self.status
+            .get(name)
+            .and_then(|value| value.parse().ok())
+            .unwrap_or(0)
+    }
+
+    /// Explains why the server could acknowledge a write that kingbus has not acknowledged. `kingbus`
+    /// is the number of its semi-sync clients that are kingbus.
+    pub fn semi_sync_gap(&self, kingbus: u64) -> Option<&'static str> {
+        let Some(semi_sync) = self.semi_sync() else {
+            return Some("replication is asynchronous");
+        };
+        if semi_sync.timeout_ms < FOREVER_MS {
+            Some("the semi-sync timeout is shorter than one hour")
+        } else if !self.blocks_without_replica() {
+            Some("commits do not wait while no semi-sync replica is connected")
+        } else if self.semi_sync_clients() > kingbus {
+            Some("another semi-sync replica can acknowledge commits")
+        } else if self.persisted.is_none() {
+            Some("this server cannot show whether semi-sync survives a restart")
+        } else if !self.semi_sync_survives_restart() {
+            Some("the semi-sync settings are neither persisted nor in an option file")
+        } else {
+            None
+        }
+    }
+
+    /// Returns the oldest write that has been running for at least `seconds`.
+    pub fn long_write(&self, seconds: u64) -> Option<&Session> {
+        let sessions = self.sessions.iter().flatten();
+        sessions
+            .filter(|one| one.writing_s >= Some(seconds))
+            .max_by_key(|one| one.writing_s)
+    }
+}
+
+impl Channel {
+    pub fn is_running(&self) -> bool {
+        self.receiver || self.applier
+    }
+
+    pub fn state(&self) -> ChannelGoal {
+        ChannelGoal::Threads {
+            receiver: self.receiver,
+            applier: self.applier,
+        }
+    }
+}
+
+impl std::fmt::Display for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (id, client, seconds) = (self.id, &self.client, self.writing_s.unwrap_or(0));
+        write!(
+            f,
+            "session {id} ({client}) has been in a write transaction for {seconds} s"
+        )?;
+        match self.statement.as_str() {
+            "" => f.write_str(" and is idle"),
+            statement => write!(f, " and is running `{statement}`"),
+        }
+    }
+}

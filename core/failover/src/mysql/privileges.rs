@@ -1,0 +1,144 @@
+//! Checks the privileges of kingbus's account, and writes the GRANT for those that are missing.
+
+use kingbus_source::Release;
+
+use super::observation::Observation;
+
+/// The first release with dynamic privileges.
+const DYNAMIC_PRIVILEGES: Release = Release([8, 0, 0]);
+
+/// A global privilege that failover uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Privilege {
+    /// To read the binlog.
+    ReplicationSlave,
+    /// To see replication channels and binlog filters.
+    ReplicationClient,
+    /// To remove a channel.
+    Reload,
+    /// To start, stop and change a channel.
+    ReplicationSlaveAdmin,
+    /// To change `read_only` and semi-sync.
+    SystemVariablesAdmin,
+    /// To log in to a full server, and to disconnect the clients of a former source.
+    ConnectionAdmin,
+    /// To see the clients' sessions.
+    Process,
+    /// To see scheduled events.
+    Event,
+    /// To elect the primary of a group.
+    GroupReplicationAdmin,
+}
+
+impl Privilege {
+    /// Returns the name in MySQL 8, and whether `SUPER` includes the privilege.
+    fn names(self) -> (&'static str, bool) {
+        match self {
+            Privilege::ReplicationSlave => ("REPLICATION SLAVE", false),
+            Privilege::ReplicationClient => ("REPLICATION CLIENT", true),
+            Privilege::Reload => ("RELOAD", false),
+            Privilege::ReplicationSlaveAdmin => ("REPLICATION_SLAVE_ADMIN", true),
+            Privilege::SystemVariablesAdmin => ("SYSTEM_VARIABLES_ADMIN", true),
+            Privilege::ConnectionAdmin => ("CONNECTION_ADMIN", true),
+            Privilege::Process => ("PROCESS", false),
+            Privilege::Event => ("EVENT", false),
+            Privilege::GroupReplicationAdmin => ("GROUP_REPLICATION_ADMIN", true),
+        }
+    }
+
+    fn name_in(self, release: Release) -> &'static str {
+        match self.names() {
+            (_, true) if release < DYNAMIC_PRIVILEGES && self != Privilege::ReplicationClient => {
+                "SUPER"
+            }
+            (name, _) => name,
+        }
+    }
+}
+
+impl Observation {
+    pub fn has(&self, privilege: Privilege) -> bool {
+        let (name, is_in_super) = privilege.names();
+        let has = |name| self.privileges.contains(name);
+        has(name) || has("ALL PRIVILEGES") || is_in_super && has("SUPER")
+    }
+
+    /// Returns the statement that grants those of `needed` that the account is missing.
+    pub fn missing_grant(&self, needed: &[Privilege]) -> Option<String> {
+        let mut names = Vec::new();
+        for privilege in needed.iter().filter(|one| !self.has(**one)) {
+            let name = privilege.name_in(self.release());
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        let (user, host) = self
+            .account
+            .rsplit_once('@')
+            .unwrap_or((&self.account, "%"));
+        let (user, host) = (user.replace('\'', "''"), host.replace('\'', "''"));
+        (!names.is_empty())
+            .then(|| format!("GRANT {} ON *.* TO '{user}'@'{host}'", names.join(", ")))
+    }
+}
+
+/// Returns the global privileges in a row of `SHOW GRANTS`.
+pub(super) fn parse_grant(row: &str) -> impl Iterator<Item = &str> {
+    let granted = row
+        .strip_prefix("GRANT ")
+        .and_then(|rest| rest.split_once(" ON "));
+    let global = granted.filter(|(_, target)| target.starts_with("*.* "));
+    global
+        .into_iter()
+        .flat_map(|(names, _)| names.split(','))
+        .map(str::trim)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Privilege::*;
+    use super::*;
+
+    fn server(version: &str, grants: &[&str]) -> Observation {
+        Observation {
+            version: version.to_owned(),
+            account: "o'brien@10.%".to_owned(),
+            privileges: grants
+                .iter()
+                .flat_map(|row| parse_grant(row))
+                .map(str::to_owned)
+                .collect(),
+            ..Observation::default()
+        }
+    }
+
+    #[test]
+    fn grant_names_only_what_is_missing_in_the_terms_of_the_release() {
+        let needed = [
+            Reload,
+            ReplicationClient,
+            ReplicationSlaveAdmin,
+            SystemVariablesAdmin,
+        ];
+        let grants = [
+            "GRANT RELOAD, REPLICATION SLAVE ON *.* TO `a`@`%`",
+            "GRANT SUPER ON `d`.* TO `a`@`%`",
+        ];
+        let grant = |version| server(version, &grants).missing_grant(&needed).unwrap();
+        assert_eq!(
+            grant("5.7.44-log"),
+            "GRANT REPLICATION CLIENT, SUPER ON *.* TO 'o''brien'@'10.%'"
+        );
+        assert_eq!(
+            grant("8.4.2"),
+            "GRANT REPLICATION CLIENT, REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN ON *.* TO \
+             'o''brien'@'10.%'"
+        );
+        for all in [
+            "GRANT ALL PRIVILEGES ON *.* TO 'a'@'%'",
+            "GRANT RELOAD, SUPER ON *.* TO 'a'@'%'",
+        ] {
+            assert_eq!(server("8.0.33", &[all]).missing_grant(&needed), None);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Makes servers read-only.
+
+use kingbus_api::failover::Fence;
+use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::intents::{Demoted, Persisted};
+
+use super::Planner;
+use crate::mysql::{Action, Observation};
+use crate::servers::Reach;
+
+/// An observation of another server is trusted for this long when the source is made writable.
+const RECENT_MS: u64 = 1_000;
+
+impl Planner<'_> {
+    /// Makes a server read-only, and returns whether it is.
+    pub(super) fn fence(&mut self, server: &Server) -> bool {
+        let Some(seen) = self.settled(server) else {
+            return false;
+        };
+        if seen.is_fenced() {
+            return true;
+        }
+        let is_blocked = self
+            .watch(server)
+            .is_some_and(|watch| watch.is_lock_blocked());
+        let actions = match self.view.intents.demoted(server) {
+            Some(demoted) if seen.is_writable() && (is_blocked || demoted.offline) => {
+                self.evict(demoted, &seen)
+            }
+            Some(_) | None => fence_actions().into(),
+        };
+        if !actions.is_empty() {
+            self.change(server, &seen, actions);
+        }
+        false
+    }
+
+    /// Returns the next step in fencing a former source whose clients hold up `super_read_only`.
+    ///
+    /// A commit that waits for semi-sync survives KILL, and ends only when semi-sync is disabled. That
+    /// would acknowledge it to its client, so every client must be disconnected first.
+    fn evict(&mut self, demoted: &Demoted, seen: &Observation) -> Vec<Action> {
+        if !seen.is_on("offline_mode") {
+            if demoted.offline {
+                return vec![Action::SetOffline(true)];
+            }
+            if let Some(next) = self.intents().demoted_mut(&demoted.definition.server()) {
+                next.offline = true;
+            }
+            return Vec::new();
+        }
+        let Some(sessions) = &seen.sessions else {
+            return fence_actions().into();
+        };
+        let live = sessions.iter().filter(|session| !session.is_killed);
+        let kills: Vec<Action> = live.map(|session| Action::Kill(session.id)).collect();
+        if !kills.is_empty() {
+            return kills;
+        }
+        let release =
+            (seen.waiting_commits() > 0).then_some(Action::DisableSemiSync { persist: false });
+        release.into_iter().chain(fence_actions()).collect()
+    }
+
+    /// Fences every server but `writer` and the source. Returns one that may still acknowledge writes.
+    pub(super) fn fence_others(&mut self, writer: &Server) -> Option<Server> {
+        let others = self.topology().others().map(|(server, _)| server.clone());
+        let others: Vec<Server> = others.filter(|server| server != writer).collect();
+        let rivals: Vec<Server> = others
+            .into_iter()
+            .filter(|server| !self.is_harmless(server))
+            .collect();
+        rivals.into_iter().next()
+    }
+
+    fn is_harmless(&mut self, server: &Server) -> bool {
+        let fence = self
+            .view
+            .intents
+            .demoted(server)
+            .map(|demoted| demoted.fence);
+        let Some(watch) = self.watch(server) else {
+            return false;
+        };
+        let seen = match (&watch.reach, watch.current()) {
+            (_, Some(seen)) => seen.clone(),
+            (Reach::Answered(_), None) => return fence != Some(Fence::None),
+            // A former source has whatever fence its operation established.
+            (Reach::Silent(_), None) => return true,
+            (Reach::Unknown | Reach::Observed, None) => return false,
+        };
+        // While a visit hangs, the server is as good as silent.
+        let is_recent =
+            self.view.ms_since(watch.finished_at) <= RECENT_MS || watch.running.is_some();
+        match fence {
+            _ if seen.group.is_some() => true,
+            Some(Fence::SemiSync) if seen.semi_sync_gap(0).is_none() => is_recent,
+            Some(Fence::ReadOnly) | None if !seen.is_writable() => {
+                is_recent && self.settled(server).is_some()
+            }
+            Some(_) | None => self.fence(server),
+        }
+    }
+
+    /// Explains why a server is not read-only yet, and what to do about it.
+    pub(super) fn fence_error(&self, server: &Server) -> String {
+        self.watch(server)
+            .map_or_else(String::new, crate::alerts::fence_error)
+    }
+}
+
+fn fence_actions() -> [Action; 2] {
+    [Action::Fence, Action::Persist(Persisted::both(true))]
+}

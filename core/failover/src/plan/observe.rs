@@ -1,0 +1,150 @@
+//! Schedules the observations, and derives what must be remembered from them.
+
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::intents::{Cause, Phase};
+
+use super::Planner;
+use crate::servers::{Reach, Watch};
+use crate::view::Stream;
+
+/// The pause between two visits while all is well, and while it is not.
+const CALM_MS: u64 = 2_000;
+const ALERT_MS: u64 = 250;
+
+/// The pause for a server that writes are waiting for. It grows to [`ALERT_MS`] as the step drags on.
+const URGENT_MS: u64 = 10;
+
+/// The pause after a failed login, which a server may count against the account or the host.
+const REFUSED_MS: u64 = 1_000;
+
+const RESOLVE_MS: u64 = 5_000;
+
+impl Planner<'_> {
+    /// Starts and stops watching servers, and updates what is derived from their observations.
+    pub(super) fn track_servers(&mut self) {
+        let view = self.view;
+        let is_watched = view.manages_servers() || self.may_be_grouped();
+        let all = view.definitions().filter(|_| is_watched);
+        let all: Vec<Server> = all.map(SourceDefinition::server).collect();
+        self.state.servers.retain(|server, _| all.contains(server));
+        self.state
+            .setbacks
+            .failed
+            .retain(|server, _| all.contains(server));
+        for server in all {
+            let topology = self.topology();
+            let derived = topology.current(&server).map(|seen| {
+                let channel = topology
+                    .own_channel(&server, seen)
+                    .map(|one| one.name.clone());
+                (topology.errant(&server, seen), channel)
+            });
+            let watch = self.state.servers.entry(server).or_insert_with(|| Watch {
+                writable_until: view.now,
+                ..Watch::default()
+            });
+            if let Some(derived) = derived {
+                (watch.errant, watch.own_channel) = derived;
+            }
+        }
+        let source = self.topology().source_watch().and_then(|watch| {
+            let has_all = !view.is_refused
+                && view
+                    .applied
+                    .executed
+                    .contains_set(&watch.current()?.executed);
+            has_all.then_some((watch.asked_at?, watch.finished_at))
+        });
+        if let Some((asked_at, finished_at)) = source {
+            self.state.liveness.proven(asked_at, finished_at);
+        }
+    }
+
+    /// Whether a source without candidates is worth watching. A member of a replication group delivers
+    /// transactions under the group's UUID, and delivers nothing once it has left.
+    fn may_be_grouped(&self) -> bool {
+        let applied = self.view.applied;
+        let own = applied
+            .catalog
+            .identity
+            .as_ref()
+            .map(|identity| identity.server_uuid);
+        let has_foreign = applied.executed.tsids().any(|tsid| Some(tsid.uuid) != own);
+        has_foreign && applied.last.is_none() && self.view.stream != Stream::Down
+    }
+
+    /// Visits every idle server whose observation is due.
+    pub(super) fn observe(&mut self) {
+        let servers = self.state.servers.iter();
+        let due =
+            servers.filter(|(server, watch)| watch.running.is_none() && self.is_due(server, watch));
+        for server in due.map(|(server, _)| server.clone()).collect::<Vec<_>>() {
+            self.visit(&server, None);
+        }
+    }
+
+    fn is_due(&self, server: &Server, watch: &Watch) -> bool {
+        let requested_at = self.state.request.as_ref().map(|request| request.at);
+        if watch.asked_at.is_none() || watch.asked_at < requested_at {
+            return true;
+        }
+        let is_grouped = watch.seen.as_ref().is_some_and(|seen| seen.group.is_some());
+        let pause_ms = match watch.reach {
+            _ if server.is_service() => RESOLVE_MS,
+            _ if !self.view.manages_servers() && !is_grouped => return false,
+            Reach::Answered(_) if !self.is_awaited(server) => REFUSED_MS,
+            Reach::Answered(_) | Reach::Silent(_) if self.is_awaited(server) => ALERT_MS,
+            _ if self.is_awaited(server) => (self.step_ms() / 10).clamp(URGENT_MS, ALERT_MS),
+            _ if self.is_alert() || self.topology().awaits_fence(server) => ALERT_MS,
+            _ => CALM_MS,
+        };
+        self.view.ms_since(watch.finished_at) >= pause_ms
+    }
+
+    /// Whether the current step is waiting for this server to change.
+    fn is_awaited(&self, server: &Server) -> bool {
+        let intents = self.view.intents;
+        let is_source = Some(server) == self.view.source().as_ref();
+        let is_stale = !self
+            .watch(server)
+            .is_some_and(|watch| watch.is_as_of(self.state.progress.since));
+        match &intents.operation {
+            Some(operation) => {
+                operation.to == *server
+                    || is_source && is_stale && operation.phase > Phase::Preparing
+            }
+            None => {
+                intents.promotion.is_some()
+                    && is_source
+                    && self.topology().current(server).is_none()
+            }
+        }
+    }
+
+    fn is_alert(&self) -> bool {
+        let (view, intents) = (self.view, self.view.intents);
+        let is_down = view.stream == Stream::Down && !view.applied.catalog.paused;
+        let awaits_promotion =
+            view.policy().after_ms.is_some() && self.chooser().problem().is_some();
+        is_down || awaits_promotion || intents.operation.is_some() || intents.promotion.is_some()
+    }
+
+    /// Whether the client sessions of this server can hold up a fence.
+    pub(super) fn needs_sessions(&self, server: &Server) -> bool {
+        let intents = self.view.intents;
+        let is_preparing = |cause, phase| cause == Cause::Switchover && phase == Phase::Preparing;
+        let is_next = intents
+            .operation
+            .as_ref()
+            .is_some_and(|one| is_preparing(one.cause, one.phase));
+        let is_writable = self
+            .topology()
+            .current(server)
+            .is_none_or(|seen| seen.is_writable());
+        match intents.demoted(server) {
+            Some(_) => is_writable,
+            None => is_next && Some(server) == self.view.source().as_ref(),
+        }
+    }
+}

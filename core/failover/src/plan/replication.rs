@@ -1,0 +1,162 @@
+//! Drives the channel through which a server replicates from kingbus or the source.
+
+use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::intents::{Cause, ChannelGoal};
+
+use super::Planner;
+use crate::mysql::{Action, Channel, Observation, Threads};
+use crate::topology::Topology;
+
+/// A channel that delivers nothing for this long during an operation is pointed at this node.
+const STALLED_MS: u64 = 3_000;
+
+impl Planner<'_> {
+    /// Makes the target of the operation receive what it is missing. Returns whether it is replicating.
+    pub(super) fn replicate(&mut self, server: &Server, seen: &Observation) -> bool {
+        let channel = self.topology().own_channel(server, seen);
+        let actions = match channel {
+            Some(channel) if self.is_dead_end(server, seen, channel) => {
+                let name = &channel.name;
+                let stop = Action::Stop(name.clone(), Threads::Both);
+                unblock_applier(seen)
+                    .into_iter()
+                    .chain([stop])
+                    .chain(connect(name.clone()))
+                    .collect()
+            }
+            Some(_) | None => towards(ChannelGoal::RUNNING, seen, channel),
+        };
+        if actions.is_empty() {
+            return true;
+        }
+        self.change(server, seen, actions);
+        false
+    }
+
+    /// Whether a channel will deliver nothing more. Changing it discards its relay log, which must
+    /// therefore have been applied.
+    fn is_dead_end(&self, server: &Server, seen: &Observation, channel: &Channel) -> bool {
+        let Some(watch) = self.watch(server) else {
+            return false;
+        };
+        let changed_at = watch.last_change.as_ref().map(|(_, at)| *at);
+        let active_at = watch
+            .progressed_at
+            .max(self.state.progress.since)
+            .max(changed_at.unwrap_or_default());
+        let operation = self.view.intents.operation.as_ref();
+        let is_gone = operation.is_some_and(|one| one.cause != Cause::Switchover);
+        let is_failing =
+            channel.receiver && !channel.is_connected && channel.receiver_error.is_some();
+        // A receiver that was just pointed at this node gets time to connect.
+        let is_hopeless = channel.source_uuid.is_some() && is_failing
+            || is_gone && self.topology().is_direct(channel);
+        !self.topology().missing(seen).is_empty()
+            && seen.executed.contains_set(&channel.retrieved)
+            && (is_hopeless || self.view.ms_since(active_at) > STALLED_MS)
+    }
+
+    /// Makes a server apply all that it has received from the source itself, where semi-sync may have
+    /// acknowledged it. Returns whether it has.
+    pub(super) fn drain_relay_logs(&mut self, server: &Server, seen: &Observation) -> bool {
+        let topology = self.topology();
+        let channels = topology.own_channels(server, seen).into_iter();
+        let direct: Vec<&Channel> = channels
+            .filter(|channel| topology.is_direct(channel))
+            .collect();
+        let is_applied = |channel: &Channel| seen.executed.contains_set(&channel.retrieved);
+        let mut actions = Vec::new();
+        for channel in &direct {
+            if channel.receiver {
+                actions.push(Action::Stop(channel.name.clone(), Threads::Receiver));
+            } else if !channel.applier && !is_applied(channel) {
+                actions.push(Action::Start(channel.name.clone(), Threads::Applier));
+            }
+        }
+        let is_drained = actions.is_empty() && direct.into_iter().all(is_applied);
+        if !actions.is_empty() {
+            self.change(server, seen, actions);
+        }
+        is_drained
+    }
+
+    /// Puts a channel into the state that an intent demands, and returns whether that is over with.
+    pub(super) fn reach_channel_goal(&mut self, server: &Server, goal: ChannelGoal) -> bool {
+        let Some(seen) = self.settled(server) else {
+            return false;
+        };
+        let channel = self.topology().own_channel(server, &seen);
+        let actions = towards(goal, &seen, channel);
+        // A thread that stops again by itself is the operator's to look at.
+        let watch = self
+            .watch(server)
+            .filter(|watch| watch.is_as_of(self.state.progress.since));
+        let was_tried = watch.is_some_and(|watch| {
+            watch
+                .last_change
+                .as_ref()
+                .is_some_and(|(last, _)| *last == actions)
+        });
+        let has_failed = channel.is_some_and(|one| one.applier_error.is_some() && !one.applier);
+        let is_rejected = watch.is_some_and(|watch| watch.rejected.is_some());
+        if actions.is_empty() || seen.group.is_some() || was_tried && (has_failed || is_rejected) {
+            return watch.is_some();
+        }
+        self.change(server, &seen, actions);
+        false
+    }
+}
+
+/// Returns the actions that bring a channel into a state, without changing where it replicates from.
+fn towards(goal: ChannelGoal, seen: &Observation, channel: Option<&Channel>) -> Vec<Action> {
+    let mut actions = if goal == ChannelGoal::RUNNING {
+        unblock_applier(seen)
+    } else {
+        Vec::new()
+    };
+    match (goal, channel) {
+        (ChannelGoal::Absent, Some(Channel { name, .. })) => {
+            actions.extend([
+                Action::Stop(name.clone(), Threads::Both),
+                Action::Remove(name.clone()),
+            ]);
+        }
+        (ChannelGoal::RUNNING, None) => actions.extend(connect(Topology::new_channel(seen))),
+        (_, None) => {}
+        (ChannelGoal::Threads { receiver, applier }, Some(channel)) => {
+            let threads = [
+                (Threads::Receiver, receiver, channel.receiver),
+                (Threads::Applier, applier, channel.applier),
+            ];
+            for (thread, _, runs) in threads
+                .into_iter()
+                .filter(|(_, wanted, runs)| wanted != runs)
+            {
+                let name = channel.name.clone();
+                actions.push(if runs {
+                    Action::Stop(name, thread)
+                } else {
+                    Action::Start(name, thread)
+                });
+            }
+        }
+    }
+    actions
+}
+
+/// With source-side semi-sync, an applier waits for acknowledgements that nobody sends.
+fn unblock_applier(seen: &Observation) -> Vec<Action> {
+    let is_blocked =
+        seen.blocks_without_replica() && seen.semi_sync_clients() == 0 && !seen.is_writable();
+    is_blocked
+        .then_some(Action::DisableSemiSync { persist: true })
+        .into_iter()
+        .collect()
+}
+
+fn connect(name: String) -> [Action; 2] {
+    [
+        Action::Connect(name.clone()),
+        Action::Start(name, Threads::Both),
+    ]
+}

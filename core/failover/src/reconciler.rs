@@ -1,0 +1,295 @@
+//! Owns the reconciler's volatile state, and handles its inputs. Everything here can be lost with the
+//! leadership, because the next leader rebuilds it from the intents and from new observations.
+
+use std::collections::VecDeque;
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::types::Tick;
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server, Targets};
+use kingbus_log::state::intents::Intents;
+use serde::{Deserialize, Serialize};
+
+use crate::choice::{Chooser, Setbacks};
+use crate::hooks::{HOOK_TIMEOUT_MS, HookRuns};
+use crate::liveness::Liveness;
+use crate::mysql::VisitResult;
+use crate::plan::{Planner, Progress};
+use crate::servers::{Reach, Servers};
+use crate::task::{Task, TaskResult};
+use crate::topology::Topology;
+use crate::view::View;
+
+/// A task whose result has not arrived after this time is given up. The shell's limits are shorter.
+const VISIT_EXPIRY_MS: u64 = 15_000;
+const HOOK_EXPIRY_MS: u64 = 2 * HOOK_TIMEOUT_MS + 10_000;
+
+/// Decides what to do to the MySQL servers. Call an input method, then [`poll`](Self::poll) until it
+/// returns `None`.
+#[derive(Debug, Default, Serialize)]
+pub struct Reconciler {
+    pub(crate) servers: Servers,
+    pub(crate) liveness: Liveness,
+    pub(crate) progress: Progress,
+    pub(crate) setbacks: Setbacks,
+    pub(crate) hook: Option<HookRuns>,
+    pub(crate) request: Option<PendingRequest>,
+    /// The number of the latest task. It is never reset, so that a late result matches no later task.
+    pub(crate) last_task: u64,
+    #[serde(skip)]
+    pub(crate) out: VecDeque<Output>,
+}
+
+/// Something that the node must do.
+#[derive(Debug)]
+pub enum Output {
+    /// Have the shell run a task, and report its result under this number.
+    Run(u64, Task),
+    /// Append to the Raft log. A proposal that is dropped is simply planned again.
+    Propose(Proposal),
+    /// Answer an operator's request.
+    Answer(u64, Option<Refusal>),
+    /// Write a line to the server log.
+    Log { is_warning: bool, text: String },
+}
+
+/// A change to the replicated state.
+#[derive(Debug)]
+pub enum Proposal {
+    Intents(Box<Intents>),
+    /// Configure the target of the operation as the source.
+    Source(Box<SourceDefinition>),
+    /// Update the targets of an SRV name.
+    Resolved(Server, Targets),
+}
+
+/// An operator's request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Request {
+    Switchover(Switchover),
+    /// Treat the hook that is being retried as successful.
+    SkipHook,
+}
+
+/// The options of a switchover.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Switchover {
+    /// `None` chooses the best candidate.
+    pub to: Option<Server>,
+    pub force: bool,
+    /// Whether the old source becomes a replica afterwards.
+    pub attaches: bool,
+}
+
+/// A switchover request that has not been answered.
+#[derive(Debug, Serialize)]
+pub(crate) struct PendingRequest {
+    pub(crate) token: u64,
+    pub(crate) switchover: Switchover,
+    /// Only observations from this time on decide it.
+    pub(crate) at: Tick,
+    /// The ID of the operation that was proposed for it.
+    pub(crate) operation: Option<u64>,
+}
+
+impl Reconciler {
+    pub fn poll(&mut self) -> Option<Output> {
+        self.out.pop_front()
+    }
+
+    /// Plans the next actions. Call it on the leader at every tick and after every other input.
+    pub fn lead(&mut self, view: &View<'_>) {
+        self.liveness.watch(view);
+        self.expire_tasks(view);
+        Planner::new(self, view).run();
+    }
+
+    /// Drops everything that only a leader knows. Call it at every tick on any other node.
+    pub fn follow(&mut self, view: &View<'_>) {
+        self.liveness.follow(view);
+        if let Some(request) = self.request.take() {
+            let refusal = match request.operation {
+                None => Refusal::new(ErrorCode::NoLeader, "The leader changed. Try again."),
+                Some(_) => Refusal::new(
+                    ErrorCode::Timeout,
+                    "The leader changed, and the switchover may have started. See `kingbus source \
+                     candidates`.",
+                ),
+            };
+            self.out
+                .push_back(Output::Answer(request.token, Some(refusal)));
+        }
+        self.servers.clear();
+        (self.progress, self.setbacks, self.hook) = Default::default();
+    }
+
+    /// Adopts the leader's report of whether the cluster is current with `source`.
+    pub fn leader_reported(&mut self, view: &View<'_>, source: &Server, is_current: bool) {
+        self.liveness.reported(view, source, is_current);
+    }
+
+    /// Accepts an operator's request on the leader.
+    pub fn request(&mut self, view: &View<'_>, token: u64, request: Request) {
+        let refusal = match request {
+            Request::SkipHook => match self.hook.as_mut().filter(|runs| runs.error().is_some()) {
+                Some(runs) => {
+                    runs.finish(Ok(()), view.now);
+                    None
+                }
+                None => Some(Refusal::new(
+                    ErrorCode::NotFound,
+                    "No hook is being retried.",
+                )),
+            },
+            Request::Switchover(_) if self.request.is_some() => Some(Refusal::new(
+                ErrorCode::InProgress,
+                "Another switchover is starting.",
+            )),
+            Request::Switchover(switchover) => {
+                self.request = Some(PendingRequest {
+                    token,
+                    switchover,
+                    at: view.now,
+                    operation: None,
+                });
+                return;
+            }
+        };
+        self.out.push_back(Output::Answer(token, refusal));
+    }
+
+    /// Whether a task may proceed, given that a quorum has just confirmed this leader. It may not once
+    /// the step that it was planned for is over.
+    pub fn permits(&self, view: &View<'_>, number: u64) -> bool {
+        let mut tasks = self
+            .servers
+            .values()
+            .filter_map(|watch| watch.running.as_ref());
+        let hook = self.hook.as_ref().and_then(|runs| runs.running);
+        let is_running =
+            tasks.any(|one| one.number == number) || hook.is_some_and(|(one, _)| one == number);
+        is_running && self.progress.includes(view, number)
+    }
+
+    /// Handles the result of a task.
+    pub fn task_finished(&mut self, view: &View<'_>, number: u64, result: TaskResult) {
+        let runs = self
+            .hook
+            .as_mut()
+            .filter(|runs| runs.running.is_some_and(|(one, _)| one == number));
+        match (result, runs) {
+            (TaskResult::Visited(result), _) => self.visited(view, number, *result),
+            (TaskResult::Resolved(result), _) => self.resolved(view, number, result),
+            (TaskResult::HookCancelled, Some(runs)) => runs.running = None,
+            (TaskResult::HookRan(result), Some(runs)) => {
+                let (event, operation) = (runs.hook.event.as_str(), runs.hook.operation);
+                let (is_warning, text) = match &result {
+                    Ok(()) => (
+                        false,
+                        format!("The `{event}` step of operation {operation} succeeded"),
+                    ),
+                    Err(error) => (
+                        true,
+                        format!("The `{event}` hook of operation {operation} failed: {error}"),
+                    ),
+                };
+                runs.finish(result, view.now);
+                self.out.push_back(Output::Log { is_warning, text });
+            }
+            (TaskResult::HookCancelled | TaskResult::HookRan(_), None) => {}
+        }
+    }
+
+    fn visited(&mut self, view: &View<'_>, number: u64, result: VisitResult) {
+        let found = self.servers.iter_mut().find_map(|(server, watch)| {
+            let running = watch.running.take_if(|running| running.number == number)?;
+            Some((server, watch, running))
+        });
+        let Some((server, watch, running)) = found else {
+            return;
+        };
+        let (asked_at, rejected) = (running.at, watch.rejected.clone());
+        watch.record(running, result, view.now, &view.applied.executed);
+        if let Some((_, error)) = watch
+            .rejected
+            .as_ref()
+            .filter(|_| watch.rejected != rejected)
+        {
+            let text = format!("{server}: {error}");
+            self.out.push_back(Output::Log {
+                is_warning: true,
+                text,
+            });
+        }
+        if Some(server) == view.source().as_ref() {
+            match &watch.reach {
+                Reach::Observed => self.liveness.answered(view.now),
+                // The answer may have preceded a long wait for the next one.
+                Reach::Answered(_) => self.liveness.answered(asked_at),
+                Reach::Unknown | Reach::Silent(_) => {}
+            }
+        }
+    }
+
+    fn resolved(&mut self, view: &View<'_>, number: u64, result: Result<Targets, String>) {
+        let found = self.servers.iter_mut().find_map(|(server, watch)| {
+            let running = watch.running.take_if(|running| running.number == number)?;
+            (watch.asked_at, watch.finished_at) = (Some(running.at), view.now);
+            Some((server.clone(), watch))
+        });
+        match (found, result) {
+            (None, _) => {}
+            (Some((_, watch)), Err(error)) => watch.set_reach(Reach::Silent(error), view.now),
+            (Some((service, watch)), Ok(mut targets)) => {
+                watch.set_reach(Reach::Observed, view.now);
+                targets.sort_by_key(|(server, priority)| (*priority, server.clone()));
+                targets.truncate(CANDIDATES_MAX);
+                // The list is frozen during an operation, which refers to it.
+                if view.is_settled && view.intents.operation.is_none() {
+                    self.out
+                        .push_back(Output::Propose(Proposal::Resolved(service, targets)));
+                }
+            }
+        }
+    }
+
+    fn expire_tasks(&mut self, view: &View<'_>) {
+        for watch in self.servers.values_mut() {
+            if let Some(running) = watch
+                .running
+                .take_if(|one| view.ms_since(one.at) > VISIT_EXPIRY_MS)
+            {
+                // Nothing is known, and that must not count as the server's silence.
+                let result = VisitResult::interrupted(true, "the check did not finish");
+                watch.record(running, result, view.now, &view.applied.executed);
+            }
+        }
+        let is_lost = |runs: &&mut HookRuns| {
+            runs.running
+                .is_some_and(|(_, at)| view.ms_since(at) > HOOK_EXPIRY_MS)
+        };
+        if let Some(runs) = self.hook.as_mut().filter(is_lost) {
+            runs.finish(Err("it did not finish".to_owned()), view.now);
+        }
+    }
+
+    /// Returns the number of watched servers.
+    pub fn watched(&self) -> usize {
+        self.servers.len()
+    }
+
+    pub(crate) fn topology<'a>(&'a self, view: &'a View<'a>) -> Topology<'a> {
+        Topology {
+            view,
+            servers: &self.servers,
+        }
+    }
+
+    pub(crate) fn chooser<'a>(&'a self, view: &'a View<'a>) -> Chooser<'a> {
+        Chooser {
+            topology: self.topology(view),
+            liveness: &self.liveness,
+            setbacks: &self.setbacks,
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Reports the state of failover and of the candidates.
+
+use kingbus_api::failover::{
+    CandidateStatus, FailoverStatus, Fence, HookStatus, OperationStatus, Step,
+};
+use kingbus_log::state::failover_state::{Candidate, Server};
+use kingbus_log::state::intents::{Phase, Stage};
+
+use crate::checks::{self, Checks};
+use crate::hooks::HookEvent;
+use crate::mysql::Observation;
+use crate::reconciler::Reconciler;
+use crate::topology::Topology;
+use crate::view::View;
+
+impl Reconciler {
+    /// Returns the status as the leader sees it, without `had_semi_sync`.
+    pub fn status(&self, view: &View<'_>) -> FailoverStatus {
+        let (policy, intents) = (view.policy(), view.intents);
+        let mut status = FailoverStatus {
+            after_ms: policy.after_ms,
+            promotes: policy.promotes,
+            attaches_old_source: policy.attaches,
+            had_all: self.liveness.is_current(),
+            failed: intents.failure.clone(),
+            hook: self.hook_status(view),
+            ..FailoverStatus::default()
+        };
+        if !view.manages_servers() {
+            return status;
+        }
+        let (topology, chooser) = (self.topology(view), self.chooser(view));
+        let next = chooser.best(true, false, false).map(|(server, _)| server);
+        let source = topology.source_watch().and_then(|watch| watch.current());
+        let detached = intents
+            .operation
+            .iter()
+            .filter(|one| one.phase == Phase::Detached);
+        status.operation = operation_status(view);
+        status.switching_to = status.operation.as_ref().map(|one| one.to.clone());
+        status.candidates = view
+            .candidates()
+            .iter()
+            .map(|one| candidate_status(topology, one))
+            .collect();
+        status.fence = detached
+            .map(|one| one.fence)
+            .chain(intents.demoted.iter().map(|one| one.fence))
+            .min();
+        (status.failover_fence, status.fence_risk) =
+            failover_fence(view, source.map(|seen| &**seen));
+        // A source that is being fenced or promoted is covered by the intents, which are more recent.
+        status.source_read_only =
+            status.operation.is_none() && source.is_some_and(|seen| !seen.is_writable());
+        if view.source().is_some() {
+            status.source_blockers = chooser.check_source(next.as_ref()).1.blockers;
+        }
+        status
+            .source_warnings
+            .extend(source.and_then(|seen| checks::disabled_events(seen)));
+        status.next = next.map(|server| server.to_string());
+        status
+    }
+
+    fn hook_status(&self, view: &View<'_>) -> Option<HookStatus> {
+        let runs = self
+            .hook
+            .as_ref()
+            .filter(|runs| !matches!(runs.result, Some((Ok(()), _))));
+        runs.map(|runs| runs.status()).or_else(|| {
+            Some(HookStatus {
+                operation: view.intents.hooks.first()?.operation,
+                event: HookEvent::After.as_str().to_owned(),
+                error: None,
+            })
+        })
+    }
+}
+
+/// Returns the operation or promotion in progress.
+pub(crate) fn operation_status(view: &View<'_>) -> Option<OperationStatus> {
+    let (id, from, to, step) = match (&view.intents.operation, &view.intents.promotion) {
+        (Some(operation), _) => {
+            let step = match operation.phase {
+                Phase::Preparing => Step::Preparing,
+                Phase::Fencing => Step::Fencing,
+                Phase::Detached => Step::Detached,
+            };
+            (
+                operation.id,
+                Some(&operation.origin),
+                operation.to.clone(),
+                step,
+            )
+        }
+        (None, Some(promotion)) => {
+            let step = match promotion.stage {
+                Stage::Connecting => Step::Connecting,
+                Stage::Promoting => Step::Promoting,
+                Stage::Finishing => Step::Finishing,
+            };
+            (
+                promotion.id,
+                promotion.origin.as_ref(),
+                view.source()?,
+                step,
+            )
+        }
+        (None, None) => return None,
+    };
+    Some(OperationStatus {
+        id,
+        from: from.map(Server::to_string),
+        to: to.to_string(),
+        step,
+    })
+}
+
+fn failover_fence(view: &View<'_>, source: Option<&Observation>) -> (Fence, Option<String>) {
+    match source {
+        _ if view.hooks.fences => (Fence::Hook, None),
+        _ if view.intents.source.waits_forever => (Fence::SemiSync, None),
+        // The group fences its own members.
+        _ if view.intents.source.group.is_some() => (Fence::ReadOnly, None),
+        source => {
+            let gap = source.and_then(|seen| seen.semi_sync_gap(1));
+            let text = format!(
+                "A source that kingbus cannot reach could go on acknowledging writes after a failover{}.",
+                gap.map_or_else(String::new, |gap| format!(", because {gap}"))
+            );
+            (Fence::None, Some(text))
+        }
+    }
+}
+
+fn candidate_status(topology: Topology<'_>, candidate: &Candidate) -> CandidateStatus {
+    let server = candidate.definition.server();
+    let is_source = Some(&server) == topology.view.source().as_ref();
+    let watch = topology.servers.get(&server);
+    let seen = topology.current(&server);
+    let Checks { blockers, warnings } = match is_source || server.is_service() {
+        true => Checks::default(),
+        false => checks::candidate(topology, &server),
+    };
+    let keeps_up = seen.is_some_and(|seen| is_source || topology.keeps_up(&server, seen));
+    let text = match (blockers.first(), seen) {
+        _ if is_source => "source".to_owned(),
+        _ if server.is_service() => match watch.and_then(|watch| watch.error()) {
+            Some(error) => error.to_owned(),
+            None => {
+                let all = topology.view.candidates().iter();
+                let listed = all
+                    .filter(|one| one.named_by.as_ref() == Some(&server))
+                    .count();
+                format!("SRV records, which name {listed} of these servers")
+            }
+        },
+        (Some(blocker), _) => format!("blocked: {}", blocker.text),
+        (None, Some(seen)) if !keeps_up => format!(
+            "lagging: missing {}",
+            checks::gtids(&topology.missing(seen))
+        ),
+        (None, _) => "ready".to_owned(),
+    };
+    let last_seen = watch.and_then(|watch| watch.seen.as_ref());
+    CandidateStatus {
+        host: server.host.clone(),
+        port: server.port,
+        user: candidate.definition.user.clone(),
+        priority: candidate.priority,
+        is_source,
+        read_only: last_seen.map(|seen| !seen.is_writable()),
+        ready: keeps_up && blockers.is_empty(),
+        text,
+        version: last_seen.map(|seen| seen.version.clone()),
+        blockers,
+        warnings,
+    }
+}

@@ -1,0 +1,29 @@
+//! Defines the work that the reconciler gives to the shell, and its results.
+
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::Targets;
+use serde::{Deserialize, Serialize};
+
+use crate::hooks::Hook;
+use crate::mysql::{Visit, VisitResult};
+
+/// One piece of work. A task that changes anything must ask for a permit immediately before it does.
+#[derive(Clone, Debug, Serialize)]
+pub enum Task {
+    /// Connect to a server and run a [`Conversation`](crate::mysql::Conversation).
+    Visit(Box<SourceDefinition>, Visit),
+    /// Look up SRV records.
+    Resolve(String),
+    /// Ask for a permit, and then run the operator's hooks.
+    Hook(Hook),
+}
+
+/// The result of a [`Task`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum TaskResult {
+    Visited(Box<VisitResult>),
+    Resolved(Result<Targets, String>),
+    HookRan(Result<(), String>),
+    /// The hook did not run because its permit was denied.
+    HookCancelled,
+}

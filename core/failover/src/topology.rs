@@ -1,0 +1,224 @@
+//! Interprets the observations: how each server relates to the source and to the stored binlog.
+
+use std::sync::Arc;
+
+use kingbus_api::failover::Fence;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::intents::SemiSyncSettings;
+
+use crate::mysql::{Channel, Observation};
+use crate::servers::{Servers, Watch};
+use crate::view::View;
+
+/// The name of the channel that kingbus creates if the default channel is in use.
+const CHANNEL: &str = "kingbus";
+
+/// The node's state together with the observations.
+#[derive(Clone, Copy)]
+pub(crate) struct Topology<'a> {
+    pub(crate) view: &'a View<'a>,
+    pub(crate) servers: &'a Servers,
+}
+
+impl<'a> Topology<'a> {
+    pub(crate) fn source_watch(&self) -> Option<&'a Watch> {
+        self.servers.get(&self.view.source()?)
+    }
+
+    /// Returns the latest observation of the source, however old.
+    fn source_seen(&self) -> Option<&'a Arc<Observation>> {
+        self.source_watch()?.seen.as_ref()
+    }
+
+    pub(crate) fn current(&self, server: &Server) -> Option<&'a Arc<Observation>> {
+        self.servers.get(server)?.current()
+    }
+
+    pub(crate) fn source_uuid(&self) -> Option<Uuid> {
+        let identity = self.view.applied.catalog.identity.as_ref();
+        // During a promotion, the identity can still be that of the previous source.
+        let identity = identity.filter(|_| self.view.intents.promotion.is_none());
+        let seen = self.source_seen().map(|seen| seen.uuid);
+        seen.or(self.view.intents.source.uuid)
+            .or(identity.map(|one| one.server_uuid))
+    }
+
+    pub(crate) fn source_group(&self) -> Option<&'a str> {
+        match self.source_seen() {
+            Some(seen) => seen.group.as_ref().map(|group| group.name.as_str()),
+            None => self.view.intents.source.group.as_deref(),
+        }
+    }
+
+    pub(crate) fn is_in_source_group(&self, seen: &Observation) -> bool {
+        seen.group
+            .as_ref()
+            .is_some_and(|group| Some(group.name.as_str()) == self.source_group())
+    }
+
+    /// Returns the servers other than the source. Another address of the source is not one of them.
+    pub(crate) fn others(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (&'a Server, &'a Watch)> + use<'a> {
+        let (source, uuid) = (self.view.source(), self.source_uuid());
+        self.servers.iter().filter(move |(server, watch)| {
+            let is_alias = watch
+                .seen
+                .as_ref()
+                .is_some_and(|seen| Some(seen.uuid) == uuid);
+            Some(*server) != source.as_ref() && !server.is_service() && !is_alias
+        })
+    }
+
+    /// Returns the channels that replicate from kingbus, the source or another watched server. All
+    /// other channels are never touched.
+    pub(crate) fn own_channels<'s>(
+        &self,
+        server: &Server,
+        seen: &'s Observation,
+    ) -> Vec<&'s Channel> {
+        let remembered = self
+            .servers
+            .get(server)
+            .and_then(|watch| watch.own_channel.as_deref());
+        let is_own = |channel: &&Channel| match channel.source_uuid {
+            Some(uuid) if uuid == self.view.store_uuid || Some(uuid) == self.source_uuid() => true,
+            None if channel.name == CHANNEL || remembered == Some(&channel.name) => true,
+            _ => self.servers.iter().any(|(other, watch)| {
+                let uuid = watch.seen.as_ref().map(|seen| seen.uuid);
+                other.host == channel.host && other.port == channel.port
+                    || uuid.is_some() && uuid == channel.source_uuid
+            }),
+        };
+        let all = || seen.channels.iter().flatten();
+        let own: Vec<&Channel> = all().filter(is_own).collect();
+        match own.is_empty() {
+            // A channel has no UUID until it has connected, and a node can have any address.
+            true => all()
+                .filter(|one| one.name.is_empty() && one.source_uuid.is_none())
+                .collect(),
+            false => own,
+        }
+    }
+
+    /// Returns the own channel to catch up with: the one that is working, if there is one.
+    pub(crate) fn own_channel<'s>(
+        &self,
+        server: &Server,
+        seen: &'s Observation,
+    ) -> Option<&'s Channel> {
+        let own = self.own_channels(server, seen).into_iter();
+        own.max_by_key(|one| (one.is_connected, one.is_running()))
+    }
+
+    /// Returns the name for a new channel.
+    pub(crate) fn new_channel(seen: &Observation) -> String {
+        let has_default = seen
+            .channels
+            .iter()
+            .flatten()
+            .any(|one| one.name.is_empty());
+        if has_default {
+            CHANNEL.to_owned()
+        } else {
+            String::new()
+        }
+    }
+
+    /// Whether a channel bypasses kingbus and replicates from the source.
+    pub(crate) fn is_direct(&self, channel: &Channel) -> bool {
+        channel.source_uuid.is_some() && channel.source_uuid == self.source_uuid()
+    }
+
+    /// Returns the stored GTIDs that a server has not executed.
+    pub(crate) fn missing(&self, seen: &Observation) -> GtidSet {
+        self.view.applied.executed.minus(&seen.executed)
+    }
+
+    /// Whether a server has everything, or replicates and had everything a moment ago.
+    pub(crate) fn keeps_up(&self, server: &Server, seen: &Observation) -> bool {
+        let earlier = self
+            .servers
+            .get(server)
+            .and_then(|watch| watch.store_at_visits[0].as_ref());
+        let replicates = self.is_in_source_group(seen)
+            || self
+                .own_channel(server, seen)
+                .is_some_and(|one| one.is_connected && one.applier);
+        seen.executed.contains_set(&self.view.applied.executed)
+            || replicates && earlier.is_some_and(|earlier| seen.executed.contains_set(earlier))
+    }
+
+    /// Returns the transactions of the source's history that a server has and the cluster does not.
+    pub(crate) fn ahead(&self, seen: &Observation) -> GtidSet {
+        // A refused source reuses GTIDs, so they identify nothing.
+        if self.view.is_refused {
+            return GtidSet::new();
+        }
+        let extra = seen.executed.minus(&self.view.applied.executed);
+        let group = self.source_group().and_then(|name| name.parse().ok());
+        let mut ahead = GtidSet::new();
+        for uuid in self.source_uuid().into_iter().chain(group) {
+            ahead.union(&extra.of_uuid(uuid));
+        }
+        if let Some(source) = self.source_seen() {
+            ahead.union(&extra.intersection(&source.executed));
+        }
+        ahead
+    }
+
+    /// Returns the GTIDs of a server that neither the stored binlog nor the source's history explains.
+    pub(crate) fn errant(&self, server: &Server, seen: &Observation) -> GtidSet {
+        let mut errant = seen.executed.minus(&self.view.applied.executed);
+        errant.subtract(&self.ahead(seen));
+        match self.servers.get(server) {
+            // What it has committed since its promotion is the new history.
+            Some(watch) if self.was_promoted(server, seen) => errant.intersection(&watch.errant),
+            Some(_) | None => errant,
+        }
+    }
+
+    /// Whether somebody else has made this server the successor of the source: it is writable, does
+    /// not replicate, has everything, and the source has not been writable since.
+    pub(crate) fn was_promoted(&self, server: &Server, seen: &Observation) -> bool {
+        let since = self
+            .servers
+            .get(server)
+            .and_then(|watch| watch.writable_since);
+        let is_rival = self.source_watch().is_some_and(|source| {
+            source.current().is_some_and(|seen| seen.is_writable()) && source.asked_at > since
+        });
+        let has_left = seen
+            .group
+            .as_ref()
+            .is_some_and(|group| group.is_online == Some(false));
+        seen.is_writable()
+            && !has_left
+            && (!is_rival || self.is_in_source_group(seen))
+            && !self.awaits_fence(server)
+            && !self
+                .own_channels(server, seen)
+                .iter()
+                .any(|one| one.is_running())
+            && (self.is_in_source_group(seen)
+                || seen.executed.contains_set(&self.view.applied.executed))
+    }
+
+    /// Whether a former source has not been read-only since it was replaced.
+    pub(crate) fn awaits_fence(&self, server: &Server) -> bool {
+        self.view
+            .intents
+            .demoted(server)
+            .is_some_and(|one| one.fence != Fence::ReadOnly)
+    }
+
+    /// Returns the semi-sync settings that this server must have as the source.
+    pub(crate) fn wanted_semi_sync(&self, server: &Server) -> Option<SemiSyncSettings> {
+        let uses_it = self
+            .view
+            .definition(server)
+            .is_some_and(|one| one.semi_sync);
+        self.view.intents.source.semi_sync.filter(|_| uses_it)
+    }
+}

@@ -1,0 +1,113 @@
+//! Defines the stored formats of cluster version 3, which adds the failover reconciler's intents.
+//!
+//! State is stored as in version 2, followed by an [`Extension`] for the state and one for its base.
+//! They are omitted while they are all empty.
+
+use kingbus_base::version::{Unreadable, Version};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::v2;
+use crate::state::applied::Applied;
+use crate::state::base::Base;
+use crate::state::catalog;
+use crate::state::failover_state::{FailoverChange, Policy};
+use crate::state::intents::Intents;
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub struct Extension {
+    attaches: bool,
+    intents: Intents,
+}
+
+/// The extensions of a state and of its base.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Extensions(Vec<Extension>);
+
+#[derive(Serialize, Deserialize)]
+pub enum Command {
+    Purge {
+        by: u64,
+        number: u64,
+        base: Box<v2::Base>,
+        extensions: Extensions,
+    },
+    SetClusterVersion(Version),
+    SetPolicy {
+        by: u64,
+        number: u64,
+        policy: Policy,
+    },
+    SetIntents(Box<Intents>),
+}
+
+impl Extensions {
+    pub fn of(applied: &Applied) -> Extensions {
+        let base = applied.base.as_ref().map(|base| &base.applied);
+        let all = [applied].into_iter().chain(base).map(|applied| Extension {
+            attaches: applied.catalog.failover_state.policy.attaches,
+            intents: applied.catalog.failover_state.intents.clone(),
+        });
+        Extensions(all.collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(|one| *one == Extension::default())
+    }
+
+    /// Completes a state that was decoded from its version 2 part.
+    pub fn restore(self, applied: &mut Applied) {
+        let base = applied.base.as_mut().map(|base| &mut base.applied.catalog);
+        let catalogs = [&mut applied.catalog].into_iter().chain(base);
+        for (catalog, extension) in catalogs.zip(self.0) {
+            catalog.failover_state.policy.attaches = extension.attaches;
+            catalog.failover_state.intents = extension.intents;
+        }
+    }
+}
+
+/// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
+/// contains the version 2 part of `applied`.
+pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
+    let bytes = super::encode(&[first + applied.cluster_version.0 - 1], body);
+    match Extensions::of(applied) {
+        extensions if extensions.is_empty() => bytes,
+        extensions => super::encode(&bytes, &extensions),
+    }
+}
+
+/// Decodes the output of [`encode`], without its prefix byte.
+pub fn decode<T: DeserializeOwned>(
+    version: Version,
+    body: &[u8],
+) -> Result<(T, Extensions), Unreadable> {
+    match super::decode(body) {
+        Ok(value) => Ok((value, Extensions::default())),
+        Err(_) if version >= Version::THIRD => super::decode(body),
+        Err(error) => Err(error),
+    }
+}
+
+impl From<Command> for catalog::Command {
+    fn from(command: Command) -> catalog::Command {
+        match command {
+            Command::Purge {
+                by,
+                number,
+                base,
+                extensions,
+            } => {
+                let mut base: Box<Base> = Box::new((*base).into());
+                extensions.restore(&mut base.applied);
+                catalog::Command::Purge { by, number, base }
+            }
+            Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
+            Command::SetPolicy { by, number, policy } => catalog::Command::ChangeFailover {
+                by,
+                number,
+                change: FailoverChange::Policy(policy),
+            },
+            Command::SetIntents(intents) => catalog::Command::SetIntents(intents),
+        }
+    }
+}

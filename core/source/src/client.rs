@@ -1,0 +1,143 @@
+//! Implements a plain MySQL client connection, which logs in and executes one statement at a time.
+
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
+use kingbus_protocol::compression::CompressionSettings;
+use kingbus_protocol::packet::{Inbound, write_packet};
+
+use super::Settings;
+use super::login::{self, Login};
+use super::reply::{Answer, AnswerReader, Malformed, Value};
+
+const COM_QUIT: u8 = 0x01;
+const COM_QUERY: u8 = 0x03;
+
+/// Longest response payload; the largest contain GTID sets.
+const PAYLOAD_BYTES_MAX: usize = 8 << 20;
+
+/// The state machine of a connection for statements. The caller enforces timeouts.
+#[derive(Debug)]
+pub struct Client {
+    settings: Settings,
+    /// `None` once the login has succeeded.
+    login: Option<Login>,
+    reader: AnswerReader,
+    inbound: Inbound,
+    outputs: VecDeque<ClientOutput>,
+}
+
+/// An action for the shell.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientOutput {
+    Send(Bytes),
+    /// Start TLS before anything else is sent or read.
+    Encrypt,
+    LoggedIn,
+    Reply(Reply),
+}
+
+/// A server's response to a statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    Done,
+    /// A result set. NULL is an empty string.
+    Rows {
+        columns: Vec<String>,
+        rows: Vec<Vec<String>>,
+    },
+    Error {
+        code: u16,
+        message: String,
+    },
+}
+
+impl Client {
+    /// Creates a client that waits for the server's greeting. It never uses compression.
+    pub fn new(settings: Settings) -> Client {
+        Client {
+            settings: Settings {
+                compression: CompressionSettings::default(),
+                ..settings
+            },
+            login: Some(Login::default()),
+            reader: AnswerReader::default(),
+            inbound: Inbound::new(PAYLOAD_BYTES_MAX),
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Consumes the complete packets in `input`. An error ends the connection.
+    pub fn receive(&mut self, input: &mut BytesMut) -> Result<(), String> {
+        while let Some(payload) = self.inbound.feed(input) {
+            let payload = payload.map_err(|error| format!("unreadable response: {error}"))?;
+            let seq = payload.seq.wrapping_add(1);
+            let Some(login) = &mut self.login else {
+                if let Some(answer) = self.reader.feed(&payload.bytes) {
+                    let answer = answer.map_err(|Malformed| "malformed response")?;
+                    let reply = reply(answer, self.reader.take_names());
+                    self.outputs.push_back(ClientOutput::Reply(reply));
+                }
+                continue;
+            };
+            let next = login.payload(&self.settings, &payload.bytes);
+            match next.map_err(|failure| failure.text)? {
+                login::Next::Wait => {}
+                login::Next::Send(answer) => self.send(seq, &answer),
+                login::Next::Encrypt { .. } if !input.is_empty() => {
+                    return Err("unexpected data before the TLS handshake".to_owned());
+                }
+                login::Next::Encrypt { request, answer } => {
+                    self.send(seq, &request);
+                    self.outputs.push_back(ClientOutput::Encrypt);
+                    self.send(seq.wrapping_add(1), &answer);
+                }
+                login::Next::Done => {
+                    self.login = None;
+                    self.outputs.push_back(ClientOutput::LoggedIn);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a statement. Call it after the login or after the previous reply.
+    pub fn query(&mut self, statement: &str) {
+        self.send(0, &[&[COM_QUERY], statement.as_bytes()].concat());
+    }
+
+    /// Ends the session, so that the server does not count it as aborted.
+    pub fn quit(&mut self) {
+        self.send(0, &[COM_QUIT]);
+    }
+
+    pub fn poll(&mut self) -> Option<ClientOutput> {
+        self.outputs.pop_front()
+    }
+
+    fn send(&mut self, mut seq: u8, payload: &[u8]) {
+        let mut out = Vec::new();
+        write_packet(&mut out, &mut seq, payload);
+        self.outputs.push_back(ClientOutput::Send(out.into()));
+    }
+}
+
+fn reply(answer: Answer, columns: Vec<String>) -> Reply {
+    let text = |value: Value| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
+    match answer {
+        Answer::Done => Reply::Done,
+        Answer::Refused(error) => Reply::Error {
+            code: error.code,
+            message: error.message,
+        },
+        Answer::Rows(rows) => {
+            let rows = rows
+                .into_iter()
+                .map(|row| row.into_iter().map(text).collect());
+            Reply::Rows {
+                columns,
+                rows: rows.collect(),
+            }
+        }
+    }
+}
