@@ -172,15 +172,19 @@ impl SessionState {
     }
 
     fn files(&self, files: &[FileSize]) -> ResultSet {
-        let rows = files.iter().map(|file| row![file.name, file.bytes, "No"]);
-        self.table(
-            &[
-                ("Log_name", text(255)),
-                ("File_size", long(21)),
-                ("Encrypted", text(3)),
-            ],
-            rows.collect(),
-        )
+        let columns = [
+            ("Log_name", text(255)),
+            ("File_size", long(21)),
+            ("Encrypted", text(3)),
+        ];
+        // Clients choose the number of columns by version, and 5.6 and 5.7 have no `Encrypted`.
+        let count = if self.version.starts_with("5.") { 2 } else { 3 };
+        let rows = files.iter().map(|file| {
+            let mut row = row![file.name, file.bytes, "No"];
+            row.truncate(count);
+            row
+        });
+        self.table(&columns[..count], rows.collect())
     }
 
     fn transaction(&self, known: StatementContext<'_>) -> ResultSet {
