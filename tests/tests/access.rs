@@ -6,7 +6,9 @@ use std::process::Command;
 
 use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};
-use kingbus_tests::mysqld::{REPL, Server};
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::REPL;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::side_by_side::output;
 use kingbus_tests::wait::{self, seconds};
@@ -39,9 +41,11 @@ fn ask(node: &Node, options: &[String]) -> String {
 
 #[test]
 fn clients_are_known_by_their_certificates() {
+    // The 5.7 build has no TLS 1.2.
+    let versions = Versions::all(V8_4).source_min(V8_0);
     let scratch = Scratch::new("client-certificates");
-    let source = Server::start(&scratch, "source", &[]);
-    let replica = Server::start(&scratch, "replica", &[]);
+    let source = versions.start_source(&scratch, &[]);
+    let replica = versions.start_replica(&scratch, "replica", &[]);
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     // MySQL generates these on its first start.
     let file = |name| source.directory().join("data").join(name);
@@ -103,9 +107,10 @@ fn make_certificate(certificate: &Path, key: &Path, kind: &str) {
 
 #[test]
 fn configuration_is_reloaded_without_a_restart() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("read-again");
-    let source = Server::start(&scratch, "source", &[]);
-    let replica = Server::start(&scratch, "replica", &[]);
+    let source = versions.start_source(&scratch, &[]);
+    let replica = versions.start_replica(&scratch, "replica", &[]);
     let mut cluster = Cluster::start(&scratch, 1);
     cluster.follow(source.port(), "earliest");
     cluster.wait_serving();

@@ -5,7 +5,9 @@ use std::process::Output;
 
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Server;
+use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::side_by_side::command;
 use kingbus_tests::wait::{self, seconds};
@@ -27,6 +29,8 @@ fn says(output: &Output) -> String {
 
 #[test]
 fn account_created_on_one_node_works_on_all() {
+    // `caching_sha2_password` needs 8.0.
+    let versions = Versions::all(V8_4).source_min(V8_0);
     let scratch = Scratch::new("accounts");
     let mut cluster = Cluster::prepare(&scratch, 3, false);
     for node in &cluster.nodes {
@@ -34,7 +38,7 @@ fn account_created_on_one_node_works_on_all() {
         fs::write(node.config(), config + OPERATOR).expect("written");
     }
     cluster.start_all();
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     cluster.follow(source.port(), "earliest");
     cluster.wait_serving();
     let ports = cluster.ports();
@@ -79,7 +83,7 @@ fn account_created_on_one_node_works_on_all() {
         assert!(refused.contains("ERROR 1227"), "{refused}");
     }
 
-    let replica = Server::start(&scratch, "replica", &[]);
+    let replica = versions.start_replica(&scratch, "replica", &[]);
     replica.run(&[
         &format!(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={}, SOURCE_USER='dc2', \

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use kingbus_tests::alerts::{self, ALERT_TIMEOUT};
 use kingbus_tests::kingbus::Cluster;
-use kingbus_tests::mysqld::{REPL, SEMI_SYNC, Server};
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V5_7, V8_4};
+use kingbus_tests::mysqld::{REPL, SEMI_SYNC};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait;
@@ -33,7 +35,8 @@ fn wait_alerts(cluster: &Cluster, at: &[usize], wanted: &[(&str, Option<u64>)]) 
 
 #[test]
 fn each_node_alerts_on_dead_nodes_and_a_dead_source() {
-    let mut stage = Topology::new("findings", 3, &[]);
+    let versions = Versions::all(V8_4);
+    let mut stage = Topology::start("findings", 3, versions, &[]);
     wait_alerts(&stage.cluster, &[0, 1, 2], &[]);
 
     let leader = stage.cluster.leader();
@@ -95,9 +98,10 @@ fn wrong_password_and_frozen_nodes_alert_until_resolved() {
 
 #[test]
 fn disabled_semi_sync_raises_an_alert() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("findings-waits");
     let cluster = Cluster::start(&scratch, 1);
-    let source = Server::start(&scratch, "source", &[SEMI_SYNC]);
+    let source = versions.start_source(&scratch, &[SEMI_SYNC]);
     source.semi_sync_on();
     let port = source.port();
     let stage = Topology::with(scratch, cluster, source, port);
@@ -109,7 +113,7 @@ fn disabled_semi_sync_raises_an_alert() {
     });
     stage
         .source
-        .run(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]);
+        .run_translated(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]);
     let mut number = 0;
     wait::until("it is told of", Duration::from_secs(40), || {
         // Only a commit reveals this, after the cluster has been caught up for a while.
@@ -120,7 +124,7 @@ fn disabled_semi_sync_raises_an_alert() {
     });
     stage
         .source
-        .run(&["SET GLOBAL rpl_semi_sync_source_enabled = ON"]);
+        .run_translated(&["SET GLOBAL rpl_semi_sync_source_enabled = ON"]);
     wait::until("it is over", Duration::from_secs(40), || {
         number += 1;
         commit(&format!("d{number}"));

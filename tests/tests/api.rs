@@ -4,7 +4,9 @@
 use std::fs;
 
 use kingbus_tests::kingbus::Cluster;
-use kingbus_tests::mysqld::{REPL, Server};
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::REPL;
+use kingbus_tests::mysqld::Version::V5_7;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
@@ -218,6 +220,7 @@ fn source_is_tested_before_it_is_configured() {
 
 #[test]
 fn kingbus_0_8_scripts_still_work() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("api-08");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     let (port, config) = (ports::free(), cluster.nodes[0].config());
@@ -226,7 +229,7 @@ fn kingbus_0_8_scripts_still_work() {
     fs::write(&config, text.replace("[admin]\n", &line)).expect("written");
     cluster.start_all();
     cluster.leader();
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let ask = |method, path, body: Value| {
         let answer = http::request(port, method, path, &body.to_string()).expect("an answer");
         let body: Value = serde_json::from_str(&answer.body).expect("JSON");

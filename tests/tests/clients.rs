@@ -9,7 +9,9 @@ use std::time::Duration;
 use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Server;
+use kingbus_tests::mysqld::Version::V8_0;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
@@ -46,7 +48,8 @@ fn sql(node: &Node, password: &str, statements: &str) -> String {
 
 #[test]
 fn errant_gtids_are_reported_and_other_clients_get_clear_errors() {
-    let stage = Topology::new("clients", 1, &[]);
+    let versions = Versions::all(V8_0);
+    let stage = Topology::start("clients", 1, versions, &[]);
     let node = &stage.cluster.nodes[0];
     stage
         .source
@@ -71,7 +74,7 @@ fn errant_gtids_are_reported_and_other_clients_get_clear_errors() {
     );
 
     // A replica with an errant GTID.
-    let errant = Server::start(&stage.scratch, "errant", &[]);
+    let errant = versions.start_replica(&stage.scratch, "errant", &[]);
     errant.run(&["CREATE DATABASE its_own"]);
     let own = format!("{}:1", errant.uuid());
     follow(&errant, &[node.port()]);

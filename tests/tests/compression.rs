@@ -7,6 +7,8 @@ use kingbus_tests::binlog;
 use kingbus_tests::check::{assert_same_data, follow, replica_status, wait_same_executed};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
@@ -38,15 +40,17 @@ fn node_for_compressed(scratch: &Scratch) -> Cluster {
 
 #[test]
 fn replicas_follow_by_each_algorithm_and_uncompressed_ones_can_be_forbidden() {
+    // The choice of algorithm needs 8.0.
+    let versions = Versions::new(V8_0, V8_4).replica_min(V8_0);
     let scratch = Scratch::new("compression");
-    let source = Server::start(&scratch, "source", &["--max-allowed-packet=64M"]);
+    let source = versions.start_source(&scratch, &["--max-allowed-packet=64M"]);
     write(&source);
     let cluster = node_for_compressed(&scratch);
     cluster.follow(source.port(), "earliest");
     cluster.wait_executed(&source.executed(), seconds(60));
 
     let replica = |name: &str, choice: &str| {
-        let replica = Server::start(&scratch, name, &["--max-allowed-packet=64M"]);
+        let replica = versions.start_replica(&scratch, name, &["--max-allowed-packet=64M"]);
         if !choice.is_empty() {
             replica.run(&[choice]);
         }
@@ -84,8 +88,9 @@ fn replicas_follow_by_each_algorithm_and_uncompressed_ones_can_be_forbidden() {
 
 #[test]
 fn mysqlbinlog_and_other_readers_get_the_same_compressed() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("compressed-readers");
-    let source = Server::start(&scratch, "source", &["--max-allowed-packet=64M"]);
+    let source = versions.start_source(&scratch, &["--max-allowed-packet=64M"]);
     write(&source);
     let cluster = Cluster::start(&scratch, 1);
     cluster.follow(source.port(), "earliest");
@@ -116,8 +121,10 @@ fn mysqlbinlog_and_other_readers_get_the_same_compressed() {
 
 #[test]
 fn source_connection_supports_each_algorithm() {
+    // zstd needs 8.0.
+    let versions = Versions::all(V8_0).source_min(V8_0);
     let scratch = Scratch::new("compressed-source");
-    let source = Server::start(&scratch, "source", &["--max-allowed-packet=64M", SEMI_SYNC]);
+    let source = versions.start_source(&scratch, &["--max-allowed-packet=64M", SEMI_SYNC]);
     let cluster = Cluster::start(&scratch, 1);
     let node = &cluster.nodes[0];
     let port = source.port().to_string();

@@ -4,6 +4,8 @@
 use std::fs;
 
 use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V5_7, V8_4};
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
@@ -29,8 +31,9 @@ fn change_password(source: &Server, password: &str) {
 
 #[test]
 fn password_changed_in_the_file_takes_effect_and_an_unchanged_file_does_not() {
+    let versions = Versions::all(V8_4);
     let scratch = Scratch::new("own-source");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let mut cluster = Cluster::prepare(&scratch, 3, false);
     for node in &cluster.nodes {
         configure_in_file(node, &source, REPL);
@@ -64,8 +67,9 @@ fn password_changed_in_the_file_takes_effect_and_an_unchanged_file_does_not() {
 
 #[test]
 fn one_cluster_replicates_from_another_through_restarts() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("behind");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let mut first = Cluster::start(&scratch, 1);
     first.follow(source.port(), "earliest");
     let nearby = Scratch::new("behind-it");

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use kingbus_tests::binlog;
 use kingbus_tests::check::{assert_same_data, assert_same_events, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
 use kingbus_tests::process::Process;
 use kingbus_tests::proxy::Proxy;
@@ -93,7 +95,8 @@ fn a_source_without_checksums_is_served_as_it_is() {
 
 #[test]
 fn events_around_and_far_above_the_packet_size_arrive_whole() {
-    let stage = Topology::new("packets", 3, &[SEMI_SYNC]);
+    let versions = Versions::new(V5_7, V8_0);
+    let stage = Topology::start("packets", 3, versions, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     stage.source.run(&[
         "CREATE DATABASE big",

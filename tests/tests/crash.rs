@@ -6,7 +6,9 @@ use std::time::Duration;
 use kingbus_tests::check::{assert_same_data, assert_same_events, follow, wait_same_executed};
 use kingbus_tests::failover::{kill_leader, median};
 use kingbus_tests::load::{self, Load};
-use kingbus_tests::mysqld::{SEMI_SYNC, Server};
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::SEMI_SYNC;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use mysql::prelude::Queryable;
@@ -28,16 +30,18 @@ fn wait_progress(load: &Load) {
 
 #[test]
 fn kills_of_leader_follower_and_all_lose_and_repeat_nothing() {
+    // The replicas need asynchronous connection failover.
+    let versions = Versions::new(V8_0, V8_4).replica_min(V8_0);
     let rounds = std::env::var("KILL_ROUNDS").map_or(ROUNDS_DEFAULT, |rounds| {
         rounds.parse().expect("KILL_ROUNDS is a number")
     });
-    let mut stage = Topology::new("kills", 3, &[SEMI_SYNC]);
+    let mut stage = Topology::start("kills", 3, versions, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     load::prepare(&stage.source);
     stage
         .source
         .run(&["CREATE TABLE load_.kills (number BIGINT PRIMARY KEY)"]);
-    let second = Server::start(&stage.scratch, "replica2", &[]);
+    let second = versions.start_replica(&stage.scratch, "replica2", &[]);
     let mut ports = stage.cluster.ports();
     ports.rotate_left(1);
     follow(&second, &ports);
@@ -104,7 +108,8 @@ fn kills_of_leader_follower_and_all_lose_and_repeat_nothing() {
 
 #[test]
 fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
-    let mut stage = Topology::new("waits", 3, &[SEMI_SYNC]);
+    let versions = Versions::all(V5_7);
+    let mut stage = Topology::start("waits", 3, versions, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     load::prepare(&stage.source);
     let leader = stage.cluster.leader();
@@ -133,7 +138,9 @@ fn a_commit_waits_while_two_of_three_nodes_are_stopped() {
 
 #[test]
 fn a_leader_killed_inside_a_large_transaction_leaves_no_trace_of_its_part() {
-    let mut stage = Topology::new("inside", 3, &[SEMI_SYNC]);
+    // `WITH RECURSIVE` needs 8.0.
+    let versions = Versions::all(V8_4).source_min(V8_0);
+    let mut stage = Topology::start("inside", 3, versions, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     stage.source.run(&[
         "CREATE DATABASE large",

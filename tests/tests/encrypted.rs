@@ -3,7 +3,9 @@
 use kingbus_tests::check::{assert_same_data, replica_status, wait_same_executed};
 use kingbus_tests::eavesdrop::{contains_text, record_traffic};
 use kingbus_tests::kingbus::Cluster;
-use kingbus_tests::mysqld::{REPL, Server};
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::REPL;
+use kingbus_tests::mysqld::Version::V8_0;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::side_by_side::{command, output};
 use kingbus_tests::wait::{self, seconds};
@@ -14,8 +16,10 @@ const MARKER: &str = "nobody else is to read this";
 
 #[test]
 fn source_that_requires_tls_is_replicated_without_plaintext() {
+    // The 5.7 build has no TLS 1.2.
+    let versions = Versions::all(V8_0).source_min(V8_0);
     let scratch = Scratch::new("tls-source");
-    let source = Server::start(&scratch, "source", &["--require-secure-transport=ON"]);
+    let source = versions.start_source(&scratch, &["--require-secure-transport=ON"]);
     let cluster = Cluster::start(&scratch, 1);
     let (port, seen) = record_traffic(source.port());
     source.run(&[
@@ -61,8 +65,10 @@ fn source_that_requires_tls_is_replicated_without_plaintext() {
 
 #[test]
 fn replicas_and_clients_verify_a_node_with_the_cluster_ca() {
+    // The 5.7 build has no TLS 1.2.
+    let versions = Versions::all(V8_0).source_min(V8_0);
     let scratch = Scratch::new("tls-replica");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let mut cluster = Cluster::start(&scratch, 3);
     cluster.follow(source.port(), "earliest");
     cluster.wait_serving();
@@ -74,7 +80,7 @@ fn replicas_and_clients_verify_a_node_with_the_cluster_ca() {
 
     let ca = cluster.nodes[0].data().join("ca.pem");
     let (port, seen) = record_traffic(cluster.ports()[0]);
-    let replica = Server::start(&scratch, "replica", &[]);
+    let replica = versions.start_replica(&scratch, "replica", &[]);
     let follow = |port: u16| {
         replica.run(&[
             "STOP REPLICA",

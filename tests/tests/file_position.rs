@@ -3,13 +3,15 @@
 
 use kingbus_tests::check::{assert_same_data, replica_status, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::V5_7;
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
 /// Starts a replica at a binlog file and position.
 fn follow_at(replica: &Server, port: u16, file: &str, position: &str) {
-    replica.run(&[
+    replica.run_translated(&[
         "STOP REPLICA",
         &format!(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={port}, \
@@ -23,9 +25,10 @@ fn follow_at(replica: &Server, port: u16, file: &str, position: &str) {
 
 #[test]
 fn replica_by_file_and_position_resumes_at_another_node_and_at_the_source() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("places");
     let mut cluster = Cluster::start(&scratch, 3);
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     cluster.follow(source.port(), "earliest");
     cluster.wait_serving();
     source.run(&[
@@ -37,7 +40,7 @@ fn replica_by_file_and_position_resumes_at_another_node_and_at_the_source() {
         "INSERT INTO d.t (v) VALUES (REPEAT('x', 3000000))",
     ]);
 
-    let replica = Server::start(&scratch, "replica", &[]);
+    let replica = versions.start_replica(&scratch, "replica", &[]);
     follow_at(&replica, cluster.ports()[0], "", "4");
     wait_same_executed(&source, &replica, seconds(60));
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load::{self, Load};
-use kingbus_tests::mysqld::Server;
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
 use kingbus_tests::proxy::{Mode, Proxy};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
@@ -17,7 +18,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 #[test]
 fn leader_transfers_leadership_before_shutdown() {
-    let mut stage = Topology::new("handover", 3, &[]);
+    let versions = Versions::new(V5_7, V8_0);
+    let mut stage = Topology::start("handover", 3, versions, &[]);
     load::prepare(&stage.source);
     let load = Load::start(&stage.source, 1, 2, PAUSE);
 
@@ -62,11 +64,12 @@ fn single_node_cannot_transfer_leadership() {
 
 #[test]
 fn leader_with_a_poor_source_connection_transfers_leadership() {
+    let versions = Versions::new(V8_4, V9_7);
     let scratch = Scratch::new("way");
     let cluster = Cluster::start(&scratch, 3);
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let port = source.port();
-    let mut stage = Topology::with(scratch, cluster, source, port);
+    let mut stage = Topology::with_replica(scratch, cluster, source, port, versions.replica());
     load::prepare(&stage.source);
     let faults: [fn(&Proxy); 2] = [
         |way| way.set(Mode::Closed),

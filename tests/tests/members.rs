@@ -7,6 +7,8 @@ use kingbus_tests::alerts;
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};
 use kingbus_tests::load::{self, Load};
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
@@ -50,7 +52,9 @@ fn wait_status(cluster: &Cluster, at: usize, what: &str, is: impl Fn(&Value) -> 
 
 #[test]
 fn a_node_joins_and_replaces_the_leader() {
-    let mut stage = Topology::new("members", 3, &[]);
+    // The replica needs asynchronous connection failover.
+    let versions = Versions::all(V8_0).replica_min(V8_0);
+    let mut stage = Topology::start("members", 3, versions, &[]);
     load::prepare(&stage.source);
     let load = Load::start(&stage.source, 1, 2, PAUSE);
 
@@ -148,7 +152,8 @@ fn two_clusters_stay_apart_and_a_node_joins_only_when_configured_to() {
 
 #[test]
 fn a_standalone_node_grows_into_a_cluster_in_place() {
-    let mut stage = Topology::new("growth", 1, &[]);
+    let versions = Versions::all(V8_4);
+    let mut stage = Topology::start("growth", 1, versions, &[]);
     load::prepare(&stage.source);
     let load = Load::start(&stage.source, 1, 2, PAUSE);
     wait_progress(&load);

@@ -6,15 +6,17 @@ use std::process::Stdio;
 
 use kingbus_tests::binlog;
 use kingbus_tests::matrix::Versions;
-use kingbus_tests::side_by_side::{SideBySide, command, output};
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
+use kingbus_tests::side_by_side::{SideBySide, command_of, output_of};
 use kingbus_tests::wait::{self, seconds};
 
 /// The binlog dump protocols, as mysqlbinlog options.
 const BY_GTID: &str = "--read-from-remote-source=BINLOG-DUMP-GTIDS";
 const BY_POSITION: &str = "--read-from-remote-source=BINLOG-DUMP-NON-GTIDS";
 
-/// Starts a source and a node with three binlog files, the last one still open.
-fn start(name: &str) -> SideBySide {
+/// Starts a source and a node with three binlog files, the last one still open. The client tools
+/// have the replicas' version.
+fn start(name: &str, versions: Versions) -> SideBySide {
     let statements = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY)",
@@ -26,12 +28,12 @@ fn start(name: &str) -> SideBySide {
         "FLUSH BINARY LOGS",
         "INSERT INTO d.t VALUES (5)",
     ];
-    SideBySide::start(name, Versions::LATEST, &[], &statements)
+    SideBySide::start(name, versions, &[], &statements)
 }
 
 #[test]
 fn mysqlbinlog_prints_the_same_by_gtid() {
-    let both = start("by-gtid");
+    let both = start("by-gtid", Versions::all(V5_7));
     let stop = format!("--stop-position={}", both.transactions("binlog.000002")[2]);
     let some = format!("--include-gtids={}:3-5", both.source.uuid());
     both.assert_same_output(
@@ -50,7 +52,7 @@ fn mysqlbinlog_prints_the_same_by_gtid() {
 
 #[test]
 fn mysqlbinlog_writes_the_same_files() {
-    let both = start("raw");
+    let both = start("raw", Versions::all(V8_0));
     let (wanted, found) = (
         both.scratch.directory("wanted"),
         both.scratch.directory("found"),
@@ -69,11 +71,11 @@ fn mysqlbinlog_writes_the_same_files() {
 /// This is the usual way to back up binlog files.
 #[test]
 fn mysqlbinlog_that_never_stops_gets_what_is_written_later() {
-    let both = start("never-stops");
+    let both = start("never-stops", Versions::all(V5_7));
     let directory = both.scratch.directory("found");
     let to = format!("--result-file={}/", directory.display());
     let arguments = [BY_GTID, "--raw", "--stop-never", &to, "binlog.000002"];
-    let mut reader = command(both.node(), "mysqlbinlog", &arguments)
+    let mut reader = command_of(both.client, both.node(), "mysqlbinlog", &arguments)
         .stderr(Stdio::null())
         .spawn()
         .expect("mysqlbinlog");
@@ -102,7 +104,7 @@ fn mysqlbinlog_that_never_stops_gets_what_is_written_later() {
 /// Within one file, the first packets of the dump depend on which transactions are excluded.
 #[test]
 fn mysqlbinlog_prints_the_same_of_a_part_of_a_file_by_gtid() {
-    let both = start("part-by-gtid");
+    let both = start("part-by-gtid", Versions::all(V8_0));
     let begins = both.transactions("binlog.000002");
     let start = format!("--start-position={}", begins[1]);
     let uuid = both.source.uuid();
@@ -131,7 +133,7 @@ fn mysqlbinlog_prints_the_same_of_a_part_of_a_file_by_gtid() {
 
 #[test]
 fn mysqlbinlog_prints_the_same_by_file_and_position() {
-    let both = start("by-position");
+    let both = start("by-position", Versions::new(V5_7, V8_4));
     let begins = both.transactions("binlog.000002");
     let start = format!("--start-position={}", begins[1]);
     let stop = format!("--stop-position={}", begins[2]);
@@ -155,21 +157,43 @@ fn mysqlbinlog_prints_the_same_by_file_and_position() {
             &[BY_POSITION, "binlog.000002", &start, &stop],
             &[BY_POSITION, "binlog.000001", "--to-last-log", &some],
             &[BY_POSITION, "binlog.000001", "--to-last-log", &others],
-            &[BY_POSITION, "binlog.000002", "--start-position=999999"],
             &[BY_POSITION, "binlog.000009"],
         ],
     );
 }
 
 #[test]
+fn mysqlbinlog_prints_the_same_error_for_a_position_past_the_end() {
+    // A node always says "source" in this error, where 5.7 says "master".
+    let both = start("past-the-end", Versions::all(V8_0).source_min(V8_0));
+    let past_the_end = [BY_POSITION, "binlog.000002", "--start-position=999999"];
+    both.assert_same_output("mysqlbinlog", &[&past_the_end]);
+}
+
+#[test]
 fn mysql_shows_what_the_source_shows() {
-    let both = start("shows");
+    let both = start("shows", Versions::all(V5_7));
+    let status = both
+        .source
+        .version()
+        .translate("--execute=SHOW BINARY LOG STATUS");
     both.assert_same_output(
         "mysql",
         &[
             &["--execute=SHOW BINARY LOGS"],
-            &["--execute=SHOW BINARY LOG STATUS"],
+            &[&status],
             &["--execute=SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged"],
+        ],
+    );
+}
+
+#[test]
+fn mysql_shows_the_same_character_sets_and_collations() {
+    // A node always lists those of 8.0 and later.
+    let both = start("collations", Versions::all(V9_7).source_min(V8_0));
+    both.assert_same_output(
+        "mysql",
+        &[
             &["--execute=SHOW CHARACTER SET"],
             &["--execute=SHOW COLLATION"],
             &["--execute=SHOW COLLATION WHERE charset = 'utf8mb4' AND `default` = 'Yes'"],
@@ -179,13 +203,15 @@ fn mysql_shows_what_the_source_shows() {
 
 #[test]
 fn an_operator_sees_how_a_node_is() {
-    let both = start("operator");
+    let both = start("operator", Versions::all(V5_7));
+    // The latest client disables its own commands by default.
+    let status: &[&str] = if both.client >= V9_7 {
+        &["--commands", "--execute=status"]
+    } else {
+        &["--execute=status"]
+    };
     let cases: [(&str, &[&str], &[&str]); 7] = [
-        (
-            "mysql",
-            &["--commands", "--execute=status"],
-            &["Server version:", "Threads:"],
-        ),
+        ("mysql", status, &["Server version:", "Threads:"]),
         ("mysqladmin", &["ping"], &["mysqld is alive"]),
         (
             "mysqladmin",
@@ -207,7 +233,7 @@ fn an_operator_sees_how_a_node_is() {
     ];
     let mut failures = String::new();
     for (program, arguments, texts) in cases {
-        let found = output(both.node(), program, arguments);
+        let found = output_of(both.client, both.node(), program, arguments);
         let ended_well = found.ends_with("exit status: 0");
         if !ended_well || texts.iter().any(|text| !found.contains(text)) {
             failures += &format!(
@@ -222,7 +248,7 @@ fn an_operator_sees_how_a_node_is() {
 /// A client that requests a specific file does not need the earlier ones.
 #[test]
 fn what_is_left_after_a_purge_is_the_same_too() {
-    let both = start("purged");
+    let both = start("purged", Versions::all(V8_4));
     both.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]);
     wait::until("it is purged", seconds(30), || {
         let purge = ["purge", "--to", "binlog.000002"];

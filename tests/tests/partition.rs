@@ -6,7 +6,8 @@ use kingbus_tests::check::{assert_same_data, wait_row, wait_same_executed};
 use kingbus_tests::failover::attach_replica;
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load;
-use kingbus_tests::mysqld::Server;
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V8_0, V8_4};
 use kingbus_tests::proxy::Mode;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
@@ -48,11 +49,13 @@ fn term_and_dump(stage: &Topology, at: usize) -> (Option<u64>, Option<u64>) {
 
 #[test]
 fn a_frozen_or_cut_off_node_loses_its_replica_within_six_seconds() {
+    // The replica needs asynchronous connection failover.
+    let versions = Versions::all(V8_4).replica_min(V8_0);
     let scratch = Scratch::new("cut");
     let cluster = Cluster::start_with_links(&scratch, 3);
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let port = source.port();
-    let mut stage = Topology::with(scratch, cluster, source, port);
+    let mut stage = Topology::with_replica(scratch, cluster, source, port, versions.replica());
     load::prepare(&stage.source);
     stage
         .source

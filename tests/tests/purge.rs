@@ -7,7 +7,9 @@ use std::{fs, thread};
 
 use kingbus_tests::check::{follow, move_to, replica_status, wait_row, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
+use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Server;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
@@ -24,7 +26,9 @@ fn count(number: u32) -> String {
 
 #[test]
 fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
-    let mut stage = Topology::new("purge", 3, &[]);
+    // The replica needs asynchronous connection failover.
+    let versions = Versions::all(V8_0).replica_min(V8_0);
+    let mut stage = Topology::start("purge", 3, versions, &[]);
     stage.source.run(&["CREATE DATABASE early_"]);
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
     let leader = stage.cluster.leader();
@@ -62,7 +66,7 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
 
     // An empty replica gets an error listing the missing GTIDs, and continues once they are in its
     // `gtid_purged`.
-    let fresh = Server::start(&stage.scratch, "fresh", &[]);
+    let fresh = versions.start_replica(&stage.scratch, "fresh", &[]);
     follow(&fresh, &[node.port()]);
     let error = wait::until("it is refused", seconds(30), || {
         let error = replica_status(&fresh, "Last_IO_Error");
@@ -112,7 +116,8 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
 /// A stalled reader pins the binlog that it has not received, for a grace period.
 #[test]
 fn alert_names_the_reader_that_pins_old_binlog() {
-    let stage = Topology::new("held", 1, &[]);
+    let versions = Versions::all(V5_7);
+    let stage = Topology::start("held", 1, versions, &[]);
     stage.source.run(&[
         "CREATE DATABASE held_",
         "CREATE TABLE held_.big (id INT PRIMARY KEY, v LONGBLOB)",
@@ -169,12 +174,13 @@ fn alert_names_the_reader_that_pins_old_binlog() {
 
 #[test]
 fn old_binlog_is_purged_only_while_free_space_is_low() {
+    let versions = Versions::all(V8_4);
     let scratch = Scratch::new("free");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     // Nothing is purged unless it frees at least one segment.
     cluster.nodes[0].configure("segment_mib = 8");
     cluster.start_all();
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     cluster.follow(source.port(), "earliest");
     let (node, first) = (&cluster.nodes[0], source.newest_binlog());
     let keep_free = |size| {

@@ -8,7 +8,8 @@ use kingbus_tests::binlog;
 use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::Cluster;
-use kingbus_tests::mysqld::Server;
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 
@@ -21,8 +22,9 @@ const STALLED: u32 = 64;
 
 #[test]
 fn stalled_clients_do_not_block_other_readers() {
+    let versions = Versions::all(V8_0);
     let scratch = Scratch::new("readers");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     source.run(&[
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY, v LONGBLOB)",
@@ -52,8 +54,9 @@ fn stalled_clients_do_not_block_other_readers() {
 /// Packets built for one reader must not be sent to another that already has some of their events.
 #[test]
 fn nearby_readers_each_get_their_missing_transactions() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("near");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (v VARCHAR(500))"]);
     let row = "INSERT INTO d.t VALUES (REPEAT('x', 500))";
     source.run(&vec![row; SHORT as usize]);
@@ -84,8 +87,9 @@ fn nearby_readers_each_get_their_missing_transactions() {
 
 #[test]
 fn mysqlbinlog_gets_the_files_from_the_one_that_it_names() {
+    let versions = Versions::all(V8_4);
     let scratch = Scratch::new("named");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     for database in ["one", "two", "three"] {
         source.run(&[&format!("CREATE DATABASE {database}"), "FLUSH BINARY LOGS"]);
     }
@@ -109,6 +113,8 @@ fn mysqlbinlog_gets_the_files_from_the_one_that_it_names() {
 
 #[test]
 fn a_replica_that_starts_at_a_node_that_does_not_serve_goes_to_another() {
+    // The replica needs asynchronous connection failover.
+    let versions = Versions::new(V5_7, V8_0).replica_min(V8_0);
     let scratch = Scratch::new("early");
     let mut nodes = Cluster::prepare(&scratch, 2, false);
     // The other voter is down, so this node has no leader.
@@ -116,12 +122,12 @@ fn a_replica_that_starts_at_a_node_that_does_not_serve_goes_to_another() {
     wait::until("it answers", seconds(20), || nodes.nodes[0].status());
     let of_other = Scratch::new("serves");
     let other = Cluster::start(&of_other, 1);
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     other.follow(source.port(), "earliest");
     source.run(&["CREATE DATABASE d"]);
     other.wait_serving();
 
-    let replica = Server::start(&scratch, "replica", &[]);
+    let replica = versions.start_replica(&scratch, "replica", &[]);
     follow(&replica, &[nodes.nodes[0].port(), other.nodes[0].port()]);
     wait_same_executed(&source, &replica, seconds(30));
 }

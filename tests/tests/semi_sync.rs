@@ -2,7 +2,9 @@
 
 use kingbus_tests::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Server;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
 use serde_json::Value;
@@ -29,24 +31,33 @@ fn of(node: &Node, replica: &Server) -> Option<Value> {
     these.next().cloned()
 }
 
-/// Starts a semi-sync replica of this node, with the given compression.
-fn follow_semi_sync(scratch: &Scratch, node: &Node, name: &str, compression: &str) -> Server {
+/// Starts a semi-sync replica of this node, with a compression algorithm if one is given.
+fn follow_semi_sync(
+    scratch: &Scratch,
+    versions: Versions,
+    node: &Node,
+    compression: Option<&str>,
+) -> Server {
     let flags = [
         "--plugin-load-add=semisync_replica.so",
         "--loose-rpl-semi-sync-replica-enabled=ON",
     ];
-    let replica = Server::start(scratch, name, &flags);
+    let replica = versions.start_replica(scratch, compression.unwrap_or("uncompressed"), &flags);
     follow(&replica, &[node.port()]);
-    replica.run(&[
+    replica.run_translated(&[
         "STOP REPLICA IO_THREAD",
         // Avoid spurious reconnects on a busy machine.
         "SET GLOBAL replica_net_timeout = 60",
-        &format!("CHANGE REPLICATION SOURCE TO SOURCE_COMPRESSION_ALGORITHMS='{compression}'"),
-        "START REPLICA IO_THREAD",
     ]);
+    if let Some(algorithm) = compression {
+        replica.run(&[&format!(
+            "CHANGE REPLICATION SOURCE TO SOURCE_COMPRESSION_ALGORITHMS='{algorithm}'"
+        )]);
+    }
+    replica.run_translated(&["START REPLICA IO_THREAD"]);
     wait::until("the replica is semi-synchronous", seconds(30), || {
         let query = "SHOW STATUS LIKE 'Rpl_semi_sync_replica_status'";
-        let status: Option<(String, String)> = replica.row(query);
+        let status: Option<(String, String)> = replica.row(&replica.version().translate(query));
         (status?.1 == "ON").then_some(())
     });
     replica
@@ -54,8 +65,9 @@ fn follow_semi_sync(scratch: &Scratch, node: &Node, name: &str, compression: &st
 
 #[test]
 fn semi_synchronous_replicas_acknowledge_and_stay_connected() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("semi-sync");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     source.run(&[
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT AUTO_INCREMENT PRIMARY KEY, v LONGBLOB)",
@@ -65,10 +77,11 @@ fn semi_synchronous_replicas_acknowledge_and_stay_connected() {
     cluster.wait_executed(&source.executed(), seconds(30));
     let node = &cluster.nodes[0];
     let replicas = [
-        follow_semi_sync(&scratch, node, "replica", "uncompressed"),
-        follow_semi_sync(&scratch, node, "compressed", "zstd"),
+        follow_semi_sync(&scratch, versions, node, None),
+        // zstd needs 8.0.
+        follow_semi_sync(&scratch, versions.replica_min(V8_0), node, Some("zstd")),
     ];
-    let plain = Server::start(&scratch, "plain", &[]);
+    let plain = versions.start_replica(&scratch, "plain", &[]);
     follow(&plain, &[node.port()]);
 
     source.run(&["INSERT INTO d.t (v) VALUES ('first')"]);

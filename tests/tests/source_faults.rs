@@ -6,7 +6,8 @@ use std::time::Duration;
 use kingbus_tests::check::{assert_same_data, assert_same_events, wait_same_executed};
 use kingbus_tests::kingbus::Cluster;
 use kingbus_tests::load;
-use kingbus_tests::mysqld::Server;
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::proxy::{Mode, Proxy};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::topology::Topology;
@@ -40,11 +41,13 @@ fn wait_error(cluster: &Cluster, word: &str) -> String {
 
 #[test]
 fn replication_resumes_after_a_source_restart_or_outage() {
+    let versions = Versions::new(V8_0, V8_4);
     let scratch = Scratch::new("away");
     let cluster = Cluster::start(&scratch, 3);
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let proxy = Proxy::start(source.port());
-    let mut stage = Topology::with(scratch, cluster, source, proxy.port());
+    let mut stage =
+        Topology::with_replica(scratch, cluster, source, proxy.port(), versions.replica());
     load::prepare(&stage.source);
 
     for number in 0..2 {
@@ -84,9 +87,10 @@ fn replication_resumes_after_a_source_restart_or_outage() {
 
 #[test]
 fn a_wrong_password_and_gtid_mode_off_are_reported_and_clear_when_fixed() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("refused");
     let flags = ["--gtid-mode=OFF", "--enforce-gtid-consistency=ON"];
-    let source = Server::start(&scratch, "source", &flags);
+    let source = versions.start_source(&scratch, &flags);
     let cluster = Cluster::start(&scratch, 1);
     let port = source.port();
     let definition = |password: &str| {
@@ -117,9 +121,10 @@ fn a_wrong_password_and_gtid_mode_off_are_reported_and_clear_when_fixed() {
 
 #[test]
 fn a_source_that_purged_what_is_needed_is_refused_and_nothing_is_skipped() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("purged");
     let cluster = Cluster::start(&scratch, 1);
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let proxy = Proxy::start(source.port());
     let stage = Topology::with(scratch, cluster, source, proxy.port());
     stage.source.run(&["CREATE DATABASE before_the_gap"]);

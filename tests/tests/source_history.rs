@@ -5,7 +5,9 @@ use std::{fs, thread};
 
 use kingbus_tests::check::{assert_same_data, follow, replica_status, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Server;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
 use kingbus_tests::scratch::{Scratch, copy_directory};
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
@@ -35,7 +37,8 @@ fn wait_refused(cluster: &Cluster) {
 
 #[test]
 fn a_source_that_lost_its_binlog_tail_stays_refused_until_reconfigured() {
-    let mut stage = Topology::new("lost", 3, &[]);
+    let versions = Versions::all(V8_0);
+    let mut stage = Topology::start("lost", 3, versions, &[]);
     prepare(&stage.source);
     insert(&stage.source, &[1, 2]);
     stage.source.stop();
@@ -84,10 +87,13 @@ fn a_source_that_lost_its_binlog_tail_stays_refused_until_reconfigured() {
 
 #[test]
 fn replication_continues_after_a_reset_before_the_first_transaction() {
-    let stage = Topology::new("reset", 1, &[]);
+    let versions = Versions::all(V5_7);
+    let stage = Topology::start("reset", 1, versions, &[]);
     // The new first binlog file has the same name as the old one, but a different timestamp.
     thread::sleep(Duration::from_millis(1_100));
-    stage.source.run(&["RESET BINARY LOGS AND GTIDS"]);
+    stage
+        .source
+        .run_translated(&["RESET BINARY LOGS AND GTIDS"]);
     prepare(&stage.source);
     insert(&stage.source, &[1, 2, 3]);
     wait_same_executed(&stage.source, &stage.replica, seconds(60));
@@ -97,7 +103,9 @@ fn replication_continues_after_a_reset_before_the_first_transaction() {
 
 #[test]
 fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
-    let stage = Topology::new("loaded", 1, &[]);
+    // 5.7 cannot add to `gtid_purged`.
+    let versions = Versions::new(V8_0, V9_7).source_min(V8_0);
+    let stage = Topology::start("loaded", 1, versions, &[]);
     prepare(&stage.source);
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
     stage
@@ -120,7 +128,7 @@ fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
         aborted() == before
     });
 
-    let fresh = Server::start(&stage.scratch, "fresh", &[]);
+    let fresh = versions.start_replica(&stage.scratch, "fresh", &[]);
     follow(&fresh, &[node.port()]);
     let error = wait::until("it is refused", seconds(30), || {
         Some(replica_status(&fresh, "Last_IO_Error")).filter(|error| !error.is_empty())
@@ -140,7 +148,8 @@ fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
 
 #[test]
 fn a_source_without_checksums_is_followed_again_after_each_restart() {
-    let mut stage = Topology::new("unchecked", 1, &["--binlog-checksum=NONE"]);
+    let versions = Versions::all(V5_7);
+    let mut stage = Topology::start("unchecked", 1, versions, &["--binlog-checksum=NONE"]);
     prepare(&stage.source);
     for row in 0..3 {
         stage.source.stop();
@@ -166,7 +175,8 @@ fn a_source_without_checksums_is_followed_again_after_each_restart() {
 /// missed until the new binlog grew longer than the old one.
 #[test]
 fn reset_under_a_connection_is_noticed_soon() {
-    let stage = Topology::new("histories-reset", 1, &[]);
+    let versions = Versions::all(V8_4);
+    let stage = Topology::start("histories-reset", 1, versions, &[]);
     for name in ["a", "b", "c"] {
         stage.source.run(&[&format!("CREATE DATABASE {name}")]);
     }
@@ -174,7 +184,7 @@ fn reset_under_a_connection_is_noticed_soon() {
     stage.cluster.wait_executed(&executed, seconds(20));
     stage
         .source
-        .run(&["RESET BINARY LOGS AND GTIDS", "CREATE DATABASE d"]);
+        .run_translated(&["RESET BINARY LOGS AND GTIDS", "CREATE DATABASE d"]);
     wait::until("the source is refused", seconds(12), || {
         let found = stage.cluster.nodes[0].alerts()?;
         found

@@ -5,6 +5,8 @@ use std::fs;
 
 use kingbus_tests::check::{assert_same_data, follow, replica_status, wait_same_executed};
 use kingbus_tests::kingbus::{Cluster, Node};
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
@@ -15,8 +17,8 @@ const PURGED: &str = "11111111-1111-1111-1111-111111111111:1-100:200-300,\
                       33333333-3333-3333-3333-333333333333:1-5:blue:1-3";
 
 /// Starts a source with several UUIDs in `gtid_purged`, and a table with two rows.
-fn source_with_a_past(scratch: &Scratch) -> Server {
-    let source = Server::start(scratch, "source", &[]);
+fn source_with_a_past(scratch: &Scratch, versions: Versions) -> Server {
+    let source = versions.start_source(scratch, &[]);
     source.run(&[
         "RESET BINARY LOGS AND GTIDS",
         &format!("SET GLOBAL gtid_purged = '{PURGED}'"),
@@ -42,8 +44,14 @@ fn node_from(name: &str, source: &Server, start: &str) -> (Scratch, Cluster) {
 
 /// Starts a replica as if restored from a backup with the GTID set `purged`. `statements` create
 /// its data.
-fn replica_with(scratch: &Scratch, name: &str, purged: &str, statements: &[&str]) -> Server {
-    let replica = Server::start(scratch, name, &[]);
+fn replica_with(
+    scratch: &Scratch,
+    versions: Versions,
+    name: &str,
+    purged: &str,
+    statements: &[&str],
+) -> Server {
+    let replica = versions.start_replica(scratch, name, &[]);
     let mut all = vec![
         "RESET BINARY LOGS AND GTIDS".to_owned(),
         "SET sql_log_bin = 0".to_owned(),
@@ -62,8 +70,10 @@ fn assert_followed(source: &Server, replica: &Server, cluster: &Cluster) {
 
 #[test]
 fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
+    // Tagged GTIDs need 8.4.
+    let versions = Versions::all(V8_4).source_min(V8_4);
     let scratch = Scratch::new("start");
-    let source = source_with_a_past(&scratch);
+    let source = source_with_a_past(&scratch, versions);
     let own = source.uuid();
     let tables = ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"];
 
@@ -73,7 +83,7 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
         purged,
         source.row::<String>(&canonical(PURGED)).expect("a set")
     );
-    let replica = replica_with(&scratch, "replica", PURGED, &[]);
+    let replica = replica_with(&scratch, versions, "replica", PURGED, &[]);
     assert_followed(&source, &replica, &earliest);
     drop(replica);
 
@@ -81,7 +91,7 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
     let (_directory, from_set) = node_from("start-s", &source, &given);
     let given = source.row::<String>(&canonical(&given)).expect("a set");
     assert_eq!(from_set.nodes[0].text("/purged"), Some(given.clone()));
-    let replica = replica_with(&scratch, "replica-s", &given, &tables);
+    let replica = replica_with(&scratch, versions, "replica-s", &given, &tables);
     assert_followed(&source, &replica, &from_set);
     drop(replica);
 
@@ -91,11 +101,11 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
     now.wait_executed(&source.executed(), seconds(20));
     assert_eq!(now.nodes[0].text("/purged"), Some(before.clone()));
     let rows = [tables[0], tables[1], "INSERT INTO d.t VALUES (1), (2)"];
-    let replica = replica_with(&scratch, "replica-n", &before, &rows);
+    let replica = replica_with(&scratch, versions, "replica-n", &before, &rows);
     assert_followed(&source, &replica, &now);
 
     // An empty replica gets an error listing the missing GTIDs, not a partial binlog.
-    let empty = Server::start(&scratch, "replica-0", &[]);
+    let empty = versions.start_replica(&scratch, "replica-0", &[]);
     follow(&empty, &now.ports());
     wait::until("the replica is refused", seconds(20), || {
         (replica_status(&empty, "Replica_IO_Running") == "No").then_some(())
@@ -113,8 +123,9 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
 /// As in docs/cluster.md, all nodes have the same file except for their node IDs.
 #[test]
 fn the_source_in_the_file_is_used_unless_the_cluster_has_one() {
+    let versions = Versions::all(V5_7);
     let scratch = Scratch::new("own-source");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     source.run(&["CREATE DATABASE d"]);
     let mut cluster = Cluster::prepare(&scratch, 3, false);
     for node in &cluster.nodes {
@@ -156,8 +167,9 @@ fn canonical(set: &str) -> String {
 
 #[test]
 fn cli_sets_shows_and_stops_a_source_without_leaking_the_password() {
+    let versions = Versions::all(V8_0);
     let scratch = Scratch::new("commands");
-    let source = Server::start(&scratch, "source", &[]);
+    let source = versions.start_source(&scratch, &[]);
     let password = "not to be seen anywhere 8ab31";
     source.run(&[
         &format!("CREATE USER 'kb'@'%' IDENTIFIED BY '{password}'"),
