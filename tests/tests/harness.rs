@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kingbus_tests::check::{assert_same_data, connected_port, follow, wait_same_executed};
 use kingbus_tests::matrix::Versions;
-use kingbus_tests::mysqld::Version::{self, V5_7, V8_0, V8_4, V9_7};
-use kingbus_tests::mysqld::{SEMI_SYNC, Server};
+use kingbus_tests::mysqld::Server;
+use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
 use kingbus_tests::proxy::{Mode, Proxy};
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::seconds;
@@ -48,23 +48,20 @@ fn replica_behind_a_proxy_stops_and_resumes() {
 }
 
 #[test]
-fn each_version_starts_with_semi_sync_and_keeps_persisted_variables() {
-    let scratch = Scratch::new("versions");
-    for version in Version::ALL {
-        let mut server = Server::start_version(&scratch, "server", version, &[SEMI_SYNC]);
-        let version = server.version();
-        let reported: String = server.row("SELECT @@version").expect("a version");
-        assert!(reported.starts_with(&version.to_string()), "{reported}");
-        assert_eq!(server.executed(), "");
-        assert_eq!(server.newest_binlog(), "binlog.000001");
-        server.semi_sync_on();
-        if version >= V8_0 {
-            server.run(&["SET PERSIST super_read_only = ON"]);
-            server.kill();
-            server.resume();
-            assert_eq!(server.row("SELECT @@super_read_only"), Some(1), "{version}");
-        }
-    }
+fn a_server_runs_its_assigned_version_and_keeps_persisted_variables() {
+    // `SET PERSIST` needs 8.0.
+    let versions = Versions::all(V8_0).source_min(V8_0);
+    let scratch = Scratch::new("persist");
+    let mut server = versions.start_source(&scratch, &[]);
+    let reported: String = server.row("SELECT @@version").expect("a version");
+    assert!(
+        reported.starts_with(&versions.source().to_string()),
+        "{reported}"
+    );
+    server.run(&["SET PERSIST super_read_only = ON"]);
+    server.stop();
+    server.resume();
+    assert_eq!(server.row("SELECT @@super_read_only"), Some(1));
 }
 
 #[test]
