@@ -325,17 +325,18 @@ impl Kind {
             Kind::FailoverBlocked => (
                 "no-successor",
                 Critical,
-                "Nobody takes writes, or nobody gives them to the store. It is tried again every half a \
-                 minute.",
-                "`kingbus source candidates` says how each of them is. Mend what the text says, or name a \
-                 source with `kingbus source set`.",
+                "The source must be replaced, but the failover cannot start or complete, so applications \
+                 may be unable to write. It continues as soon as the cause is fixed.",
+                "Run `kingbus source candidates` and fix the cause. To override a blocker or accept the \
+                 loss of transactions, run `kingbus source switch --force`.",
             ),
             Kind::CandidateDiverged => (
                 "candidate-diverged",
                 Warning,
-                "It was the source, or somebody wrote on it: these transactions are there alone. It does not \
-                 take the source's place.",
-                "Look whether they are still needed. Then give the server a new copy of the data.",
+                "The candidate has transactions that are not in the stored binlog, because it was the \
+                 source or a client wrote to it. It is never promoted automatically.",
+                "Recover these transactions from its binlog if you need them. Then rebuild the server from \
+                 a backup.",
             ),
             Kind::DuplicateNode => (
                 "node-doubled",
