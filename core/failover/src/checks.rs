@@ -235,7 +235,7 @@ impl Checker<'_> {
         let series = |version: &str| kingbus_source::Release::of(version).0[..2].to_vec();
         if series(&seen.version) != series(&source.version) {
             let text = format!(
-                "Runs MySQL {}, and the source {}. A replica must not be older than its source.",
+                "Runs MySQL {}, and the source {}. MySQL does not support replication to an older series.",
                 seen.version, source.version
             );
             checks.warn(CheckCode::Version, text);

@@ -62,7 +62,7 @@ impl Chooser<'_> {
             return None;
         }
         if view.is_refused {
-            return Some((Problem::Refused, Tick(0)));
+            return Some((Problem::Refused, self.liveness.refused_at()?));
         }
         if watch.is_silent() && view.stream == Stream::Down && view.voters_cannot_reach {
             return Some((
@@ -119,10 +119,27 @@ impl Chooser<'_> {
         {
             return Verdict::Blocked(obstacle);
         }
+        if problem == Problem::Refused && self.may_acknowledge() {
+            let text = "The source has lost transactions, and may have acknowledged others since. To give \
+                        those up, run `kingbus source switch`.";
+            return Verdict::Blocked(text.to_owned());
+        }
         Verdict::Start(Box::new(Operation {
             attaches: policy.attaches,
             ..self.operation(cause, to, promotes)
         }))
+    }
+
+    /// Whether the source can acknowledge a write without kingbus.
+    fn may_acknowledge(&self) -> bool {
+        match self
+            .topology
+            .source_watch()
+            .and_then(|watch| watch.current())
+        {
+            Some(seen) => seen.is_writable() && seen.semi_sync_gap_now(0).is_some(),
+            None => !self.topology.view.intents.source.waits_forever,
+        }
     }
 
     /// Explains why replacing an unreachable source by `to` could lose transactions.

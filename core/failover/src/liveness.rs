@@ -32,6 +32,8 @@ pub(crate) struct Liveness {
     alive_at: Tick,
     /// The latest time at which a leader is known to have been watching.
     watched_at: Tick,
+    /// When this leader first saw that the source is refused.
+    refused_at: Option<Tick>,
     /// The wall clock at the previous update.
     clock: Option<(u64, Tick)>,
     /// When this node last found that it had been suspended.
@@ -48,6 +50,10 @@ impl Liveness {
         self.alive_at
     }
 
+    pub(crate) fn refused_at(&self) -> Option<Tick> {
+        self.refused_at
+    }
+
     /// Updates the state on the leader.
     pub(crate) fn watch(&mut self, view: &View<'_>) {
         self.follow(view);
@@ -55,6 +61,7 @@ impl Liveness {
             self.current_at = None;
         }
         self.watched_at = view.now;
+        self.refused_at = view.is_refused.then(|| self.refused_at.unwrap_or(view.now));
         if let Some(at) = view.answered_at {
             self.answered(at);
         }

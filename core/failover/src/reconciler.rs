@@ -183,18 +183,15 @@ impl Reconciler {
             (TaskResult::HookCancelled, Some(runs)) => runs.running = None,
             (TaskResult::HookRan(result), Some(runs)) => {
                 let (event, operation) = (runs.hook.event.as_str(), runs.hook.operation);
-                let (is_warning, text) = match &result {
-                    Ok(()) => (
-                        false,
-                        format!("The `{event}` step of operation {operation} succeeded"),
-                    ),
-                    Err(error) => (
-                        true,
-                        format!("The `{event}` hook of operation {operation} failed: {error}"),
-                    ),
-                };
+                if let Err(error) = &result {
+                    let text =
+                        format!("The `{event}` hook of operation {operation} failed: {error}");
+                    self.out.push_back(Output::Log {
+                        is_warning: true,
+                        text,
+                    });
+                }
                 runs.finish(result, view.now);
-                self.out.push_back(Output::Log { is_warning, text });
             }
             (TaskResult::HookCancelled | TaskResult::HookRan(_), None) => {}
         }

@@ -34,6 +34,8 @@ pub(crate) struct Watch {
     pub(crate) last_change: Option<(Vec<Action>, Tick)>,
     /// When the server was first observed to be writable.
     pub(crate) writable_since: Option<Tick>,
+    /// Whether it is writable because it restarted.
+    pub(crate) started_writable: bool,
     /// When it was last observed to be writable, or when the watch began.
     pub(crate) writable_until: Tick,
     /// When its executed set last changed.
@@ -149,8 +151,9 @@ impl Watch {
             self.progressed_at = now;
         }
         if before.is_some_and(|before| before.boot != seen.boot) {
-            (self.rejected, self.last_change) = (None, None);
+            (self.rejected, self.last_change, self.started_writable) = (None, None, true);
         }
+        self.started_writable &= seen.is_writable();
         self.writable_since = seen
             .is_writable()
             .then(|| self.writable_since.unwrap_or(now));

@@ -1,16 +1,16 @@
 //! Reports the state of failover and of the candidates.
 
 use kingbus_api::failover::{
-    CandidateStatus, FailoverStatus, Fence, HookStatus, OperationStatus, Step,
+    CandidateStatus, CheckCode, FailoverStatus, Fence, HookStatus, OperationStatus, Step,
 };
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_log::state::intents::{Phase, Stage};
 
 use crate::checks::{self, Checks};
+use crate::choice::Chooser;
 use crate::hooks::HookEvent;
 use crate::mysql::Observation;
 use crate::reconciler::Reconciler;
-use crate::topology::Topology;
 use crate::view::View;
 
 impl Reconciler {
@@ -41,7 +41,7 @@ impl Reconciler {
         status.candidates = view
             .candidates()
             .iter()
-            .map(|one| candidate_status(topology, one))
+            .map(|one| candidate_status(chooser, one))
             .collect();
         status.fence = detached
             .map(|one| one.fence)
@@ -49,11 +49,14 @@ impl Reconciler {
             .min();
         (status.failover_fence, status.fence_risk) =
             failover_fence(view, source.map(|seen| &**seen));
-        // A source that is being fenced or promoted is covered by the intents, which are more recent.
-        status.source_read_only =
-            status.operation.is_none() && source.is_some_and(|seen| !seen.is_writable());
+        // A source that is being replaced or promoted is covered by the intents, which are more recent.
+        let is_changing = status
+            .operation
+            .as_ref()
+            .is_some_and(|one| one.from.is_some());
+        status.source_read_only = !is_changing && source.is_some_and(|seen| !seen.is_writable());
         if view.source().is_some() {
-            status.source_blockers = chooser.check_source(next.as_ref()).1.blockers;
+            status.source_blockers = chooser.check_source(None).1.blockers;
         }
         status
             .source_warnings
@@ -133,14 +136,22 @@ fn failover_fence(view: &View<'_>, source: Option<&Observation>) -> (Fence, Opti
     }
 }
 
-fn candidate_status(topology: Topology<'_>, candidate: &Candidate) -> CandidateStatus {
+fn candidate_status(chooser: Chooser<'_>, candidate: &Candidate) -> CandidateStatus {
+    let topology = chooser.topology;
     let server = candidate.definition.server();
     let is_source = Some(&server) == topology.view.source().as_ref();
     let watch = topology.servers.get(&server);
     let seen = topology.current(&server);
     let Checks { blockers, warnings } = match is_source || server.is_service() {
         true => Checks::default(),
-        false => checks::candidate(topology, &server),
+        false => {
+            let mut checks = checks::candidate(topology, &server);
+            let of_source = chooser.check_source(Some(&server)).1.blockers.into_iter();
+            checks
+                .blockers
+                .extend(of_source.filter(|check| check.code == CheckCode::DataLoss));
+            checks
+        }
     };
     let keeps_up = seen.is_some_and(|seen| is_source || topology.keeps_up(&server, seen));
     let text = match (blockers.first(), seen) {

@@ -189,6 +189,11 @@ impl<'a> Topology<'a> {
         let is_rival = self.source_watch().is_some_and(|source| {
             source.current().is_some_and(|seen| seen.is_writable()) && source.asked_at > since
         });
+        let has_returned = self.view.intents.demoted(server).is_some()
+            && self
+                .servers
+                .get(server)
+                .is_some_and(|watch| watch.started_writable);
         let has_left = seen
             .group
             .as_ref()
@@ -197,6 +202,7 @@ impl<'a> Topology<'a> {
             && !has_left
             && (!is_rival || self.is_in_source_group(seen))
             && !self.awaits_fence(server)
+            && !has_returned
             && !self
                 .own_channels(server, seen)
                 .iter()

@@ -23,6 +23,8 @@ pub struct View<'a> {
     /// Whether no entry at all is waiting to be applied.
     pub is_all_applied: bool,
     pub stream: Stream,
+    /// Since when the stream has been a semi-sync client of the source.
+    pub semi_sync_since: Option<Tick>,
     /// Whether the source is refused because it has lost transactions.
     pub is_refused: bool,
     /// When the source last answered this node's replication connection, or another voter.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, Method, encoded};
 use super::node_args::NodeArgs;
-use super::output::{pretty, say};
+use super::output::{pretty, say, show};
 use super::source::SourceArgs;
 use super::{failover_text, listings};
 use crate::config::user_input;
@@ -96,7 +96,7 @@ impl ListArgs {
             return say(&pretty(&value));
         }
         let status = parse(value)?;
-        say(&(failover_text::candidates(&status) + "\n" + &failover_text::summary(&status)))
+        show(&(failover_text::candidates(&status) + "\n" + &failover_text::summary(&status)))
     }
 }
 

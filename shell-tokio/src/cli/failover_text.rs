@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use kingbus_core::api::failover::{CandidateStatus, Check, FailoverStatus};
+use kingbus_core::api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_core::log::state::failover_state::Server;
 
 use super::status_text::table;
@@ -27,15 +27,13 @@ pub(super) fn candidates(status: &FailoverStatus) -> String {
         } else {
             "blocked"
         };
+        let priority = if one.priority == u32::MAX {
+            "last".to_owned()
+        } else {
+            one.priority.to_string()
+        };
         let version = one.version.as_deref().unwrap_or("?");
-        [
-            &address(one),
-            &one.priority.to_string(),
-            version,
-            writes,
-            state,
-        ]
-        .map(str::to_owned)
+        [&address(one), &priority, version, writes, state].map(str::to_owned)
     };
     let rows: Vec<_> = status.candidates.iter().map(row).collect();
     let mut text = table(["SERVER", "PRIORITY", "VERSION", "WRITES", "STATE"], &rows);
@@ -147,7 +145,17 @@ pub(super) fn plan(
         return Err(format!("{to} is already the source."));
     }
     let blockers = || status.source_blockers.iter().chain(&one.blockers);
-    if blockers().any(|check| stops(&check)) {
+    // The leader's choice can have blockers that only matter for a promotion, if it is promoted already.
+    let own = one
+        .blockers
+        .iter()
+        .filter(|check| check.code == CheckCode::DataLoss || status.next.as_ref() != Some(&to));
+    if status
+        .source_blockers
+        .iter()
+        .chain(own)
+        .any(|check| stops(&check))
+    {
         let hint = if blockers().all(|check| check.forceable) {
             " Use --force to accept the blockers."
         } else {
@@ -160,7 +168,9 @@ pub(super) fn plan(
         "The source becomes read-only, if it is running, and the rest of its binlog is stored."
             .to_owned(),
         format!("{to} applies the rest, and kingbus replicates from it."),
-        format!("{to} stops replicating and is made writable, and the `after` hook runs."),
+        format!(
+            "{to} is made writable, or in a replication group elected, and the `after` hook runs."
+        ),
         "The old source is attached as a replica.".to_owned(),
     ];
     let steps = steps.iter().take(if attaches { 5 } else { 4 }).zip(1..);

@@ -10,7 +10,7 @@ use kingbus_core::api::states::SourceState;
 
 use super::client::{Client, Method, note};
 use super::node_args::NodeArgs;
-use super::output::{pretty, say};
+use super::output::{pretty, say, show};
 use super::status_text;
 use crate::http::source::source_after;
 use crate::http::status::NodeStatus;
@@ -58,7 +58,7 @@ impl StatusArgs {
         }
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         if !self.watch {
-            return say(&status_text::status(&fetch_status(&client)?, colours)).map(|()| 0);
+            return show(&status_text::status(&fetch_status(&client)?, colours)).map(|()| 0);
         }
         loop {
             // Keep watching: an unresponsive node may come back.

@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::time::timeout;
+use tracing::info;
 
 use super::webhook;
 use crate::config::Config;
@@ -34,6 +35,9 @@ pub(super) async fn run(config: &Config, hook: &Hook) -> Result<(), String> {
         .as_ref()
         .map(ToString::to_string)
         .unwrap_or_default();
+    if config.hooks.command.is_some() || config.hooks.url.is_some() {
+        info!("failover: Running the `{event}` hook of operation {operation}");
+    }
     if let Some(script) = &config.hooks.command {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", script]);

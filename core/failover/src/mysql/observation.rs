@@ -206,7 +206,7 @@ impl Observation {
 
     /// Explains why the server could acknowledge a write that kingbus has not acknowledged. `kingbus`
     /// is the number of its semi-sync clients that are kingbus.
-    pub fn semi_sync_gap(&self, kingbus: u64) -> Option<&'static str> {
+    pub fn semi_sync_gap_now(&self, kingbus: u64) -> Option<&'static str> {
         let Some(semi_sync) = self.semi_sync() else {
             return Some("replication is asynchronous");
         };
@@ -216,6 +216,15 @@ impl Observation {
             Some("commits do not wait while no semi-sync replica is connected")
         } else if self.semi_sync_clients() > kingbus {
             Some("another semi-sync replica can acknowledge commits")
+        } else {
+            None
+        }
+    }
+
+    /// The same, also after a restart.
+    pub fn semi_sync_gap(&self, kingbus: u64) -> Option<&'static str> {
+        if let Some(gap) = self.semi_sync_gap_now(kingbus) {
+            Some(gap)
         } else if self.persisted.is_none() {
             Some("this server cannot show whether semi-sync survives a restart")
         } else if !self.semi_sync_survives_restart() {

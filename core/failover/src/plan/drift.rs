@@ -71,6 +71,14 @@ impl Planner<'_> {
             .view
             .definition(source)
             .is_some_and(|one| one.semi_sync);
+        // A single semi-sync client proves nothing unless it is known to be kingbus.
+        let asked_at = self.watch(source).and_then(|watch| watch.asked_at);
+        let is_ours = self
+            .view
+            .semi_sync_since
+            .is_some_and(|since| Some(since) < asked_at);
+        let may_be_ours = is_ours || record.waits_forever;
+        let waits_forever = seen.semi_sync_gap(may_be_ours.into()).is_none();
         SourceRecord {
             uuid: Some(seen.uuid),
             boot: Some(seen.boot),
@@ -79,7 +87,7 @@ impl Planner<'_> {
                 .semi_sync()
                 .or(record.semi_sync)
                 .filter(|_| uses_semi_sync),
-            waits_forever: uses_semi_sync && seen.semi_sync_gap(1).is_none(),
+            waits_forever: uses_semi_sync && waits_forever,
             binlog_filters: seen
                 .binlog_filters
                 .clone()

@@ -96,6 +96,7 @@ impl Planner<'_> {
             Reach::Answered(_) if !self.is_awaited(server) => REFUSED_MS,
             Reach::Answered(_) | Reach::Silent(_) if self.is_awaited(server) => ALERT_MS,
             _ if self.is_awaited(server) => (self.step_ms() / 10).clamp(URGENT_MS, ALERT_MS),
+            Reach::Silent(_) if self.view.intents.demoted(server).is_some() => ALERT_MS,
             _ if self.is_alert() || self.topology().awaits_fence(server) => ALERT_MS,
             _ => CALM_MS,
         };

@@ -6,7 +6,7 @@ use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
 
 use super::Planner;
 use crate::checks::{self, gtids, matters_when_following};
-use crate::hooks::{Hook, HookEvent};
+use crate::hooks::{Hook, HookEvent, HookRuns};
 use crate::mysql::{Action, Privilege};
 use crate::reconciler::Proposal;
 use crate::servers::Reach;
@@ -114,7 +114,12 @@ impl Planner<'_> {
         let Some(watch) = self.watch(&source) else {
             return Ok(());
         };
-        let is_final = operation.force || !operation.promotes;
+        // Nothing undoes what the operator's hook has done to the source.
+        let is_fencing =
+            |runs: &HookRuns| runs.hook.event == HookEvent::Fence && runs.error().is_none();
+        let is_fenced =
+            operation.fence_hook_done || self.state.hook.as_ref().is_some_and(is_fencing);
+        let is_final = operation.force || !operation.promotes || is_fenced;
         let reason = match (operation.cause, operation.phase) {
             (Cause::Unreachable, _) if is_final => None,
             (Cause::Unreachable, _)

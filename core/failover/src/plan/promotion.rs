@@ -52,7 +52,11 @@ impl Planner<'_> {
             return Ok(());
         }
         // The stream proves that the source has the cluster's history, and its commits need it.
-        let is_streaming = self.view.stream != Stream::Down;
+        // One that has run without a break needs no new proof.
+        let is_known = !is_replacement
+            && !self.view.is_refused
+            && self.view.intents.source.boot == Some(seen.boot);
+        let is_streaming = self.view.stream != Stream::Down || is_known;
         let is_alone = !is_replacement || self.fence_others(source).is_none() || promotion.force;
         let is_recent = self
             .watch(source)
@@ -242,6 +246,19 @@ impl Planner<'_> {
     /// Replaces a new source that has failed by the old one or by another candidate.
     fn fall_back(&mut self, promotion: &Promotion, source: &Server, reason: &str) {
         let Some(origin) = &promotion.origin else {
+            // A source that takes writes is left as it is, and alerts report what it is missing.
+            let is_denied = self.watch(source).is_some_and(|watch| watch.is_denied());
+            if let Some(seen) = self
+                .settled(source)
+                .filter(|seen| is_denied && seen.is_writable())
+            {
+                let record = self.source_record(source, &seen);
+                let intents = self.intents();
+                (intents.promotion, intents.source) = (None, record);
+                intents.set_failure(&format!(
+                    "{source} could not be repaired after its restart. {reason}"
+                ));
+            }
             return;
         };
         let cause = match promotion.stage {

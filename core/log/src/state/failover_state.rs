@@ -132,8 +132,7 @@ impl FailoverState {
 
     /// Whether applications must not write to the configured source.
     pub fn blocks_writes(&self) -> bool {
-        let blocks = |switch: &Switch| switch.left || switch.stays;
-        self.switch.as_ref().is_some_and(blocks) || self.intents.blocks_writes()
+        self.switch.as_ref().is_some_and(|switch| switch.left) || self.intents.blocks_writes()
     }
 
     pub fn change(&mut self, change: &FailoverChange) {

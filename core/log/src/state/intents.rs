@@ -210,13 +210,11 @@ impl Intents {
             .find(|one| one.definition.server() == *server)
     }
 
-    /// Whether applications must not write to the configured source.
+    /// Whether applications must not write to the configured source. One that is only being restored
+    /// has never stopped being the writer, and its clients keep their connections.
     pub fn blocks_writes(&self) -> bool {
-        self.is_detached()
-            || self
-                .promotion
-                .as_ref()
-                .is_some_and(|one| one.stage < Stage::Finishing)
+        let is_pending = |one: &Promotion| one.origin.is_some() && one.stage < Stage::Finishing;
+        self.is_detached() || self.promotion.as_ref().is_some_and(is_pending)
     }
 
     pub fn is_detached(&self) -> bool {

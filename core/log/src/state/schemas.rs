@@ -1,4 +1,4 @@
-//! Records where the log stores the schema history ([`History`](kingbus_rows::schema::History)).
+//! Records where the log stores the schema history.
 //! The history is too large for the state, which is copied into every checkpoint, so it is stored
 //! in an entry that the state refers to.
 //!

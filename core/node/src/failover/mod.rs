@@ -92,6 +92,7 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<
             (true, false) => Stream::Sending,
             (true, true) => Stream::CaughtUp,
         },
+        semi_sync_since: ingest.semi_sync_since(),
         is_refused: ingest.refusal(node).is_some(),
         answered_at: ingest.answered_at().filter(|at| *at > Tick(0)),
         voters_cannot_reach: ingest.is_unreachable_from_all(node),

@@ -147,6 +147,14 @@ impl Ingest {
         self.caught_up_since.is_some()
     }
 
+    /// Returns since when the source has been sending to this node as a semi-sync replica.
+    pub(crate) fn semi_sync_since(&self) -> Option<Tick> {
+        match self.state {
+            State::Streaming(since) if self.semi_sync && self.is_sending => Some(since),
+            _ => None,
+        }
+    }
+
     pub(crate) fn answered_at(&self) -> Option<Tick> {
         self.answered_at
     }
