@@ -25,9 +25,6 @@ const MEMBERS_TOKENS: u64 = 1 << 32;
 const PURGE_TOKEN: u64 = 1 << 40;
 const TRANSFER_LEADERSHIP_TOKEN: u64 = 1 << 41;
 
-/// The first token of failover requests.
-pub const FAILOVER_TOKEN: u64 = 1 << 42;
-
 /// The token of the request that sets the retention period.
 pub const RETENTION_TOKEN: u64 = 1 << 43;
 
@@ -54,8 +51,6 @@ pub enum RequestKind {
     Purge,
     /// Transfer leadership.
     TransferLeadership,
-    /// Configure failover candidates.
-    FailoverState,
     /// Set the retention period.
     Retention,
     /// Find a transaction.
@@ -68,7 +63,6 @@ impl RequestKind {
         match token {
             FIND_TOKENS.. => RequestKind::Find,
             RETENTION_TOKEN.. => RequestKind::Retention,
-            FAILOVER_TOKEN.. => RequestKind::FailoverState,
             TRANSFER_LEADERSHIP_TOKEN.. => RequestKind::TransferLeadership,
             PURGE_TOKEN.. => RequestKind::Purge,
             MEMBERS_TOKENS.. => RequestKind::Members,

@@ -9,7 +9,7 @@ use crate::schedule::{CorruptionKind, Structure};
 
 /// Situations that the seeds of `ci/test` must each reach at least once. A probe that is no longer
 /// hit means that the simulator has lost coverage.
-pub const EXPECTED: [&str; 197] = [
+pub const EXPECTED: [&str; 193] = [
     "account_of_the_log_used",
     "acknowledged_before_it_was_applied",
     "acknowledged_by_passing_over",
@@ -116,7 +116,6 @@ pub const EXPECTED: [&str; 197] = [
     "node_renumbered",
     "node_renumbered_again",
     "operator_refused",
-    "order_failed",
     "outside_node_asks_for_votes",
     "outside_node_is_told",
     "part_applied",
@@ -155,7 +154,6 @@ pub const EXPECTED: [&str; 197] = [
     "segment_made",
     "semi_sync_again",
     "semi_sync_given_up",
-    "service_resolved",
     "silent_node_found",
     "silent_source_noticed",
     "snapshot_interrupted",
@@ -179,10 +177,8 @@ pub const EXPECTED: [&str; 197] = [
     "source_reset",
     "source_restored_from_a_copy",
     "source_resumed",
-    "source_retired",
     "source_switched",
     "source_switched_to_lower_file_numbers",
-    "standby_promoted",
     "started_behind_a_seal",
     "started_far_ahead_of_the_index",
     "started_from_a_checkpoint",

@@ -262,7 +262,7 @@ impl Driver {
                 Ok(())
             }
             // madsim schedules have no failover candidates.
-            SourceEffect::Action { .. } => Ok(()),
+            SourceEffect::Task { .. } | SourceEffect::Permit { .. } => Ok(()),
             SourceEffect::Committed { epoch, seq } => {
                 let is_there = self.ask(epoch, Request::Committed(seq));
                 only_what_a_connection_brought_is_acknowledged(self.node, epoch, is_there)

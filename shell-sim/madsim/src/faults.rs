@@ -188,8 +188,8 @@ impl World {
                 self.ask_purge(keep);
                 None
             }
-            // There are no failover candidates here, and a new cluster is never forced.
-            What::SwitchSource | What::Recover { .. } => None,
+            // A new cluster is never forced.
+            What::Recover { .. } => None,
             What::Members { changes } => {
                 self.queue_member_change(&changes);
                 None

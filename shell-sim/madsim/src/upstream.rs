@@ -10,11 +10,11 @@ use crate::address::source_name;
 use crate::faults::ActiveFault;
 use crate::world::World;
 
-/// Returns the maximum number of sources in a run, including a standby and a final replacement.
+/// Returns the maximum number of sources in a run, including a final replacement.
 pub fn sources_max(schedule: &Schedule) -> u64 {
     let promotes = |what: &What| matches!(what, What::Upstream(Upstream::Promote { .. }));
     let faults = schedule.faults.iter();
-    2 + schedule.settings.standby + faults.filter(|fault| promotes(&fault.what)).count() as u64
+    2 + faults.filter(|fault| promotes(&fault.what)).count() as u64
 }
 
 impl World {

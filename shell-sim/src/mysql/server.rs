@@ -240,11 +240,7 @@ impl Server {
                 ))
             }
             ("SHOW", names) if names.contains("'read_only'") => {
-                let mut rows = vec![
-                    ["read_only", if source.read_only { "ON" } else { "OFF" }]
-                        .map(str::to_owned)
-                        .to_vec(),
-                ];
+                let mut rows = vec![["read_only", "OFF"].map(str::to_owned).to_vec()];
                 rows.extend(
                     source
                         .facts()

@@ -16,7 +16,7 @@ const KEPT: [&str; 8] = [
     "terms",
     "reports of members",
     "members whose distance is known",
-    "candidates and what they were told",
+    "watched MySQL servers",
     "dumps",
     "header bytes of a dump",
     "bytes on their way to a replica",

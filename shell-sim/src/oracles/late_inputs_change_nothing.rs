@@ -1,6 +1,5 @@
 //! Checks that a node does not mistake stale inputs for new ones. A shell may still deliver inputs
-//! from a closed source connection, and results of actions from an earlier term as leader
-//! (docs/internals/ingest.md).
+//! from a closed source connection (docs/internals/ingest.md).
 
 use kingbus_core::node::io::SourceInput;
 
@@ -16,14 +15,6 @@ pub fn is_ignored(
     match before == now {
         true => Ok(()),
         false => wrong(node, format!("takes {:.200}", format!("{input:?}"))),
-    }
-}
-
-/// Checks that a new action does not reuse the ID of an outstanding one.
-pub fn check_action_id_unique(node: usize, order: u64, is_new: bool) -> Result<(), Violation> {
-    match is_new {
-        true => Ok(()),
-        false => wrong(node, format!("waits for two orders of number {order}")),
     }
 }
 

@@ -17,7 +17,6 @@ use kingbus_core::binlog::event::{Checksum, GtidEvent, event_len};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::log::chunk::{Chunk, Part};
 use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::failover_state::FailoverChange;
 use kingbus_core::log::state::index::{Content, Row};
 use kingbus_core::protocol::accounts::AccountChange;
 
@@ -38,8 +37,6 @@ pub struct OneHistory {
     beginnings: Vec<GtidSet>,
     /// Skipped GTIDs, with the entries that skip them.
     skipped: Vec<(Index, GtidSet)>,
-    /// The entry that stopped replication from the source because of a failover.
-    pub left: Option<Index>,
     /// The source histories that an operator configured explicitly, or whose divergence was
     /// undetectable.
     accepted_histories: BTreeSet<usize>,
@@ -169,12 +166,7 @@ impl OneHistory {
                 self.executed.union(&lacking);
                 self.skipped.push((entry, lacking));
             }
-            Command::ChangeFailover {
-                change: FailoverChange::Switch(switch),
-                ..
-            } => self.left = switch.filter(|switch| switch.left).map(|_| entry),
             Command::SetSource { definition, .. } => {
-                self.left = None;
                 self.files.is_reconfigured = self.files.was_refused;
                 let number = definition.and_then(|source| source.host.parse().ok());
                 self.accepted_histories
@@ -186,6 +178,7 @@ impl OneHistory {
             | Command::Purge { .. }
             | Command::Follow { .. }
             | Command::ChangeFailover { .. }
+            | Command::SetIntents(_)
             | Command::Consume { .. }
             | Command::Schemas { .. }
             | Command::SetRetention { .. } => {}

@@ -5,7 +5,6 @@ use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::base::types::{Index, TICK_MS};
 use kingbus_core::log::members::{MemberChange, Members, Role};
 use kingbus_core::log::state::catalog::Command;
-use kingbus_core::log::state::failover_state::FailoverChange;
 use kingbus_core::node::config::REQUEST_MS_MAX;
 use kingbus_core::node::io::AdminInput;
 
@@ -49,7 +48,7 @@ impl Requests {
             | AdminInput::StepDown { token }
             | AdminInput::ChangeFailover { token, .. }
             | AdminInput::Consume { token, .. }
-            | AdminInput::SwitchSource { token, .. }
+            | AdminInput::Failover { token, .. }
             | AdminInput::SetLimits { token, .. }
             | AdminInput::Schemas { token }
             | AdminInput::SetSchemas { token, .. }
@@ -128,7 +127,7 @@ impl Open {
             | AdminInput::ChangeAccount { .. }
             | AdminInput::ChangeFailover { .. }
             | AdminInput::Consume { .. }
-            | AdminInput::SwitchSource { .. }
+            | AdminInput::Failover { .. }
             | AdminInput::SetLimits { .. }
             | AdminInput::SetSchemas { .. } => self.is_logged(true, oracles),
             _ => true,
@@ -152,10 +151,6 @@ impl Open {
                 AdminInput::ChangeFailover { change, .. },
                 Command::ChangeFailover { change: is, .. },
             ) => change == is,
-            (AdminInput::SwitchSource { to, .. }, Command::ChangeFailover { change, .. }) => {
-                matches!(change, FailoverChange::Switch(Some(switch))
-                    if to.as_ref().is_none_or(|to| *to == switch.to))
-            }
             (AdminInput::ChangeAccount { change, .. }, Command::Account { change: is, .. }) => {
                 change == is && is_possible(change, *entry, &oracles.history.accounts) == could
             }

@@ -103,6 +103,7 @@ impl Commands {
         let policy = source.failover_state.as_ref().map(|said| Policy {
             after_ms: said.after_ms,
             promotes: said.promotes,
+            attaches: said.attaches_old_source,
         });
         if source.host == set.source
             && (source.state == SourceState::Paused) == (set.paused && set.source.is_some())

@@ -207,8 +207,6 @@ pub enum What {
     /// An operator transfers leadership.
     #[serde(rename = "HandOver")]
     TransferLeadership,
-    /// An operator performs a switchover to another source.
-    SwitchSource,
     /// A replica's connection breaks.
     ReplicaCut {
         /// The one-based replica number.

@@ -47,15 +47,6 @@ settings! {
     older = 0,
     /// 1: a node whose disk was wiped rejoins with a new node ID.
     rejoins = 0,
-    /// 1: a server replicates from the store and is a failover candidate. 2: the same, discovered
-    /// through SRV records.
-    standby = 0,
-    /// 1: the standby receives nothing until it is asked to catch up.
-    standby_lags = 0,
-    /// The time without a source after which failover starts, in milliseconds.
-    failover_ms = 1_000,
-    /// The share of failover actions that fail. An equal share completes late.
-    order_trouble_ppm = 0,
     /// The only node that is near the source, or 0 if all are.
     near = 0,
 

@@ -107,7 +107,6 @@ impl fmt::Display for What {
             What::Purge { keep } => write!(f, "purge keep {keep}"),
             What::TransferLeadership => write!(f, "hand-over"),
             What::Recover { target } => write!(f, "recover {target}"),
-            What::SwitchSource => write!(f, "switch-source"),
             What::ReplicaCut { replica, moment } => write!(f, "replica-cut {replica} {moment}"),
             What::ReplicaLost { replica } => write!(f, "replica-lost {replica}"),
             What::ReplicaFresh { replica } => write!(f, "replica-fresh {replica}"),
@@ -380,7 +379,6 @@ impl<'a> Words<'a> {
             "recover" => What::Recover {
                 target: self.target()?,
             },
-            "switch-source" => What::SwitchSource,
             "purge" => What::Purge {
                 keep: {
                     self.this("keep")?;

@@ -124,7 +124,6 @@ impl Source {
             shapes: Rng::new(seed, "shapes of another life", life),
             due: None,
             up: false,
-            read_only: self.read_only,
             lost: self.lost || keep < self.transactions.len() || last_file + 1 < self.files.len(),
             semi_sync,
         };

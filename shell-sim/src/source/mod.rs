@@ -20,7 +20,7 @@ use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use self::events::EventContext;
 pub use self::link::Link;
 use self::semi_sync::SemiSync;
-pub use self::sources::{STANDBY, Sources};
+pub use self::sources::Sources;
 pub use self::stream::{Piece, Stream};
 use self::transactions::{Recipe, TransactionKind};
 pub use self::wire::Wire;
@@ -65,7 +65,6 @@ pub struct Source {
     due: Option<NewFile>,
     /// Whether the server is running.
     pub up: bool,
-    pub read_only: bool,
     /// Whether it has ever lost data.
     pub lost: bool,
     /// The semi-sync state of its clients.
@@ -154,7 +153,6 @@ impl Source {
             shapes: Rng::new(seed, "shapes", number),
             due: None,
             up: true,
-            read_only: false,
             lost: false,
             semi_sync: SemiSync::new(world),
         }
@@ -264,7 +262,7 @@ impl Source {
             purged: self.purged.clone(),
             semi_sync: self.semi_sync.is_there(),
             variables: self.variables.clone(),
-            read_only: self.read_only,
+            read_only: false,
         }
     }
 
@@ -287,10 +285,7 @@ impl Source {
 
     /// Whether the server is running and a client can commit.
     pub fn may_commit(&self) -> bool {
-        self.up
-            && !self.read_only
-            && self.due.is_none()
-            && self.semi_sync.lets_commit(self.transactions.len())
+        self.up && self.due.is_none() && self.semi_sync.lets_commit(self.transactions.len())
     }
 
     /// Checks the semi-sync timeout. Returns whether it expires now.

@@ -21,42 +21,15 @@ pub struct Sources {
     seed: u64,
 }
 
-/// The source number of the failover candidate, if there is one.
-pub const STANDBY: u64 = 2;
-
 impl Sources {
-    /// Creates one source with its initial history, and a standby if configured.
+    /// Creates one source with its initial history.
     pub fn new(seed: u64, world: &Settings) -> Sources {
-        let mut histories = vec![Source::new(seed, world)];
-        if world.standby > 0 {
-            let nothing = (&GtidSet::new(), std::iter::empty());
-            let mut standby = Source::follower(seed, (STANDBY, 1), world, nothing);
-            standby.read_only = true;
-            histories.push(standby);
-        }
         Sources {
-            now: (0..histories.len()).collect(),
-            histories,
+            now: vec![0],
+            histories: vec![Source::new(seed, world)],
             primary: 0,
             seed,
         }
-    }
-
-    /// Replicates the store's transactions, except the last `lag`, to a server. Does nothing unless
-    /// the server is read-only and not the primary.
-    pub fn replica_reads(&mut self, number: u64, history: &OneHistory, lag: usize) {
-        let at = self.now[number as usize - 1];
-        if number as usize - 1 == self.primary || !self.histories[at].read_only {
-            return;
-        }
-        let mut recipes = self.recipes(history.purged());
-        let stored = history.transactions();
-        let upto = stored.len().saturating_sub(lag);
-        recipes.extend(stored[..upto].iter().map(|stored| stored.recipe));
-        let standby = &mut self.histories[at];
-        standby.catch_up(recipes.into_iter());
-        standby.set_purged(&history.never_had());
-        standby.semi_sync.acknowledge_all(&standby.transactions);
     }
 
     /// Sets the wall clock of all servers. Clocks never go backwards.
@@ -64,12 +37,6 @@ impl Sources {
         for source in &mut self.histories {
             source.context.second = source.context.second.max(unix_s);
         }
-    }
-
-    /// Sets `read_only` on a server.
-    pub fn set_read_only(&mut self, number: u64, read_only: bool) {
-        let at = self.now[number as usize - 1];
-        self.histories[at].read_only = read_only;
     }
 
     /// Returns the source that clients write to.
@@ -124,7 +91,6 @@ impl Sources {
     pub fn return_to(&mut self, number: u64) {
         self.primary = (number.max(1) as usize - 1) % self.now.len();
         let source = self.primary_mut();
-        source.read_only = false;
         if !source.up {
             source.restart();
         }

@@ -8,6 +8,7 @@ use kingbus_core::api::states::{NodeRole, SourceState};
 use kingbus_core::api::status::Status;
 use kingbus_core::base::types::{Index, TICK_MS};
 use kingbus_core::binlog::scn::Scn;
+use kingbus_core::failover::{Request, Switchover};
 use kingbus_core::log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_core::log::state::failover_state::{Candidate, FailoverChange, Server};
 use kingbus_core::log::state::schemas::NewSchemas;
@@ -17,7 +18,6 @@ use super::{Event, World};
 use crate::operator::{ADMIN_TOKENS, server};
 use crate::oracles::{Violation, check_leadership_transferred, found_by_time_is_true};
 use crate::rng::Rng;
-use crate::source::STANDBY;
 
 /// The tokens of the status requests immediately before and after a node's health check.
 pub(super) const BEFORE_HEALTH_CHECK: u64 = ADMIN_TOKENS;
@@ -145,12 +145,12 @@ impl World {
                     false => FailoverChange::Remove(named(NOBODY)),
                 },
             },
-            (15, _) => AdminInput::SwitchSource {
+            (15, _) => AdminInput::Failover {
                 token,
-                to: Some(named(match settings.standby {
-                    0 => NOBODY,
-                    _ => *rng.pick(&[1, STANDBY, NOBODY]),
-                })),
+                request: Request::Switchover(Switchover {
+                    to: Some(named(NOBODY)),
+                    ..Switchover::default()
+                }),
             },
             (16..=21, Some(stored)) => AdminInput::Find {
                 token,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kingbus_core::base::types::{Epoch, ReplicaId, Span};
 use kingbus_core::log::Done;
-use kingbus_core::node::io::{Action, DiskEffect, Input, SourceInput};
+use kingbus_core::node::io::{DiskEffect, Input, SourceInput};
 
 /// A simulation event. Node indexes are zero-based. `life` is the node's incarnation; events for an
 /// earlier one are dropped.
@@ -64,14 +64,6 @@ pub enum Event {
         life: u64,
         epoch: Epoch,
         source: u64,
-    },
-    /// A server receives a failover action from a node.
-    Action {
-        node: usize,
-        life: u64,
-        number: u64,
-        server: u64,
-        order: Action,
     },
     /// Events of the source arrive at a node.
     SourceRead {
@@ -176,7 +168,6 @@ impl Event {
             | Event::Done { node, .. }
             | Event::SourceLogin { node, .. }
             | Event::SourceLook { node, .. }
-            | Event::Action { node, .. }
             | Event::SourceRead { node, .. }
             | Event::SourceLost { node, .. }
             | Event::SourceRefuses { node, .. }

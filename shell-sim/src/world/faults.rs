@@ -119,7 +119,6 @@ impl World {
             What::Purge { keep } => self.ask_purge(keep)?,
             What::TransferLeadership => self.request_leadership_transfer()?,
             What::Recover { target } => self.recover(self.resolve(target))?,
-            What::SwitchSource => self.ask_switch()?,
             What::ReplicaCut { replica, moment } => self.cut_replica(replica, moment)?,
             What::ReplicaLost { replica } => self.lose_replica(replica),
             What::ReplicaFresh { replica } => self.fresh_replica(replica)?,
@@ -183,7 +182,6 @@ impl World {
             | What::Purge { .. }
             | What::TransferLeadership
             | What::Recover { .. }
-            | What::SwitchSource
             | What::ReplicaFresh { .. }
             | What::ReplicaHole { .. }
             | What::ReplicaCut { .. } => {}

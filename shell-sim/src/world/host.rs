@@ -140,8 +140,6 @@ pub struct Process {
     pub ended: BTreeSet<ReplicaId>,
     /// Requests that it has not answered.
     pub requests: Requests,
-    /// The IDs of its outstanding failover actions.
-    pub orders: BTreeSet<u64>,
     /// Inputs of its last connection to the source.
     pub of_source: Vec<SourceInput>,
     /// The results of its health checks.

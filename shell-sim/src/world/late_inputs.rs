@@ -28,11 +28,10 @@ impl World {
     pub(super) fn keep_for_later(&mut self, node: usize, input: &SourceInput) {
         let is_of_none = matches!(
             input,
-            SourceInput::Executed { .. }
-                | SourceInput::Probed {
-                    epoch: Epoch(0),
-                    ..
-                }
+            SourceInput::Probed {
+                epoch: Epoch(0),
+                ..
+            }
         );
         if self.schedule.settings.admin > 0
             && !is_of_none

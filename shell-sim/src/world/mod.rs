@@ -28,7 +28,6 @@ mod replicas;
 mod retention;
 mod source_wire;
 mod sources;
-mod standby;
 mod start;
 mod startup_corruption;
 mod timeline;
@@ -37,7 +36,7 @@ mod upstream;
 mod wipe;
 
 use kingbus_core::base::types::{Index, NodeId, TICK_MS};
-use kingbus_core::node::io::{AdminInput, DiskInput, Effect, Input, PeerInput, SourceInput};
+use kingbus_core::node::io::{AdminInput, DiskInput, Effect, Input, PeerInput};
 
 use self::admin::Admin;
 use self::armed_cuts::ArmedCuts;
@@ -51,7 +50,6 @@ use self::members::ReconfigurationState;
 use self::operator::OperatorState;
 use self::peers::announced_commit;
 use self::recorded::Recorded;
-use self::standby::StandbySetup;
 use self::timeline::Timeline;
 use crate::model_bugs::ModelBug;
 use crate::network::Network;
@@ -92,7 +90,6 @@ pub struct World {
     recorded: Option<Recorded>,
     source_setup: SourceSetup,
     operator: OperatorState,
-    standby: StandbySetup,
     member_changes: PendingMemberChanges,
     reconfiguration: ReconfigurationState,
     cuts: ArmedCuts,
@@ -150,7 +147,6 @@ impl World {
             consumer: Consumer::new(seed),
             source_setup: SourceSetup::default(),
             operator: OperatorState::default(),
-            standby: StandbySetup::default(),
             member_changes: PendingMemberChanges::default(),
             reconfiguration: ReconfigurationState::default(),
             cuts: ArmedCuts::default(),
@@ -273,13 +269,6 @@ impl World {
                 epoch,
                 source,
             } => self.source_look(node, life, epoch, source),
-            Event::Action {
-                node,
-                life,
-                number,
-                server,
-                order,
-            } => self.action_arrives(node, life, number, (server, order)),
             Event::SourceRead { node, life, epoch } => self.source_read(node, life, epoch),
             Event::SourceAck {
                 over: Some(link), ..
@@ -419,9 +408,6 @@ impl World {
                 host.confirmed_us.get_or_insert(self.now_us);
             }
             Input::Disk(DiskInput::Full(is)) => host.process.is_full = *is,
-            Input::Source(SourceInput::Executed { number, .. }) => {
-                host.process.orders.remove(number);
-            }
             Input::Source(input) => self.keep_for_later(node, input),
             Input::Admin(AdminInput::Archive { error }) => {
                 host.process.is_unarchived = error.is_some();

@@ -43,7 +43,6 @@ impl World {
         if self.rest.is_some() {
             return Ok(());
         }
-        self.configure_standby()?;
         self.set_retention_period()?;
         if self.source_setup.is_done() {
             return Ok(());
@@ -85,10 +84,6 @@ impl World {
             }
             RequestKind::TransferLeadership => {
                 return self.leadership_transfer_answered(node, done);
-            }
-            RequestKind::FailoverState => {
-                self.standby_answered(token, done);
-                return Ok(());
             }
             RequestKind::Retention => {
                 self.operator.retention_period_set |= done;
@@ -234,7 +229,7 @@ impl World {
 
     /// Checks that a node reports unreachable members, and records its alerts. Some alerts are
     /// ignored because they persist in a healthy run: an identity mismatch stays raised for
-    /// minutes, the replicas and a former source have errant GTIDs, not every binlog file can be
+    /// minutes, the replicas have errant GTIDs, no candidate exists, not every binlog file can be
     /// purged, and only the next transaction shows that a source has resumed semi-sync.
     fn check_unreachable_alerts(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let found = status.alerts.iter();
@@ -242,7 +237,7 @@ impl World {
             Kind::IdentityMismatch,
             Kind::ErrantGtids,
             Kind::PurgeBlocked,
-            Kind::CandidateDiverged,
+            Kind::NoUsableCandidate,
             Kind::SourceDoesNotWait,
         ]
         .map(Kind::name);

@@ -12,7 +12,7 @@ use super::upstream::source_number;
 use super::{Event, World};
 use crate::model_bugs::ModelBug;
 use crate::oracles::{
-    PURGED, Violation, check_old_source_not_used, check_refusal_persists, no_silent_merge,
+    PURGED, Violation, check_refusal_persists, no_silent_merge,
     only_what_a_connection_brought_is_acknowledged, only_who_leads_follows,
     the_source_is_understood,
 };
@@ -35,9 +35,6 @@ impl World {
         match effect {
             SourceEffect::Connect { epoch, definition } => {
                 check_refusal_persists(node, self.hosts[node].refused)?;
-                let next = self.oracles.state.next(node);
-                let left = self.oracles.history.left.is_some_and(|at| at < next);
-                check_old_source_not_used(node, left)?;
                 // No node can detect that it was paused immediately after the confirmation.
                 let knew_us = self.hosts[node].confirmed_us.unwrap_or(self.now_us);
                 let leads_us = knew_us.saturating_sub(self.timeline.elected_us());
@@ -69,11 +66,8 @@ impl World {
                 };
                 self.after(us, look);
             }
-            SourceEffect::Action {
-                number,
-                definition,
-                order,
-            } => self.send_action(node, life, number, (&definition, order))?,
+            // The failover simulation has the servers that these need.
+            SourceEffect::Task { .. } | SourceEffect::Permit { .. } => {}
             SourceEffect::Committed { epoch, seq } => {
                 let link = current(&mut self.hosts[node].link, epoch);
                 only_what_a_connection_brought_is_acknowledged(node, epoch, link.is_some())?;

@@ -10,7 +10,6 @@ mod outage;
 mod purge;
 mod replicas;
 mod source_partitions;
-mod standby;
 mod steady;
 mod upgrades;
 mod upstream;
@@ -46,8 +45,6 @@ impl Schedule {
         faults.extend(leadership_transfer::faults(seed, &settings));
         faults.extend(replicas::faults(seed, &settings));
         faults.extend(source_partitions::faults(seed, nodes, &settings));
-        standby::settings(seed, &mut settings);
-        faults.extend(standby::faults(seed, &settings));
         let is_wipe = |fault: &Fault| matches!(fault.what, What::Hardware(Hardware::Wipe { .. }));
         if !faults.iter().any(is_wipe) {
             // A wiped node does not participate, so its old binary would keep the others from
