@@ -9,6 +9,7 @@
 pub mod connection;
 pub mod convergence;
 pub mod disk;
+pub mod failover;
 pub mod frames;
 #[cfg(feature = "injected-bugs")]
 pub mod injected;

@@ -1,0 +1,3 @@
+//! Simulates failover: real nodes, several model MySQL servers, and applications that write to them.
+
+pub mod model;

@@ -1,0 +1,304 @@
+//! Models everything that waits: writes, commits, semi-sync, and the metadata locks between them.
+//!
+//! `SET read_only` needs the global read lock. It waits for running writes and for commits, and new
+//! writes queue behind it. A transaction that is idle does not hold it up, and fails at its commit.
+
+use kingbus_core::binlog::gtid::{Gtid, Tsid};
+use kingbus_core::source::Reply;
+
+use super::variables::{ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
+use super::{Entry, Server, SessionId, error, value};
+
+/// What a statement is doing or waiting for.
+#[derive(Clone, Debug)]
+pub(super) enum Work {
+    /// A write of this duration waits for its metadata lock.
+    Queued {
+        duration_ms: u64,
+    },
+    Writing {
+        until_ms: u64,
+    },
+    /// A commit waits for its metadata lock, or for the binlog.
+    Flushing {
+        holds_lock: bool,
+    },
+    Committing(Commit),
+    ReadOnly {
+        name: &'static str,
+        persists: bool,
+    },
+    /// A rotation holds the binlog's lock while it waits for prepared transactions.
+    Rotating,
+    /// `SHOW BINARY LOG STATUS` waits for that lock.
+    ReadingBinlogStatus,
+    /// `STOP REPLICA` waits for the applier's commit.
+    Stopping {
+        channel: String,
+        receiver: bool,
+    },
+    Electing,
+}
+
+/// A transaction that is in the binlog, and may have to wait for an acknowledgement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Commit {
+    gtid: Gtid,
+    /// The number of binlog entries up to and including it.
+    end: usize,
+    since_ms: u64,
+}
+
+impl Work {
+    pub(super) fn survives_kill(&self) -> bool {
+        matches!(
+            self,
+            Work::Committing(_) | Work::Rotating | Work::Stopping { .. }
+        )
+    }
+
+    fn blocks_read_only(&self) -> bool {
+        matches!(
+            self,
+            Work::Writing { .. } | Work::Flushing { holds_lock: true } | Work::Committing(_)
+        )
+    }
+}
+
+impl Server {
+    /// Starts an `INSERT` that runs for `duration_ms`, and returns its reply unless it has to wait.
+    /// Outside a transaction it also commits.
+    pub fn write(&mut self, id: SessionId, duration_ms: u64) -> Option<Reply> {
+        let work = match self.check_writable(id) {
+            Ok(()) => Work::Queued { duration_ms },
+            Err(reply) => return Some(reply),
+        };
+        self.begin_work(id, "INSERT INTO d.t VALUES (NULL)", work)
+    }
+
+    /// Handles a dump's acknowledgement of the first `entries` entries of the binlog.
+    pub fn acknowledge(&mut self, dump: SessionId, entries: usize) {
+        if self
+            .sessions
+            .get(&dump)
+            .is_some_and(|one| matches!(one.dump, Some((_, true))))
+        {
+            self.acknowledged = self.acknowledged.max(entries);
+            let is_current = self.binlog[self.acknowledged..]
+                .iter()
+                .all(|one| *one == Entry::Rotation);
+            self.is_semi_sync_active |= is_current && self.is_on(ENABLED);
+            self.settle();
+        }
+    }
+
+    /// Commits a transaction without waiting for anything, as a group's applier does.
+    pub fn apply(&mut self, gtid: Gtid) {
+        if !self.logged.contains(&gtid) {
+            self.log(gtid);
+            self.executed.add(gtid);
+        }
+    }
+
+    /// `Rpl_semi_sync_source_status`.
+    pub fn is_semi_sync_active(&self) -> bool {
+        self.is_semi_sync_active
+    }
+
+    /// Whether a statement is waiting to make the server read-only, so that new writes queue.
+    pub fn is_becoming_read_only(&self) -> bool {
+        self.works()
+            .any(|work| matches!(work, Work::ReadOnly { .. }))
+    }
+
+    /// Whether a write or a commit is in progress.
+    pub fn is_writing(&self) -> bool {
+        self.works().any(Work::blocks_read_only) || self.waiting_commits() > 0
+    }
+
+    pub(super) fn semi_sync_clients(&self) -> usize {
+        self.sessions
+            .values()
+            .filter(|one| matches!(one.dump, Some((_, true))))
+            .count()
+    }
+
+    /// Whether the settings and the connected replicas let semi-sync be active.
+    pub(super) fn would_wait(&self) -> bool {
+        self.is_on(ENABLED) && (self.is_on(WAIT_NO_REPLICA) || self.semi_sync_clients() > 0)
+    }
+
+    /// Returns the number of commits that wait for an acknowledgement.
+    pub fn waiting_commits(&self) -> usize {
+        let clients = self
+            .works()
+            .filter(|work| matches!(work, Work::Committing(_)));
+        clients.count()
+            + self
+                .channels
+                .iter()
+                .filter(|one| one.commit.is_some())
+                .count()
+    }
+
+    pub(super) fn is_rotating(&self) -> bool {
+        self.works().any(|work| matches!(work, Work::Rotating))
+    }
+
+    pub(super) fn begin_work(
+        &mut self,
+        id: SessionId,
+        statement: &str,
+        work: Work,
+    ) -> Option<Reply> {
+        let session = self
+            .sessions
+            .get_mut(&id)
+            .expect("the session is connected");
+        (session.work, session.since_ms) = (Some(work), self.now_ms);
+        statement.clone_into(&mut session.statement);
+        self.settle();
+        self.reply(id)
+    }
+
+    /// Continues every statement and applier until none can proceed.
+    pub(super) fn settle(&mut self) {
+        let mut has_moved = true;
+        while has_moved {
+            has_moved = self.run_appliers();
+            let waiting = self
+                .sessions
+                .iter()
+                .filter_map(|(id, one)| Some((*id, one.work.clone()?)));
+            for (id, work) in waiting.collect::<Vec<_>>() {
+                has_moved |= self.sessions.contains_key(&id) && self.proceed(id, work);
+            }
+        }
+    }
+
+    /// Takes the next step of a statement, and returns whether there was one.
+    fn proceed(&mut self, id: SessionId, work: Work) -> bool {
+        let (session, now_ms) = (&self.sessions[&id], self.now_ms);
+        let is_late = session.since_ms + session.lock_wait_ms <= now_ms;
+        let is_locked_out = match work {
+            Work::Queued { .. } | Work::Flushing { holds_lock: false } => {
+                self.is_becoming_read_only()
+            }
+            Work::ReadOnly { .. } => self.is_writing(),
+            _ => false,
+        };
+        let next = match work {
+            _ if is_locked_out && is_late => Err(error(
+                1205,
+                "Lock wait timeout exceeded; try restarting transaction",
+            )),
+            _ if is_locked_out => return false,
+            Work::Queued { duration_ms } => self.check_writable(id).map(|()| {
+                self.session(id).wrote_ms.get_or_insert(now_ms);
+                Work::Writing {
+                    until_ms: now_ms + duration_ms,
+                }
+            }),
+            Work::Writing { until_ms } if until_ms > now_ms => return false,
+            Work::Writing { .. } if session.is_in_transaction => Err(Reply::Done),
+            Work::Flushing { holds_lock: true } if self.is_rotating() => return false,
+            Work::Writing { .. } | Work::Flushing { holds_lock: false } => {
+                Ok(Work::Flushing { holds_lock: true })
+            }
+            Work::Flushing { holds_lock: true } => self.flush(id),
+            Work::Committing(commit) if !self.complete(commit) => return false,
+            Work::Committing(commit) => {
+                let session = self.session(id);
+                (session.committed, session.wrote_ms) = (Some(commit.gtid), None);
+                Err(Reply::Done)
+            }
+            Work::ReadOnly { name, persists } => {
+                self.store(id, name, "ON", persists);
+                Err(Reply::Done)
+            }
+            Work::Rotating if !self.executed.contains_set(&self.logged) => return false,
+            Work::Rotating => {
+                self.binlog.push(Entry::Rotation);
+                Err(Reply::Done)
+            }
+            Work::ReadingBinlogStatus if self.is_rotating() => return false,
+            Work::ReadingBinlogStatus => Err(self.binlog_status()),
+            Work::Stopping { channel, receiver } if !self.stop_applier(&channel, receiver) => {
+                return false;
+            }
+            Work::Stopping { .. } => Err(Reply::Done),
+            Work::Electing
+                if self
+                    .group
+                    .as_ref()
+                    .is_some_and(|one| one.election.is_some()) =>
+            {
+                return false;
+            }
+            Work::Electing => Err(value("Primary server switched")),
+        };
+        match next {
+            Ok(work) => self.session(id).work = Some(work),
+            Err(reply) => self.finish(id, reply),
+        }
+        true
+    }
+
+    fn flush(&mut self, id: SessionId) -> Result<Work, Reply> {
+        self.check_writable(id)
+            .inspect_err(|_| self.session(id).wrote_ms = None)?;
+        let group = self.group.as_ref().filter(|group| group.is_online);
+        let uuid = group.map_or(self.uuid(), |group| group.name);
+        let gno = self.logged.of_uuid(uuid).count() + 1;
+        Ok(Work::Committing(self.log(Gtid {
+            tsid: Tsid::untagged(uuid),
+            gno,
+        })))
+    }
+
+    pub(super) fn log(&mut self, gtid: Gtid) -> Commit {
+        self.binlog.push(Entry::Transaction(gtid));
+        self.logged.add(gtid);
+        if self.variable(WAIT_POINT) == "AFTER_COMMIT" {
+            self.executed.add(gtid);
+        }
+        Commit {
+            gtid,
+            end: self.binlog.len(),
+            since_ms: self.now_ms,
+        }
+    }
+
+    /// Completes a commit, unless it must still wait for semi-sync. Returns whether it did.
+    pub(super) fn complete(&mut self, commit: Commit) -> bool {
+        if self.is_semi_sync_active && self.acknowledged < commit.end {
+            let timeout_ms = self.variable(TIMEOUT).parse().unwrap_or(0);
+            if self.now_ms - commit.since_ms < timeout_ms {
+                return false;
+            }
+            self.is_semi_sync_active = false;
+        }
+        self.executed.add(commit.gtid);
+        true
+    }
+
+    fn check_writable(&self, id: SessionId) -> Result<(), Reply> {
+        let option = match self.is_on("super_read_only") {
+            true => "super-read-only",
+            false if self.is_on("read_only") && !self.has(id, "CONNECTION_ADMIN") => "read-only",
+            false => return Ok(()),
+        };
+        let text = format!(
+            "The MySQL server is running with the --{option} option so it cannot execute this statement"
+        );
+        Err(error(1290, text))
+    }
+
+    fn works(&self) -> impl Iterator<Item = &Work> {
+        self.sessions.values().filter_map(|one| one.work.as_ref())
+    }
+
+    pub(super) fn session(&mut self, id: SessionId) -> &mut super::Session {
+        self.sessions.get_mut(&id).expect("the session exists")
+    }
+}

@@ -1,0 +1,218 @@
+//! Models logins, privileges and the life of a session, which can outlast its connection.
+
+use kingbus_core::binlog::gtid::{Gtid, Uuid};
+use kingbus_core::source::Reply;
+
+use super::commits::Work;
+use super::{Server, Version, error};
+
+/// The defaults of `lock_wait_timeout` and `wait_timeout`.
+const LOCK_WAIT_MS: u64 = 31_536_000_000;
+const IDLE_MS: u64 = 28_800_000;
+
+/// `CONNECTION_ID()`. Unlike on a real server, it is not reused after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SessionId(pub u64);
+
+/// The connection slots that are available.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Slots {
+    Free,
+    /// Only the slot for an account with `CONNECTION_ADMIN` or `SUPER`.
+    Reserved,
+    None,
+}
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) user: String,
+    /// The client has closed the connection. The server notices when the statement ends.
+    pub(super) is_abandoned: bool,
+    pub(super) is_killed: bool,
+    pub(super) timestamp: Option<u64>,
+    pub(super) lock_wait_ms: u64,
+    pub(super) idle_ms_max: u64,
+    /// When its statement began or ended.
+    pub(super) since_ms: u64,
+    pub(super) work: Option<Work>,
+    pub(super) statement: String,
+    pub(super) reply: Option<Reply>,
+    /// Whether it has executed `BEGIN`.
+    pub(super) is_in_transaction: bool,
+    /// When its transaction first wrote a row.
+    pub(super) wrote_ms: Option<u64>,
+    pub(super) committed: Option<Gtid>,
+    /// If it is a binlog dump: the replica's UUID, and whether the replica uses semi-sync.
+    pub(super) dump: Option<(Uuid, bool)>,
+}
+
+impl Server {
+    /// Logs in to a running server. The error is a [`Reply::Error`].
+    pub fn connect(&mut self, user: &str, password: &str) -> Result<SessionId, Reply> {
+        assert!(self.is_up, "a stopped server does not answer");
+        let is_known = self
+            .accounts
+            .get(user)
+            .is_some_and(|one| one.password == password);
+        let is_admin = self.user_has(user, "CONNECTION_ADMIN");
+        match self.slots {
+            Slots::None => return Err(error(1040, "Too many connections")),
+            _ if !is_known => return Err(error(1045, format!("Access denied for user '{user}'"))),
+            Slots::Reserved if !is_admin => return Err(error(1040, "Too many connections")),
+            _ if self.is_on("offline_mode") && !is_admin => {
+                return Err(error(3032, "The server is currently in offline mode"));
+            }
+            Slots::Free | Slots::Reserved => {}
+        }
+        self.last_session += 1;
+        let session = Session {
+            user: user.to_owned(),
+            is_abandoned: false,
+            is_killed: false,
+            timestamp: None,
+            lock_wait_ms: LOCK_WAIT_MS,
+            idle_ms_max: IDLE_MS,
+            since_ms: self.now_ms,
+            work: None,
+            statement: String::new(),
+            reply: None,
+            is_in_transaction: false,
+            wrote_ms: None,
+            committed: None,
+            dump: None,
+        };
+        self.sessions.insert(SessionId(self.last_session), session);
+        Ok(SessionId(self.last_session))
+    }
+
+    /// Closes the client's end of a connection. A statement that is waiting continues to wait.
+    pub fn disconnect(&mut self, id: SessionId) {
+        match self.sessions.get_mut(&id) {
+            Some(session) if session.work.is_some() => session.is_abandoned = true,
+            Some(_) => self.end_session(id),
+            None => {}
+        }
+    }
+
+    /// Whether the server's end of a connection is open.
+    pub fn is_connected(&self, id: SessionId) -> bool {
+        self.sessions
+            .get(&id)
+            .is_some_and(|one| !one.is_killed && !one.is_abandoned)
+    }
+
+    /// Takes the reply to a statement that had to wait.
+    pub fn reply(&mut self, id: SessionId) -> Option<Reply> {
+        self.sessions.get_mut(&id)?.reply.take()
+    }
+
+    /// Returns the GTID of a session's latest commit.
+    pub fn committed(&self, id: SessionId) -> Option<Gtid> {
+        self.sessions.get(&id)?.committed
+    }
+
+    /// Turns a session into a binlog dump, which replaces an earlier dump of the same replica.
+    pub fn begin_dump(&mut self, id: SessionId, replica: Uuid, is_semi_sync: bool) {
+        let dump = Some((replica, is_semi_sync && self.options.has_semi_sync));
+        self.sessions
+            .retain(|_, one| one.dump.is_none_or(|(uuid, _)| uuid != replica));
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.dump = dump;
+        }
+    }
+
+    /// Whether a session's account has a privilege, directly or through `SUPER`.
+    pub(super) fn has(&self, id: SessionId, privilege: &str) -> bool {
+        self.user_has(&self.sessions[&id].user, privilege)
+    }
+
+    fn user_has(&self, user: &str, privilege: &str) -> bool {
+        let has = |name| {
+            self.accounts
+                .get(user)
+                .is_some_and(|one| one.privileges.contains(name))
+        };
+        let is_dynamic = privilege.ends_with("_ADMIN");
+        let exists = !is_dynamic || self.options.version > Version::V5_7;
+        exists && has(privilege)
+            || has("ALL PRIVILEGES")
+            || (is_dynamic || privilege == "REPLICATION CLIENT") && has("SUPER")
+    }
+
+    pub(super) fn require(&self, id: SessionId, privilege: &str) -> Result<(), Reply> {
+        let text =
+            || format!("Access denied; you need the {privilege} privilege for this operation");
+        self.has(id, privilege)
+            .then_some(())
+            .ok_or_else(|| error(1227, text()))
+    }
+
+    pub(super) fn kill_statement(&mut self, id: SessionId, victim: SessionId) -> Result<(), Reply> {
+        let Some(session) = self.sessions.get(&victim) else {
+            return Err(error(1094, format!("Unknown thread id: {}", victim.0)));
+        };
+        if session.user != self.sessions[&id].user && !self.has(id, "CONNECTION_ADMIN") {
+            return Err(error(
+                1095,
+                format!("You are not owner of thread {}", victim.0),
+            ));
+        }
+        self.kill_session(victim);
+        Ok(())
+    }
+
+    /// Closes the connection. What cannot be interrupted, such as a wait for semi-sync, continues.
+    pub fn kill_session(&mut self, id: SessionId) {
+        match self.sessions.get_mut(&id) {
+            Some(session) if session.work.as_ref().is_some_and(Work::survives_kill) => {
+                session.is_killed = true
+            }
+            Some(_) => self.end_session(id),
+            None => {}
+        }
+    }
+
+    /// Disconnects the clients that may not use a server in `offline_mode`.
+    pub(super) fn go_offline(&mut self) {
+        let all = self.sessions.keys().copied();
+        for id in all
+            .filter(|id| !self.has(*id, "CONNECTION_ADMIN"))
+            .collect::<Vec<_>>()
+        {
+            self.kill_session(id);
+        }
+    }
+
+    /// Ends a session's statement.
+    pub(super) fn finish(&mut self, id: SessionId, reply: Reply) {
+        let now_ms = self.now_ms;
+        match self.sessions.get_mut(&id) {
+            Some(session) if session.is_abandoned || session.is_killed => self.end_session(id),
+            Some(session) => {
+                (session.work, session.reply, session.since_ms) = (None, Some(reply), now_ms)
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn expire_sessions(&mut self) {
+        let is_idle = |one: &Session| one.work.is_none() && one.dump.is_none();
+        let all = self.sessions.iter();
+        let expired =
+            all.filter(|(_, one)| is_idle(one) && one.since_ms + one.idle_ms_max <= self.now_ms);
+        for id in expired.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.end_session(id);
+        }
+    }
+
+    fn end_session(&mut self, id: SessionId) {
+        let was_dump = self
+            .sessions
+            .remove(&id)
+            .is_some_and(|one| one.dump.is_some());
+        self.user_locks.retain(|_, holder| *holder != id);
+        if was_dump && !self.would_wait() {
+            self.is_semi_sync_active = false;
+        }
+    }
+}
