@@ -379,7 +379,7 @@ impl Checker<'_> {
             true => self.require(&TO_FOLLOW, "check it"),
             false => self.require(&TO_PROMOTE, "check and promote it"),
         }
-        if let Some(grant) = self.seen.missing_grant(&RECOMMENDED) {
+        if let Some(grant) = self.missing_grant(&RECOMMENDED) {
             let text = format!(
                 "To find long transactions and scheduled events, and to fence a busy server, run this on the \
                  source: {grant};"
@@ -388,8 +388,17 @@ impl Checker<'_> {
         }
     }
 
+    /// The statement is run on the source, which may be too old to know the candidate's privileges.
+    fn missing_grant(&self, needed: &[Privilege]) -> Option<String> {
+        let identity = self.topology.view.applied.catalog.identity.as_ref();
+        let source = identity.map_or(self.seen.release(), |one| {
+            kingbus_source::Release::of(&one.version)
+        });
+        self.seen.missing_grant_via(source, needed)
+    }
+
     fn require(&mut self, needed: &[Privilege], purpose: &str) {
-        if let Some(grant) = self.seen.missing_grant(needed) {
+        if let Some(grant) = self.missing_grant(needed) {
             let text = format!(
                 "kingbus is missing privileges to {purpose}. Run this on the source: {grant};"
             );

@@ -65,9 +65,14 @@ impl Observation {
 
     /// Returns the statement that grants those of `needed` that the account is missing.
     pub fn missing_grant(&self, needed: &[Privilege]) -> Option<String> {
+        self.missing_grant_via(self.release(), needed)
+    }
+
+    /// The same for a statement that is run on a source of this release, and then replicated.
+    pub fn missing_grant_via(&self, source: Release, needed: &[Privilege]) -> Option<String> {
         let mut names = Vec::new();
         for privilege in needed.iter().filter(|one| !self.has(**one)) {
-            let name = privilege.name_in(self.release());
+            let name = privilege.name_in(self.release().min(source));
             if !names.contains(&name) {
                 names.push(name);
             }
