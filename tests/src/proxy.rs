@@ -1,9 +1,9 @@
-//! Implements a TCP proxy that simulates network partitions and latency.
+//! Implements a TCP proxy that simulates network partitions, latency and lost replies.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -35,6 +35,8 @@ struct Shared {
     bytes_left: AtomicU64,
     /// One-way delay in microseconds.
     delay_us: AtomicU64,
+    /// The reply to the next request that contains this text is lost.
+    doomed_request: Mutex<Option<String>>,
     end: AtomicBool,
 }
 
@@ -44,6 +46,7 @@ impl Shared {
             mode: AtomicU8::new(Mode::Pass as u8),
             bytes_left: AtomicU64::new(u64::MAX),
             delay_us: AtomicU64::new(0),
+            doomed_request: Mutex::new(None),
             end: AtomicBool::new(false),
         })
     }
@@ -54,6 +57,13 @@ impl Shared {
             1 => Mode::Blackhole,
             _ => Mode::Closed,
         }
+    }
+
+    /// Whether the reply to this request must be lost. That happens only once.
+    fn dooms(&self, request: &[u8]) -> bool {
+        let mut doomed = self.doomed_request.lock().expect("not poisoned");
+        let is_meant = |text: &mut String| String::from_utf8_lossy(request).contains(&*text);
+        doomed.take_if(is_meant).is_some()
     }
 
     fn ended(&self) -> bool {
@@ -107,6 +117,18 @@ impl Proxy {
     /// unaffected.
     pub fn close_once_after(&self, bytes: u64) {
         self.shared.bytes_left.store(bytes, Ordering::SeqCst);
+    }
+
+    /// Forwards the next unencrypted request that contains `text`, and closes its connection instead
+    /// of delivering the reply.
+    pub fn lose_reply_to(&self, text: &str) {
+        *self.shared.doomed_request.lock().expect("not poisoned") = Some(text.to_owned());
+    }
+
+    /// Cancels [`lose_reply_to`](Self::lose_reply_to), and returns whether no request had matched yet.
+    pub fn cancel_lost_reply(&self) -> bool {
+        let mut doomed = self.shared.doomed_request.lock().expect("not poisoned");
+        doomed.take().is_some()
     }
 
     /// Whether the requested close has happened.
@@ -174,12 +196,20 @@ fn connect(client: TcpStream, target: u16, shared: &Arc<Shared>) {
         let _ = stream.set_read_timeout(Some(POLL_INTERVAL));
     }
     let for_thread = Arc::clone(shared);
-    thread::spawn(move || pump(client_too, server_too, &for_thread, false));
-    pump(server, client, shared, true);
+    let is_doomed = Arc::new(AtomicBool::new(false));
+    let is_doomed_too = Arc::clone(&is_doomed);
+    thread::spawn(move || pump(client_too, server_too, &for_thread, false, &is_doomed_too));
+    pump(server, client, shared, true, &is_doomed);
 }
 
 /// Forwards bytes until either side closes or the connection must be cut.
-fn pump(mut from: TcpStream, to: TcpStream, shared: &Arc<Shared>, counted: bool) {
+fn pump(
+    mut from: TcpStream,
+    to: TcpStream,
+    shared: &Arc<Shared>,
+    is_reply: bool,
+    is_doomed: &AtomicBool,
+) {
     let (pieces, arriving) = mpsc::sync_channel(PIECES_MAX);
     let (Ok(far_end), for_thread) = (to.try_clone(), Arc::clone(shared)) else {
         return;
@@ -197,8 +227,11 @@ fn pump(mut from: TcpStream, to: TcpStream, shared: &Arc<Shared>, counted: bool)
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => continue,
             Err(_) => break,
         };
-        if counted && !count(shared, read) {
+        if is_reply && (is_doomed.load(Ordering::SeqCst) || !count(shared, read)) {
             break;
+        }
+        if !is_reply && shared.dooms(&buffer[..read]) {
+            is_doomed.store(true, Ordering::SeqCst);
         }
         while shared.mode() == Mode::Blackhole && !shared.ended() {
             thread::sleep(POLL_INTERVAL);

@@ -167,6 +167,11 @@ impl Server {
         self.process.take().expect("running").kill();
     }
 
+    /// Whether it has been started, and not stopped or killed since.
+    pub fn is_running(&self) -> bool {
+        self.process.is_some()
+    }
+
     /// Returns the version that it actually runs.
     pub fn version(&self) -> Version {
         self.version

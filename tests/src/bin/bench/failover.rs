@@ -1,5 +1,4 @@
-//! Benchmarks how long replicas and commits stall when the leader crashes or transfers leadership,
-//! and when the source crashes.
+//! Benchmarks how long replicas and commits stall when the leader crashes or transfers leadership.
 
 use std::time::Duration;
 
@@ -7,7 +6,6 @@ use kingbus_tests::check::follow;
 use kingbus_tests::failover::{kill_leader, stop_leader, transfer_leadership};
 use kingbus_tests::load::{self, Load};
 use kingbus_tests::mysqld::{SEMI_SYNC, Server};
-use kingbus_tests::standby;
 use kingbus_tests::topology::Topology;
 
 use super::Arguments;
@@ -15,20 +13,6 @@ use super::results::Results;
 
 /// Number of leader kills, and of leadership transfers, per benchmark run.
 const ROUNDS: u64 = 30;
-
-/// Number of source kills per benchmark run.
-const SOURCES: u64 = 10;
-
-/// Kills the source repeatedly, with fresh servers and nodes each time.
-pub fn source_failover(arguments: &Arguments, figures: &mut Results) {
-    println!("kill -9 of the source, with semi-sync on and under load");
-    for _ in 0..if arguments.quick { 1 } else { SOURCES } {
-        let (mut stage, standby) = standby::stage("bench-succession");
-        standby::add(&stage, &standby);
-        let took = standby::fail_over(&mut stage, &standby);
-        figures.add("source_kill_to_commit_s", "s", took.as_secs_f64());
-    }
-}
 
 /// Kills the leader repeatedly, then transfers leadership as many times, then stops the leader as
 /// many times.

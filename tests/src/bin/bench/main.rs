@@ -22,6 +22,7 @@ mod results;
 mod scrub;
 mod simulator;
 mod soak;
+mod source_changes;
 mod targets;
 mod tib;
 
@@ -55,8 +56,8 @@ struct Arguments {
     /// fanout-tls (or
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
-    /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession, simulator
-    /// or hour, which runs only when it is named;
+    /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
+    /// switchover, simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
     #[arg(long, value_name = "PART")]
@@ -86,7 +87,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 34] = [
+const PARTS: [&str; 35] = [
     "limits",
     "small",
     "large",
@@ -112,6 +113,7 @@ const PARTS: [&str; 34] = [
     "scrub-large",
     "failover",
     "succession",
+    "switchover",
     "simulator",
     "hour",
     "turn-latency",
@@ -217,7 +219,8 @@ fn main() {
             "scrub-small" => scrub::reads(&arguments, &mut figures, Size::Small),
             "scrub-large" => scrub::reads(&arguments, &mut figures, Size::Large),
             "failover" => failover::failover(&arguments, &mut figures),
-            "succession" => failover::source_failover(&arguments, &mut figures),
+            "succession" => source_changes::failover(&arguments, &mut figures),
+            "switchover" => source_changes::switchover(&arguments, &mut figures),
             "simulator" => simulator::simulator(&arguments, &mut figures),
             "hour" => soak::hour(&arguments, &mut figures),
             "turn-latency" => compare::latencies(&arguments, &mut figures),

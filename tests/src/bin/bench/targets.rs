@@ -106,6 +106,8 @@ impl Measured<'_> {
         self.at_most("a reader of rows behind a replica, ms", is, Some(1.0));
         let is = self.median("source_kill_to_commit_s");
         self.at_most("source killed, median, s", is, Some(10.0));
+        let is = self.median("switchover_stall_ms");
+        self.at_most("switchover write stall, median, ms", is, Some(1_000.0));
     }
 
     fn at_least(&mut self, name: &str, is: Option<f64>, wanted: Option<f64>) {
