@@ -176,6 +176,7 @@ impl Planner<'_> {
                     .set_channel_goal(server, ChannelGoal::RUNNING),
             }
         } else if is_calm && !demoted.attaches && seen.is_fenced() {
+            self.keep_applying(server);
             // DNS no longer lists it, and it stays read-only by itself.
             if view
                 .applied

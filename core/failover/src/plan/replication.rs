@@ -80,6 +80,19 @@ impl Planner<'_> {
         is_drained
     }
 
+    /// Unblocks the applier of a former source. When it was attached, its dump thread for kingbus may
+    /// still have counted as a semi-sync replica.
+    pub(super) fn keep_applying(&mut self, server: &Server) {
+        let Some(seen) = self.settled(server) else {
+            return;
+        };
+        let channel = self.topology().own_channel(server, &seen);
+        let actions = unblock_applier(&seen);
+        if channel.is_some_and(|one| one.applier) && !actions.is_empty() {
+            self.change(server, &seen, actions);
+        }
+    }
+
     /// Puts a channel into the state that an intent demands, and returns whether that is over with.
     pub(super) fn reach_channel_goal(&mut self, server: &Server, goal: ChannelGoal) -> bool {
         let Some(seen) = self.settled(server) else {
