@@ -72,7 +72,8 @@ fn switchovers_move_the_writers_and_lose_nothing() {
     );
     set.wait_alert("events-disabled", "shop.nightly");
     assert_contains(&set.source(&["candidates"]), &["shop.nightly"]);
-    second.run(&["ALTER EVENT shop.nightly DISABLE"]);
+    second.run(&["ALTER EVENT shop.nightly ENABLE"]);
+    set.wait_cleared(&["events-disabled"]);
 
     // The promotion is executed, but kingbus does not learn that from the reply.
     set.wait_ready(0);
@@ -82,7 +83,7 @@ fn switchovers_move_the_writers_and_lose_nothing() {
     wait_writable(&set, &[0]);
     clients.wait_commits(first, 10);
     set.wait_ready(1);
-    set.wait_cleared(&["events-disabled", "multiple-writable-servers"]);
+    set.wait_cleared(&["no-writable-server", "multiple-writable-servers"]);
     let history = clients.stop();
     history.assert_stored(first);
     history.assert_one_writer();
