@@ -75,6 +75,7 @@ impl Type {
             Some("gtid-set") => "GTID set",
             Some("size") => "number of bytes, or text such as `\"100GiB\"`",
             _ if self.is("string") || self.schema["oneOf"][0]["type"] == "string" => "text",
+            _ if self.schema["anyOf"].is_array() => self.part(|any| &any["anyOf"][0]).label(),
             _ if self.is("integer") => "number",
             _ if self.is("boolean") => "true or false",
             _ if self.is("array") => "list",

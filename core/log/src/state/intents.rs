@@ -343,7 +343,10 @@ impl Intents {
 
     /// Returns as much of these intents as cluster version 2 can store.
     pub fn to_switch(&self, source: &Server) -> Option<Switch> {
-        let promotes = |one: &Promotion| one.stage == Stage::Promoting;
+        let pending = self
+            .promotion
+            .as_ref()
+            .filter(|one| one.stage < Stage::Finishing);
         match &self.operation {
             Some(operation) => Some(Switch {
                 to: operation.to.clone(),
@@ -352,17 +355,15 @@ impl Intents {
                 fences: operation.unfence.is_some(),
                 stays: false,
             }),
-            None => self
-                .promotion
-                .as_ref()
-                .is_some_and(promotes)
-                .then(|| Switch {
-                    to: source.clone(),
-                    promotes: true,
-                    left: false,
-                    fences: true,
-                    stays: true,
-                }),
+            // `stays` has a leader of any version make the source writable. Without `fences`, which no
+            // older leader writes, the source is new and `to` is its predecessor.
+            None => pending.map(|promotion| Switch {
+                to: promotion.origin.as_ref().unwrap_or(source).clone(),
+                promotes: true,
+                left: false,
+                fences: promotion.origin.is_none(),
+                stays: true,
+            }),
         }
     }
 
@@ -395,6 +396,13 @@ impl Intents {
         if switch.stays {
             intents.abandon("");
             intents.failure = None;
+            intents.promotion.get_or_insert_with(|| Promotion {
+                id: 1,
+                stage: Stage::Promoting,
+                origin: Some(switch.to.clone()),
+                force: false,
+                persist: Some(Persisted::both(false)),
+            });
         }
         intents
     }

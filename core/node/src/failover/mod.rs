@@ -220,11 +220,16 @@ impl FailoverHandler<'_> {
                     self.propose(&command);
                 }
             }
-            Output::Propose(Proposal::Source(definition)) => self.propose(&Command::SetSource {
-                by: 0,
-                number: 0,
-                definition: Some(*definition),
-            }),
+            Output::Propose(Proposal::Source(definition)) => {
+                let next = self.failover.volatile.after_new_source(&definition);
+                let definition = Some(*definition);
+                self.propose(&Command::SetSource {
+                    by: 0,
+                    number: 0,
+                    definition,
+                });
+                next.iter().for_each(|command| self.propose(command));
+            }
             Output::Propose(Proposal::Resolved(service, targets)) => {
                 let change = FailoverChange::Resolved(service, targets);
                 let before = &self.node.applied.catalog.failover_state;

@@ -77,6 +77,19 @@ impl VolatileIntents {
         None
     }
 
+    /// Returns the command that must directly follow the change to a new source, which erases the
+    /// switch. Without it, the next leader would not know to promote that source.
+    pub(super) fn after_new_source(&self, source: &SourceDefinition) -> Option<Command> {
+        let (mut intents, source) = (self.current.clone()?, source.server());
+        intents.source_changed(self.source.as_ref(), Some(&source));
+        let change = FailoverChange::Switch(Some(intents.to_switch(&source)?));
+        Some(Command::ChangeFailover {
+            by: 0,
+            number: 0,
+            change,
+        })
+    }
+
     /// Changes the intents as the command would if they were in the log.
     pub(super) fn command_applied(&mut self, command: &Command) {
         let Some(current) = &mut self.current else {
