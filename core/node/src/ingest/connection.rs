@@ -162,7 +162,23 @@ impl IngestHandler<'_> {
         }
     }
 
+    /// A former leader that was suspended just before it requested its dump displaces this node's once
+    /// when it resumes. So only the second time in a term indicates a copy of the cluster.
+    fn excuse_first_displacement(&mut self, failure: Failure) -> Failure {
+        let term = self.consensus.term();
+        let is_excused = failure.retry == Retry::Late
+            && self.node.members().voters().count() > 1
+            && self.ingest.displaced_in_term.replace(term) != Some(term);
+        match is_excused {
+            true => "another connection with this cluster's server_uuid, probably from a former leader, \
+                     has displaced this one"
+                .into(),
+            false => failure,
+        }
+    }
+
     pub(super) fn source_failed(&mut self, failure: Failure) {
+        let failure = self.excuse_first_displacement(failure);
         if failure.answered || !matches!(self.ingest.state, State::Connecting) {
             self.ingest.answered_at = Some(self.node.now);
         }

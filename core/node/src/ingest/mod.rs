@@ -45,6 +45,8 @@ pub(crate) struct Ingest {
     /// Why the last connection ended. Cleared when a connection delivers a transaction or has
     /// streamed for a while.
     error: Option<String>,
+    /// The latest term in which a replica with the same server UUID displaced the connection.
+    displaced_in_term: Option<u64>,
     /// The source's server UUID.
     server_uuid: Option<Uuid>,
     /// The source's `gtid_purged` at connection time.
