@@ -80,6 +80,17 @@ impl Dump {
         Dump::on(connect(port), server_id, executed, Transport::Plain)
     }
 
+    /// Like [`start`](Self::start), with this server UUID. It displaces a replica that has the same.
+    pub fn start_as(port: u16, uuid: &str, executed: &str) -> Dump {
+        let mut dump = Dump::idle(port);
+        dump.introduce(1);
+        let statement = format!("SET @replica_uuid = '{uuid}'");
+        dump.send(0, &[&[COM_QUERY], statement.as_bytes()].concat());
+        dump.answer();
+        dump.request(1, executed);
+        dump
+    }
+
     /// Logs in without requesting a dump.
     pub fn idle(port: u16) -> Dump {
         let mut dump = Dump::of(connect(port));
@@ -178,6 +189,10 @@ impl Dump {
 
     fn ask(&mut self, server_id: u32, executed: &str) {
         self.introduce(server_id);
+        self.request(server_id, executed);
+    }
+
+    fn request(&mut self, server_id: u32, executed: &str) {
         let executed: GtidSet = executed.parse().expect("a GTID set");
         let executed = executed.encode();
         let mut dump = vec![COM_BINLOG_DUMP_GTID, 0, 0];

@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use kingbus_tests::check::{assert_same_data, wait_same_executed};
+use kingbus_tests::dump::Dump;
+use kingbus_tests::kingbus::SERVER_UUID;
 use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::{Server, Version};
 use kingbus_tests::ports;
@@ -84,6 +86,16 @@ fn switchovers_move_the_writers_and_lose_nothing() {
     clients.wait_commits(first, 10);
     set.wait_ready(1);
     set.wait_cleared(&["no-writable-server", "multiple-writable-servers"]);
+
+    // A former leader that resumes from a suspension can still request a dump.
+    let leader = &set.cluster.nodes[set.cluster.leader()];
+    let late = Dump::start_as(first.port(), SERVER_UUID, &first.executed());
+    wait::until("the leader is displaced", TIMEOUT, || {
+        leader.log().contains("server_uuid").then_some(())
+    });
+    drop(late);
+    clients.wait_commits(first, 10);
+
     let history = clients.stop();
     history.assert_stored(first);
     history.assert_one_writer();
