@@ -13,6 +13,7 @@ use mysql::prelude::Queryable;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
+use serde_json::Value;
 
 /// The steps of an operation, in order.
 const STEPS: [&str; 6] = [
@@ -145,7 +146,7 @@ impl Round {
         match self.fault {
             Fault::LongOutage(outage) => {
                 outage.begin(set, source);
-                self.wait_step(set, || has_given_up(set) || is_replaced(set, source));
+                self.wait_step(set, |status| is_outage_over(set, status, source));
                 self.change_leader(set);
                 wait_replaced(set, source);
                 outage.end(set, source);
@@ -153,7 +154,7 @@ impl Round {
             Fault::ShortOutage(outage) => {
                 outage.begin(set, source);
                 let end = Instant::now() + self.duration;
-                self.wait_step(set, || Instant::now() > end);
+                self.wait_step(set, |_| Instant::now() > end);
                 self.change_leader(set);
                 outage.end(set, source);
             }
@@ -208,7 +209,7 @@ impl Round {
             "--attach-old-source",
         ];
         let mut command = set.follower().spawn(&arguments, &output);
-        self.wait_step(set, || command.ended().is_some());
+        self.wait_step(set, |_| command.ended().is_some());
         if let Some((outage, victim)) = outage {
             outage.begin(set, victim);
         }
@@ -224,14 +225,15 @@ impl Round {
     }
 
     /// Waits until an operation has reached the round's step, or until that cannot happen any more.
-    fn wait_step(&self, set: &ReplicaSet, mut is_over: impl FnMut() -> bool) {
+    fn wait_step(&self, set: &ReplicaSet, mut is_over: impl FnMut(&Value) -> bool) {
         let wanted: Vec<&str> = STEPS
             .into_iter()
             .skip_while(|&step| step != self.step)
             .collect();
         let reached = wait::until("the operation reaches its step or ends", TIMEOUT, || {
-            let step = failover_in(&set.status()?)["operation"]["step"].clone();
-            (wanted.iter().any(|&one| step == one) || is_over()).then_some(step)
+            let status = set.status()?;
+            let step = failover_in(&status)["operation"]["step"].clone();
+            (wanted.iter().any(|&one| step == one) || is_over(&status)).then_some(step)
         });
         if let Some(step) = reached.as_str().filter(|_| self.leader_change.is_some()) {
             eprintln!("  the leader changes during an operation: {step}");
@@ -287,26 +289,18 @@ impl Outage {
 
 /// Waits until the source has been replaced, or an alert has told the operator to bring it back.
 fn wait_replaced(set: &ReplicaSet, source: usize) {
-    wait::until(
+    let status = set.wait_status(
         "the source is replaced, or an alert asks for it",
-        TIMEOUT,
-        || (is_replaced(set, source) || has_given_up(set)).then_some(()),
+        |status| is_outage_over(set, status, source).then(|| status.clone()),
     );
-    let status = set.wait_status("a leader", |status| Some(status.clone()));
     for (_, text) in alerts_in(&status).filter(|alert| alert.0 == "no-successor") {
         eprintln!("  the operator brings the source back: {text}");
     }
 }
 
-fn is_replaced(set: &ReplicaSet, source: usize) -> bool {
-    set.status()
-        .is_some_and(|status| is_steady(&status) && set.source_in(&status) != Some(source))
-}
-
-fn has_given_up(set: &ReplicaSet) -> bool {
-    set.status().is_some_and(|status| {
-        alerts_in(&status).any(|alert| alert.1.contains("Bring the source back"))
-    })
+fn is_outage_over(set: &ReplicaSet, status: &Value, source: usize) -> bool {
+    let is_replaced = is_steady(status) && set.source_in(status) != Some(source);
+    is_replaced || alerts_in(status).any(|alert| alert.1.contains("Bring the source back"))
 }
 
 fn pick<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {

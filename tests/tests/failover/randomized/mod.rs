@@ -25,7 +25,7 @@ const VERSIONS: Versions = Versions::all(Version::V8_0).source_min(Version::V8_0
 
 #[test]
 fn no_fault_loses_a_commit_or_allows_two_writers() {
-    let (rounds, seed) = (setting("FAILOVER_ROUNDS", 3), setting("FAILOVER_SEED", 1));
+    let (rounds, seed) = (setting("FAILOVER_ROUNDS", 3), setting("FAILOVER_SEED", 4));
     let layout = Layout {
         nodes: 3,
         servers: 3,

@@ -1,11 +1,17 @@
 //! Waits for convergence, and does only what an alert tells an operator to do.
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use kingbus_tests::check::{follow, wait_same_executed};
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::replica_set::{ReplicaSet, TIMEOUT, alerts_in, failover_in, is_on, is_steady};
 use kingbus_tests::wait;
 use mysql::Row;
 use serde_json::Value;
+
+/// Each look at all servers and nodes takes CPU time from them.
+const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 /// Alerts about the machine, which no fault of this test causes.
 const IGNORED: [&str; 1] = ["disk-nearly-full"];
@@ -14,6 +20,7 @@ const IGNORED: [&str; 1] = ["disk-nearly-full"];
 /// other servers replicate and could take over. Returns the source.
 pub(super) fn converge(set: &ReplicaSet) -> usize {
     let source = wait::until("the servers converge", 2 * TIMEOUT, || {
+        sleep(POLL_PAUSE);
         let status = set.status().filter(is_steady)?;
         let source = set.source_in(&status)?;
         if let Some(at) = diverged(set, &status) {
