@@ -2,6 +2,7 @@
 
 use kingbus_core::api::states::NodeRole;
 use kingbus_core::base::types::{NodeId, TICK_MS};
+use kingbus_core::base::version::Version;
 use kingbus_core::log::members::{MemberChange, Members};
 use kingbus_core::node::corrupt_node_reports;
 use kingbus_core::node::io::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
@@ -144,7 +145,7 @@ fn learner_whose_disk_failed_after_its_check_is_not_promoted() {
 #[test]
 fn future_voter_is_refused_while_a_member_cannot_read_of_one() {
     let mut cluster = Cluster {
-        old_program: Some(3),
+        old_binary: Some((3, Version::FIRST)),
         ..Cluster::default()
     }
     .found();

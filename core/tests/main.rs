@@ -11,6 +11,7 @@ mod dump_by_position;
 mod dump_seek;
 mod error_codes;
 mod events;
+mod failover;
 mod follower_acks;
 mod gtid_set;
 mod health;

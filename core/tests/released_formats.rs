@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_core::api::failover::Fence;
 use kingbus_core::base::sealed::Sealed;
 use kingbus_core::base::types::{DiskId, Epoch, Index, NodeId, SegmentId, Span, Term};
 use kingbus_core::base::version::{Unreadable, Version};
@@ -19,7 +20,12 @@ use kingbus_core::log::state::base::Base;
 use kingbus_core::log::state::catalog::{
     Catalog, Command, Identity, Refusal, SourceDefinition, Start,
 };
+use kingbus_core::log::state::failover_state::{FailoverChange, Policy, Server};
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
+use kingbus_core::log::state::intents::{
+    AfterHook, Cause, ChannelGoal, Demoted, Intents, Operation, Persisted, Phase, Promotion,
+    SemiSyncSettings, SourceRecord, Stage,
+};
 use kingbus_core::log::state::meta::LastTransaction;
 use kingbus_core::protocol::accounts::{
     Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
@@ -250,6 +256,80 @@ fn of_second() -> Applied {
     applied
 }
 
+/// Returns intents in which every field is set.
+fn intents(id: u64) -> Intents {
+    let server = |host: &str| Server {
+        host: host.to_owned(),
+        port: 3306,
+    };
+    Intents {
+        last_id: id,
+        operation: Some(Operation {
+            id,
+            cause: Cause::Unreachable,
+            phase: Phase::Detached,
+            origin: server("db1"),
+            to: server("db2"),
+            promotes: true,
+            force: true,
+            attaches: true,
+            fence: Fence::Hook,
+            fence_hook_done: true,
+            unfence: Some(Persisted::both(false)),
+            channel: Some(ChannelGoal::RUNNING),
+        }),
+        promotion: Some(Promotion {
+            id,
+            stage: Stage::Promoting,
+            origin: Some(server("db3")),
+            force: true,
+            persist: Some(Persisted::both(true)),
+        }),
+        demoted: vec![Demoted {
+            definition: definition(),
+            fence: Fence::SemiSync,
+            attaches: true,
+            offline: true,
+        }],
+        channels: vec![(server("db3"), ChannelGoal::Absent)],
+        hooks: vec![AfterHook {
+            operation: id,
+            from: server("db3"),
+            to: server("db1"),
+        }],
+        source: SourceRecord {
+            uuid: Some(Uuid([7; 16])),
+            boot: Some(-5),
+            writable: true,
+            semi_sync: Some(SemiSyncSettings {
+                timeout_ms: 3_600_000,
+                after_commit: true,
+                waits_without_replica: true,
+            }),
+            waits_forever: true,
+            binlog_filters: "binlog-do-db=shop".to_owned(),
+            group: Some("group".to_owned()),
+        },
+        failure: Some("db3 did not catch up.".to_owned()),
+    }
+}
+
+/// Returns a state of version 3. It and its base have the intents of these operations, if any.
+fn of_third(own: Option<u64>, in_base: Option<u64>) -> Applied {
+    let raise = |applied: &mut Applied, id: Option<u64>| {
+        applied.cluster_version = Version::THIRD;
+        applied.catalog.failover_state.policy.attaches = id.is_some();
+        applied.catalog.failover_state.intents = id.map(intents).unwrap_or_default();
+    };
+    let mut applied = of_second();
+    raise(&mut applied, own);
+    raise(
+        &mut applied.base.as_mut().expect("it has one").applied,
+        in_base,
+    );
+    applied
+}
+
 #[test]
 fn the_first_version_is_read_and_written_to_the_byte() {
     let of = released(FIRST);
@@ -377,6 +457,72 @@ fn version_2_round_trips_and_an_older_binary_reports_the_version() {
         LogStart::decode(&beginning.encode(), Version::LAST),
         Ok(beginning)
     );
+}
+
+#[test]
+fn version_3_state_round_trips_with_the_intents_of_its_base() {
+    for (own, in_base) in [
+        (Some(8), Some(7)),
+        (Some(8), None),
+        (None, Some(7)),
+        (None, None),
+    ] {
+        let applied = of_third(own, in_base);
+        let base = applied.base.clone().expect("it has one");
+        let checkpoint = checkpoint(applied);
+        assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
+
+        let bytes = base.encode();
+        assert_eq!(Base::decode(&bytes, Version::THIRD), Ok(*base.clone()));
+        assert!(Base::decode(&bytes, Version::SECOND).is_err_and(|e| e.is_later()));
+
+        let start = LogStart {
+            first: SegmentId(9),
+            base: Some(*base.clone()),
+        };
+        let bytes = start.encode();
+        assert_eq!(LogStart::decode(&bytes, Version::THIRD), Ok(start));
+        assert!(LogStart::decode(&bytes, Version::SECOND).is_err_and(|e| e.is_later()));
+
+        let purge = Command::Purge {
+            by: 1,
+            number: 9,
+            base,
+        };
+        assert_eq!(Command::decode(&purge.encode(), Version::THIRD), Ok(purge));
+    }
+}
+
+#[test]
+fn version_2_binary_rejects_only_the_commands_that_need_version_3() {
+    let policy = |attaches| Command::ChangeFailover {
+        by: 2,
+        number: 300,
+        change: FailoverChange::Policy(Policy {
+            after_ms: Some(5_000),
+            promotes: true,
+            attaches,
+        }),
+    };
+    let base = of_third(None, Some(7)).base.expect("it has one");
+    for command in [
+        Command::SetIntents(Box::new(intents(8))),
+        Command::SetIntents(Box::default()),
+        Command::SetClusterVersion(Version::THIRD),
+        Command::Purge {
+            by: 1,
+            number: 9,
+            base,
+        },
+        policy(true),
+    ] {
+        let bytes = command.encode();
+        let older = Command::decode(&bytes, Version::SECOND);
+        assert!(older.is_err_and(|e| e.is_later()), "{command:?}");
+        assert_eq!(Command::decode(&bytes, Version::THIRD), Ok(command));
+    }
+    let bytes = policy(false).encode();
+    assert_eq!(Command::decode(&bytes, Version::SECOND), Ok(policy(false)));
 }
 
 #[test]

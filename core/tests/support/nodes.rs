@@ -25,6 +25,8 @@ pub struct Machine {
     /// The effects for its source connection.
     pub for_source: Vec<SourceEffect>,
     pub events: Vec<Event>,
+    /// The encoded control messages that it has sent.
+    pub control_messages: Vec<Vec<u8>>,
     /// Set while its disk is stalled: the last pending write.
     pub unanswered: Option<u64>,
 }
@@ -33,8 +35,8 @@ pub struct Machine {
 pub struct Cluster {
     pub machines: BTreeMap<u64, Machine>,
     pub starts: u32,
-    /// The node whose binary supports only version 1.
-    pub old_program: Option<u64>,
+    /// A node with an older binary, and the highest version that it supports.
+    pub old_binary: Option<(u64, Version)>,
     pub seed: u64,
     pub ticks: u64,
     /// Message latency in ticks. `on_the_way` has the messages in flight, with arrival tick and
@@ -66,8 +68,8 @@ impl Cluster {
             ..member::config(members)
         };
         config.options.rejoins = rejoins;
-        if self.old_program == Some(id) {
-            config.supported_version = Version::FIRST;
+        if let Some((_, version)) = self.old_binary.filter(|(old, _)| *old == id) {
+            config.supported_version = version;
         }
         let machine = Machine {
             node: Node::new(config, Recovered::default()),
@@ -75,6 +77,7 @@ impl Cluster {
             told: Vec::new(),
             for_source: Vec::new(),
             events: Vec::new(),
+            control_messages: Vec::new(),
             unanswered: None,
         };
         self.machines.insert(id, machine);
@@ -190,6 +193,10 @@ impl Machine {
                 Some((id, Input::Disk(DiskInput::Done(on_a_sound_disk(job.0)))))
             }
             Effect::Peer(envelope) => {
+                if envelope.is_control_message() {
+                    self.control_messages
+                        .push(envelope.message.context.to_vec());
+                }
                 let (to, frame) = (envelope.to.0, envelope.into_frame());
                 let mut bytes = BytesMut::from(frame.head);
                 for body in &frame.bodies {

@@ -1,0 +1,160 @@
+//! Tests that a leader's health report carries the failover status, and that older binaries can read it.
+
+use kingbus_core::api::alert::Kind;
+use kingbus_core::api::failover::{CheckCode, FailoverStatus};
+use kingbus_core::base::version::Version;
+use kingbus_core::log::state::failover_state::{FailoverChange, Policy};
+use serde::Deserialize;
+
+use super::topology::{DB1, DB2, Topology};
+
+/// The number of alert kinds that a binary of version 2 can decode.
+const V2_KINDS: u32 = 24;
+
+/// The health report in the layout of release 296c620, the last with cluster version 2. Postcard encodes
+/// a struct like a tuple of its fields.
+#[derive(Deserialize)]
+struct V2Report {
+    _variant: u32,
+    _role_to_disk: (String, bool, u64, u64, u64, u64, u64, String),
+    _checked_to_clock: (bool, u64, Option<u64>, Option<u64>, String, Option<u64>),
+    source: Option<V2Source>,
+    _replicas: Vec<()>,
+    /// Kind, node, age and text.
+    alerts: Vec<(u32, u64, u64, String)>,
+    _ping: (u32, u64),
+    _echoes: Vec<(u64, u32, u64, u64)>,
+}
+
+#[derive(Deserialize)]
+struct V2Source {
+    _state_to_port: (String, Option<String>, Option<u16>),
+    _user_to_error: [Option<String>; 3],
+    _refused_to_lag: (bool, bool, bool, Option<bool>, Option<u64>),
+    failover: Option<V2Failover>,
+}
+
+#[derive(Debug, PartialEq, Deserialize)]
+struct V2Failover {
+    after_ms: Option<u64>,
+    promotes: bool,
+    switching_to: Option<String>,
+    failed: Option<String>,
+    next: Option<String>,
+    had_all: bool,
+    had_semi_sync: bool,
+    candidates: Vec<V2Candidate>,
+}
+
+/// Host, port, user, priority, `is_source`, `read_only`, `ready` and text.
+type V2Candidate = (String, u16, String, u32, bool, Option<bool>, bool, String);
+
+/// Returns a cluster that has abandoned a switchover, and whose only candidate has a blocker and a
+/// warning.
+fn blocked(version: Version) -> Topology {
+    let mut topology = Topology::new(version);
+    let policy = Policy {
+        after_ms: Some(5_000),
+        promotes: true,
+        attaches: false,
+    };
+    topology
+        .change(FailoverChange::Policy(policy))
+        .expect("the policy is set");
+    topology.switch_until_fenced();
+    topology.set_source(DB1);
+    let candidate = &mut topology.server(DB2).seen;
+    candidate
+        .variables
+        .insert("offline_mode".to_owned(), "ON".to_owned());
+    candidate.disabled_events.push("shop.cleanup".to_owned());
+    topology.wait(10_000);
+    topology
+}
+
+/// Decodes the leader's latest report as a binary of version 2 does, and returns the bytes after it.
+fn latest_report(topology: &Topology) -> (V2Report, Vec<u8>) {
+    let sent = &topology.cluster.machines[&topology.leader].control_messages;
+    let bytes = sent.iter().rfind(|bytes| bytes[0] == 0).expect("a report");
+    let (report, trailer) = postcard::take_from_bytes(bytes).expect("the layout of version 2");
+    (report, trailer.to_vec())
+}
+
+#[test]
+fn report_has_the_layout_of_version_2_and_then_the_complete_status() {
+    for version in [Version::SECOND, Version::THIRD] {
+        let mut topology = blocked(version);
+        let (status, (report, trailer)) = (topology.failover_status(), latest_report(&topology));
+        let complete = postcard::take_from_bytes::<FailoverStatus>(&trailer);
+        assert_eq!(complete, Ok((status.clone(), &[][..])));
+        assert!(status.failed.is_some());
+
+        let text = status.candidates[0].text.clone();
+        let expected = V2Failover {
+            after_ms: Some(5_000),
+            promotes: true,
+            switching_to: None,
+            failed: status.failed,
+            next: None,
+            had_all: status.had_all,
+            had_semi_sync: status.had_semi_sync,
+            candidates: vec![(
+                DB2.into(),
+                3306,
+                "repl".into(),
+                1,
+                false,
+                Some(true),
+                false,
+                text,
+            )],
+        };
+        assert_eq!(
+            report.source.and_then(|source| source.failover),
+            Some(expected)
+        );
+    }
+}
+
+#[test]
+fn follower_sees_the_blockers() {
+    for version in [Version::SECOND, Version::THIRD] {
+        let mut topology = blocked(version);
+        let nodes = topology.cluster.status(topology.follower()).nodes;
+        let leader = nodes.into_iter().find(|one| one.node == topology.leader);
+        let reported = leader
+            .and_then(|one| one.report?.source?.failover_state)
+            .expect("the leader's status");
+        assert_eq!(
+            reported.candidates[0].blockers[0].code,
+            CheckCode::OfflineMode
+        );
+        assert_eq!(reported, topology.failover_status());
+    }
+}
+
+#[test]
+fn alert_of_version_3_is_not_sent_at_version_2() {
+    for (version, is_sent) in [(Version::SECOND, false), (Version::THIRD, true)] {
+        let mut topology = blocked(version);
+        let (report, _) = latest_report(&topology);
+        assert_eq!(
+            report.alerts.iter().any(|(kind, ..)| *kind >= V2_KINDS),
+            is_sent
+        );
+        let shown = [topology.leader, topology.follower()].map(|node| {
+            let alerts = topology.cluster.status(node).alerts;
+            alerts
+                .iter()
+                .any(|alert| alert.name == Kind::NoUsableCandidate.name())
+        });
+        assert_eq!(shown, [true, is_sent]);
+    }
+    for (number, kind) in (0..).zip(Kind::ALL) {
+        assert_eq!(
+            kind.version() <= Version::SECOND,
+            number < V2_KINDS,
+            "{kind:?}"
+        );
+    }
+}

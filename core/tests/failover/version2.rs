@@ -1,0 +1,167 @@
+//! Tests failover during a rolling upgrade, when the log can store only a `Switch`.
+
+use kingbus_core::api::failover::Fence;
+use kingbus_core::api::refusal::ErrorCode;
+use kingbus_core::base::types::NodeId;
+use kingbus_core::base::version::Version;
+use kingbus_core::failover::mysql::Action;
+use kingbus_core::failover::{Request, Switchover};
+use kingbus_core::log::members::MemberChange;
+use kingbus_core::log::state::failover_state::{FailoverChange, Policy, Server, Switch};
+use kingbus_core::node::io::AdminInput;
+
+use super::topology::{DB1, DB2, OLD_NODE, Topology};
+
+#[test]
+fn switchover_completes() {
+    let mut topology = Topology::new(Version::SECOND);
+    topology.switch_until_fenced();
+    topology.wait(3_000);
+    topology.assert_source(DB2);
+    assert!(topology.server(DB1).seen.is_fenced());
+    assert_eq!(topology.server(DB2).seen.channels, Some(Vec::new()));
+    assert_eq!(topology.version(), Version::SECOND);
+}
+
+#[test]
+fn leader_is_lost_at_each_step_of_a_switchover() {
+    for version in [Version::SECOND, Version::THIRD] {
+        for steps in 0.. {
+            assert!(steps < 100, "the switchover does not complete");
+            let mut topology = Topology::new(version);
+            topology.switch_until_fenced();
+            (0..steps).for_each(|_| topology.step());
+            if topology.writable() == [DB2] {
+                break;
+            }
+            take_over(&mut topology);
+            topology.assert_source(DB2);
+        }
+    }
+}
+
+/// Returns a cluster whose leader has stored this switch to [`DB2`], and has done nothing else.
+fn with_switch(left: bool, fences: bool, stays: bool) -> Topology {
+    let mut topology = Topology::new(Version::SECOND);
+    let to = Server {
+        host: DB2.to_owned(),
+        port: 3306,
+    };
+    let switch = Switch {
+        to,
+        promotes: true,
+        left,
+        fences,
+        stays,
+    };
+    topology
+        .change(FailoverChange::Switch(Some(switch)))
+        .expect("the switch is stored");
+    topology
+}
+
+/// Replaces the leader, and returns when the next one has had time to finish.
+fn take_over(topology: &mut Topology) {
+    topology.kill_leader();
+    topology.wait(10_000);
+}
+
+#[test]
+fn new_leader_continues_a_stored_switch() {
+    // The previous leader may or may not have executed the fence.
+    for (left, fences, is_fenced) in [
+        (false, false, false),
+        (false, true, false),
+        (false, true, true),
+        (true, true, true),
+    ] {
+        let mut topology = with_switch(left, fences, false);
+        if is_fenced {
+            topology.server(DB1).execute(&Action::Fence);
+        }
+        take_over(&mut topology);
+        topology.assert_source(DB2);
+        assert!(topology.server(DB1).seen.is_fenced());
+    }
+}
+
+#[test]
+fn new_leader_follows_a_target_that_an_older_leader_has_promoted() {
+    let mut topology = with_switch(true, true, false);
+    topology.server(DB1).execute(&Action::Fence);
+    topology.server(DB2).execute(&Action::Remove(String::new()));
+    topology.server(DB2).execute(&Action::Unfence);
+    take_over(&mut topology);
+    topology.assert_source(DB2);
+}
+
+#[test]
+fn new_leader_undoes_a_stored_switch_whose_target_is_down() {
+    let mut topology = with_switch(false, true, false);
+    topology.server(DB1).execute(&Action::Fence);
+    topology.server(DB2).is_down = true;
+    take_over(&mut topology);
+    topology.assert_source(DB1);
+}
+
+#[test]
+fn new_leader_unfences_the_source_of_an_abandoned_switch() {
+    let mut topology = with_switch(false, true, true);
+    topology.server(DB1).execute(&Action::Fence);
+    take_over(&mut topology);
+    topology.assert_source(DB1);
+}
+
+#[test]
+fn intents_reach_the_log_when_the_version_rises() {
+    let mut topology = Topology::new(Version::SECOND);
+    topology.switch_until_fenced();
+    topology.wait(3_000);
+    assert_ne!(topology.leader, OLD_NODE);
+    let changes = vec![MemberChange::Remove(NodeId(OLD_NODE))];
+    topology
+        .request(AdminInput::ChangeMembers { token: 1, changes })
+        .expect("the old node is removed");
+    topology.cluster.machines.remove(&OLD_NODE);
+    topology.wait(3_000);
+    assert_eq!(topology.version(), Version::THIRD);
+
+    // Only the log can tell the next leader that it has to keep the former source read-only.
+    topology.transfer_leadership();
+    topology.wait(1_000);
+    assert_eq!(topology.failover_status().fence, Some(Fence::ReadOnly));
+    topology.server(DB1).execute(&Action::Unfence);
+    topology.wait(10_000);
+    topology.assert_source(DB2);
+}
+
+#[test]
+fn options_of_version_3_are_refused() {
+    let mut topology = Topology::new(Version::SECOND);
+    let switchover = |force, attaches| AdminInput::Failover {
+        token: 1,
+        request: Request::Switchover(Switchover {
+            to: None,
+            force,
+            attaches,
+        }),
+    };
+    let change = FailoverChange::Policy(Policy {
+        attaches: true,
+        ..Policy::default()
+    });
+    for request in [
+        switchover(true, false),
+        switchover(false, true),
+        AdminInput::Failover {
+            token: 1,
+            request: Request::SkipHook,
+        },
+        AdminInput::ChangeFailover { token: 1, change },
+    ] {
+        let code = topology.request(request).map_err(|refusal| refusal.code);
+        assert_eq!(code, Err(ErrorCode::UpgradeRequired));
+    }
+    topology.wait(3_000);
+    topology.assert_source(DB1);
+}
