@@ -177,6 +177,7 @@ impl Server {
             source_uuid: old
                 .source_uuid
                 .filter(|_| (old.host.as_str(), old.port) == (host, port)),
+            receiver_error: old.receiver_error,
             delay_s: old.delay_s,
             has_conflict: old.has_conflict,
             ..Channel::new(name, host, port)

@@ -46,7 +46,8 @@ pub(super) struct Commit {
     gtid: Gtid,
     /// The number of binlog entries up to and including it.
     end: usize,
-    since_ms: u64,
+    /// When it stops waiting. A later change of the timeout does not affect it.
+    deadline_ms: u64,
 }
 
 impl Work {
@@ -265,15 +266,16 @@ impl Server {
         Commit {
             gtid,
             end: self.binlog.len(),
-            since_ms: self.now_ms,
+            deadline_ms: self
+                .now_ms
+                .saturating_add(self.variable(TIMEOUT).parse().unwrap_or(0)),
         }
     }
 
     /// Completes a commit, unless it must still wait for semi-sync. Returns whether it did.
     pub(super) fn complete(&mut self, commit: Commit) -> bool {
         if self.is_semi_sync_active && self.acknowledged < commit.end {
-            let timeout_ms = self.variable(TIMEOUT).parse().unwrap_or(0);
-            if self.now_ms - commit.since_ms < timeout_ms {
+            if self.now_ms < commit.deadline_ms {
                 return false;
             }
             self.is_semi_sync_active = false;

@@ -119,10 +119,10 @@ impl Server {
         let now_s = self.sessions[&id]
             .timestamp
             .unwrap_or(FIRST_SECOND + self.now_ms / 1_000);
-        // Before the commit stage, only the leader of a commit group waits in the plugin.
-        let waiting = match self.variable(WAIT_POINT) {
-            "AFTER_SYNC" => self.waiting_commits().min(1),
-            _ => self.waiting_commits(),
+        // Only the leader of a commit group waits in the plugin, except after the commit in 5.7.
+        let waiting = match (self.variable(WAIT_POINT), self.options.version) {
+            ("AFTER_COMMIT", Version::V5_7) => self.waiting_commits(),
+            _ => self.waiting_commits().min(1),
         };
         let mut all = vec![("Uptime", now_s.saturating_sub(self.started_s).to_string())];
         if self.options.has_semi_sync {

@@ -170,7 +170,7 @@ impl Server {
             ("ON" | "OFF", value @ ("0" | "1")) => on_off(value == "1"),
             (_, value) => value,
         };
-        if (name, value) == ("offline_mode", "ON") {
+        if name == "offline_mode" {
             self.require(id, "CONNECTION_ADMIN")?;
         }
         if name.ends_with("read_only") && value == "ON" && !self.is_on(name) {
