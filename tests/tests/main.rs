@@ -10,6 +10,7 @@ mod changes;
 mod clients;
 mod compression;
 mod configured_source;
+mod conformance;
 mod content;
 mod crash;
 mod disk_faults;
