@@ -75,9 +75,15 @@ fn upgrade_under_load(commit: &str, version: u64) {
         let node = &mut stage.cluster.nodes[at];
         node.program.clone_from(program);
         if *program == new {
-            let (text, done) = node.command(&["upgrade", "check"], None);
-            let can = text.contains("can join") && text.contains("can go back");
-            assert!(done && can, "{text}");
+            // A node that has just restarted has no health reports of the others yet.
+            let text = wait::until("the upgrade check passes", seconds(10), || {
+                let (text, done) = node.command(&["upgrade", "check"], None);
+                done.then_some(text)
+            });
+            assert!(
+                text.contains("can join") && text.contains("can go back"),
+                "{text}"
+            );
         }
         node.stop();
         node.start();
