@@ -239,7 +239,9 @@ impl Kind {
                 "source-lost",
                 Critical,
                 "Replicas get nothing new. Binlog waits at the source, which is tried again by itself.",
-                "Mend what the text says. If the source is dead, name the new one with `kingbus source set`.",
+                "Fix the reported error. If the source is dead, check `kingbus source candidates` and \
+                 run `kingbus source switch`. Without candidates, configure a new source with `kingbus \
+                 source set`.",
             ),
             Kind::SourceRefused => (
                 "source-refused",
@@ -393,7 +395,7 @@ impl Kind {
             Kind::HookFailed => (
                 "hook-failed",
                 Critical,
-                "The failover is incomplete, and applications may still use the old source. The hook is \
+                "The operation is incomplete, and applications may still use the old source. The hook is \
                  retried.",
                 "Fix the hook, or do its work by hand and run `kingbus source skip-hook`.",
             ),

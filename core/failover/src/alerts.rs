@@ -246,7 +246,7 @@ pub(crate) fn fence_error(watch: &Watch) -> String {
             grant.map_or_else(String::new, |grant| format!(" Run {grant};"))
         }
         (Some(session), _) => format!(
-            " There, {session}. Wait for it to end, or run KILL {}.",
+            " It is busy: {session}. Wait for it to end, or run KILL {}.",
             session.id
         ),
         (None, Some(grant)) => format!(

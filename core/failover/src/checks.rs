@@ -93,7 +93,7 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         match topology.servers.get(server).and_then(|watch| watch.error()) {
             Some(error) => checks.forbid(
                 CheckCode::Unreachable,
-                format!("Cannot be checked: {error}."),
+                format!("Check failed: {error}. To correct its settings, run `kingbus source add` again."),
             ),
             None => checks.forbid(
                 CheckCode::NotChecked,
@@ -109,7 +109,8 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         checks,
     };
     if Some(seen.uuid) == topology.source_uuid() {
-        let text = "Has the server_uuid of the source. If it is a copy, remove its auto.cnf and restart it.";
+        let text = "Has the server_uuid of the source. If this is another address of the source, remove it \
+                    with `kingbus source remove`. A copy of the source needs a server_uuid of its own.";
         checker
             .checks
             .forbid(CheckCode::SameServer, text.to_owned());

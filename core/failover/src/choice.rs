@@ -215,7 +215,7 @@ impl Chooser<'_> {
             let checks = checks::candidate(topology, &server);
             let promotes = self.promotes(&server, &checks, may_promote, force)?;
             let was_promoted = topology.was_promoted(&server, seen);
-            let has_failed = self.is_recent(self.setbacks.failed.get(&server).copied());
+            let has_failed = self.has_failed(&server);
             let awaits_election = topology.is_in_source_group(seen) && !was_promoted;
             if is_automatic && (has_failed || awaits_election) {
                 return None;
@@ -259,6 +259,11 @@ impl Chooser<'_> {
         (self.topology.was_promoted(server, seen) && checks.allow_following()).then_some(false)
     }
 
+    /// Whether an attempt with this server has failed recently.
+    pub(crate) fn has_failed(&self, server: &Server) -> bool {
+        self.is_recent(self.setbacks.failed.get(server).copied())
+    }
+
     fn is_recent(&self, at: Option<Tick>) -> bool {
         at.is_some_and(|at| self.topology.view.ms_since(at) < RETRY_MS)
     }
@@ -285,7 +290,7 @@ impl Chooser<'_> {
             if let Some(grant) = grant.filter(|_| seen.is_writable() && seen.group.is_none()) {
                 let text =
                     format!("kingbus cannot make the source read-only. Run this there: {grant};");
-                checks.block(CheckCode::Privileges, text);
+                checks.forbid(CheckCode::Privileges, text);
             }
             return (Cause::Switchover, checks);
         } else if matches!(self.problem(), Some((Problem::Unreachable, _))) {

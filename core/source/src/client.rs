@@ -8,7 +8,7 @@ use kingbus_protocol::packet::{Inbound, write_packet};
 
 use super::Settings;
 use super::login::{self, Login};
-use super::reply::{Answer, AnswerReader, Malformed, Value};
+use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
 
 const COM_QUIT: u8 = 0x01;
 const COM_QUERY: u8 = 0x03;
@@ -80,6 +80,9 @@ impl Client {
                 }
                 continue;
             };
+            if let Some(error) = ServerError::parse(&payload.bytes) {
+                return Err(format!("login refused with {error}"));
+            }
             let next = login.payload(&self.settings, &payload.bytes);
             match next.map_err(|failure| failure.text)? {
                 login::Next::Wait => {}

@@ -155,19 +155,25 @@ impl RemoveArgs {
 
 impl FailoverArgs {
     pub(super) fn run(&self) -> Result<(), String> {
-        let after = self.after.as_deref().map(|text| {
-            user_input::span(text)
-                .ok_or_else(|| format!("--after: `{text}` is no time such as 5s or 1min"))
+        let after_ms = self.after.as_deref().map(|text| {
+            let ms = user_input::span(text).and_then(|span| u64::try_from(span.as_millis()).ok());
+            ms.ok_or_else(|| {
+                format!("--after: `{text}` is not a duration of at least 1s, such as 5s or 1min")
+            })
         });
-        let after_ms = after.transpose()?.map(|span| span.as_millis() as u64);
+        let after_ms = after_ms.transpose()?;
         let body = json!({ "after_ms": after_ms, "promotes": self.promote });
         let body = with_flags(body, &[("attach_old_source", self.attach_old_source)]);
         self.node
             .client()?
             .ask(Method::Put(body), "/v1/source/failover")?;
-        say(match self.off {
-            true => "Disabled automatic failover.\n",
-            false => "Enabled automatic failover.\n",
+        say(match (self.off, self.promote) {
+            (true, _) => "Disabled automatic failover.\n",
+            (false, true) => "Enabled automatic failover.\n",
+            (false, false) => {
+                "kingbus now follows a candidate that another tool promotes. To have kingbus \
+                               promote one, add --promote.\n"
+            }
         })
     }
 }

@@ -18,10 +18,17 @@ pub(super) fn candidates(status: &FailoverStatus) -> String {
         return "There is no candidate. Add one with `kingbus source add`.\n".to_owned();
     }
     let row = |one: &CandidateStatus| {
-        let writes = one.read_only.map_or(
-            "?",
-            |read_only| if read_only { "read-only" } else { "writable" },
-        );
+        let is_unreachable = one
+            .blockers
+            .iter()
+            .any(|check| check.code == CheckCode::Unreachable);
+        let writes = one
+            .read_only
+            .filter(|_| !is_unreachable)
+            .map_or(
+                "?",
+                |read_only| if read_only { "read-only" } else { "writable" },
+            );
         let state = if one.blockers.is_empty() {
             &one.text
         } else {

@@ -234,6 +234,11 @@ impl Port {
                 source.port.unwrap_or(0)
             );
             match (&now.failed, now.hook.as_ref().map(|hook| &hook.error)) {
+                (Some(text), _) if is_news && is_other => {
+                    return Err(Refusal::rejected(format!(
+                        "{text} The source is now {address}."
+                    )));
+                }
                 (Some(text), _) if is_news => return Err(Refusal::rejected(text.clone())),
                 _ if !is_other || source.state != SourceState::Streaming => {}
                 (_, Some(None)) => {}

@@ -282,7 +282,7 @@ impl Planner<'_> {
         }
         let id = session.id;
         Err(Setback::Other(format!(
-            "There, {session}. Try again when it has ended, or run KILL {id}."
+            "It is busy: {session}. Try again when it has ended, or run KILL {id}."
         )))
     }
 

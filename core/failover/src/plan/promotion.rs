@@ -233,7 +233,7 @@ impl Planner<'_> {
         };
         let is_gone = self.view.ms_since(watch.reach_since) > UNOBSERVED_MS_MAX;
         match (&watch.rejected, watch.error()) {
-            (Some((_, error)), _) => Err(format!("There, {error}.")),
+            (Some((_, error)), _) => Err(format!("{error}.")),
             (None, Some(error)) if is_gone => Err(format!("It cannot be checked: {error}.")),
             _ if self.view.is_refused => Err("It has lost transactions.".to_owned()),
             _ if self.step_ms() > STAGE_MS_MAX && self.view.stream == Stream::Down => {
@@ -291,7 +291,7 @@ impl Planner<'_> {
                 .failover_state
                 .candidate(origin)
                 .is_some()
-            && !self.state.setbacks.failed.contains_key(origin)
+            && !self.chooser().has_failed(origin)
             && checks::candidate(self.topology(), origin)
                 .blockers
                 .is_empty();

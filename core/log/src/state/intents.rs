@@ -279,7 +279,9 @@ impl Intents {
     /// Applies a change of the source, by the reconciler or by an operator.
     pub fn source_changed(&mut self, before: Option<&SourceDefinition>, named: Option<&Server>) {
         if named == before.map(SourceDefinition::server).as_ref() {
-            return self.abandon("an operator configured the same source again");
+            return self.abandon(
+                "The operation was cancelled by `kingbus source set`, and the source stays.",
+            );
         }
         let completed = self
             .operation
@@ -289,14 +291,18 @@ impl Intents {
         let origin = self.promotion.as_ref().and_then(|one| one.origin.clone());
         self.abandon("");
         self.promotion = None;
-        self.failure = self.failure.take().filter(|_| completed.is_some());
+        if completed.is_none() {
+            let text =
+                "The operation was cancelled by `kingbus source set` or `kingbus source stop`.";
+            self.failure = was_changing.then(|| text.to_owned());
+        }
         let record = std::mem::take(&mut self.source);
         let (Some(before), Some(named)) = (before, named) else {
             return;
         };
         self.forget(named);
+        self.source.semi_sync = record.semi_sync;
         if let Some(operation) = completed {
-            self.source.semi_sync = record.semi_sync;
             return self.complete(operation, before, record.group.is_some());
         }
         if was_changing && record.group.is_none() {
@@ -304,7 +310,6 @@ impl Intents {
         }
         // The operator has called off a promotion, so the old source takes writes again.
         if origin.as_ref() == Some(named) {
-            self.source.semi_sync = record.semi_sync;
             self.promote(self.last_id, named.clone(), false);
         }
     }

@@ -45,6 +45,12 @@ impl RequestHandler<'_> {
             let text = "no source is named: kingbus source set names one";
             return self.refuse(token, ErrorCode::Rejected, text);
         }
+        let intents = &self.node.applied.catalog.failover_state.intents;
+        if !follow && (intents.operation.is_some() || intents.blocks_writes()) {
+            let text =
+                "A failover or switchover is in progress. Pause replication when it has ended.";
+            return self.refuse(token, ErrorCode::InProgress, text);
+        }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
         self.propose(token, number, &Command::Follow { by, number, follow });
     }
