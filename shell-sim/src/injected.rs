@@ -14,6 +14,28 @@ use crate::trace::Print;
 /// The first seeds of three ranges. Using three limits the effect of one lucky seed.
 const RANGES: [u64; 3] = [0, 1_000_000, 2_000_000];
 
+/// The bugs that only the failover simulation reaches.
+const FAILOVER: [Bug; 18] = [
+    Bug::PromotedBehind,
+    Bug::LeftSourceFollowed,
+    Bug::ErrorTakenForSilence,
+    Bug::BlindStoreCurrent,
+    Bug::ErrantGtidsIgnored,
+    Bug::FilterIgnored,
+    Bug::BrokenCandidateRetried,
+    Bug::FenceUnbounded,
+    Bug::LostReplyTakenForFailure,
+    Bug::OldSourceNotFenced,
+    Bug::RoleNotPersisted,
+    Bug::AllChannelsReset,
+    Bug::SemiSyncNotCarriedOver,
+    Bug::AfterHookDropped,
+    Bug::WritesStoppedEarly,
+    Bug::GroupIgnored,
+    Bug::PermitNotConfirmed,
+    Bug::OrdersNumberedAnew,
+];
+
 /// The bug that is injected on all threads of the process.
 static EVERYWHERE: OnceLock<Bug> = OnceLock::new();
 
@@ -96,13 +118,22 @@ pub fn caught(bug: Bug, schedule: &Schedule) -> Option<String> {
     failure.map(|failure| oracle(&failure))
 }
 
-fn search_for(bug: Bug, seeds_max: u64) -> Detection {
+/// Returns the oracle that catches a bug in a seed of the simulation that reaches it.
+pub fn caught_by_seed(bug: Bug, seed: u64) -> Option<String> {
+    if !FAILOVER.contains(&bug) {
+        return caught(bug, &Schedule::generate(seed, None));
+    }
     plant(Some(bug));
+    let failure = crate::failover::run(seed, false).failure;
+    plant(None);
+    failure.map(|failure| oracle(&failure))
+}
+
+fn search_for(bug: Bug, seeds_max: u64) -> Detection {
     let mut ranges = RANGES
         .iter()
-        .map_while(|first| first_caught(*first, seeds_max))
+        .map_while(|first| first_caught(bug, *first, seeds_max))
         .collect::<Vec<_>>();
-    plant(None);
     let caught = ranges
         .iter()
         .map(|(_, seed, oracle)| (*seed, oracle.clone()));
@@ -118,11 +149,9 @@ fn search_for(bug: Bug, seeds_max: u64) -> Detection {
 }
 
 /// Returns the number of seeds until a run fails, the failing seed, and the oracle.
-fn first_caught(first: u64, seeds_max: u64) -> Option<(u64, u64, String)> {
-    (first..first + seeds_max).find_map(|seed| {
-        let failure = run(&Schedule::generate(seed, None), None, Print::Nothing).failure?;
-        Some((seed - first + 1, seed, oracle(&failure)))
-    })
+fn first_caught(bug: Bug, first: u64, seeds_max: u64) -> Option<(u64, u64, String)> {
+    (first..first + seeds_max)
+        .find_map(|seed| Some((seed - first + 1, seed, caught_by_seed(bug, seed)?)))
 }
 
 /// Returns the name of the check that detected a failure.

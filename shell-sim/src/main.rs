@@ -5,8 +5,10 @@ use std::io::{BufWriter, stdout};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use clap::{Args, Parser, Subcommand};
+use kingbus_sim::failover::{self, plan::Plan};
 use kingbus_sim::model_bugs::ModelBug;
 use kingbus_sim::output::{put, say};
 use kingbus_sim::progress::Progress;
@@ -103,6 +105,18 @@ enum Command {
         #[arg(long)]
         json: Option<PathBuf>,
     },
+    /// Runs seeds of the failover simulation, which has several MySQL servers and applications.
+    Failover {
+        /// Runs these seeds, given as FIRST..END, and prints the failures.
+        #[arg(long, value_parser = seeds, required_unless_present = "seed")]
+        seeds: Option<Range<u64>>,
+        /// Runs this seed, and prints its plan and its events.
+        #[arg(long, conflicts_with = "seeds")]
+        seed: Option<u64>,
+        /// Threads.
+        #[arg(long, default_value_t = 1)]
+        jobs: u64,
+    },
 }
 
 /// A schedule.
@@ -133,7 +147,7 @@ impl ScheduleArgs {
     /// Returns the command that reproduces the run.
     fn again(&self) -> String {
         match (&self.file, self.seed) {
-            (Some(file), _) => command(&format!("--file {}", file.display()), self.plant),
+            (Some(file), _) => command(&format!("run --file {}", file.display()), self.plant),
             (None, seed) => {
                 repro_command_for_seed(seed.unwrap_or_default(), self.nodes, self.plant)
             }
@@ -143,7 +157,7 @@ impl ScheduleArgs {
 
 fn repro_command_for_seed(seed: u64, nodes: Option<u64>, plant: Option<ModelBug>) -> String {
     let nodes = nodes.map_or_else(String::new, |nodes| format!(" --nodes {nodes}"));
-    command(&format!("--seed {seed}{nodes}"), plant)
+    command(&format!("run --seed {seed}{nodes}"), plant)
 }
 
 fn command(which: &str, plant: Option<ModelBug>) -> String {
@@ -153,7 +167,7 @@ fn command(which: &str, plant: Option<ModelBug>) -> String {
         Some(bug) => format!("{plant} --bug {}", bug.name()),
         None => plant,
     };
-    format!("kingbus-sim run {which}{plant}")
+    format!("kingbus-sim {which}{plant}")
 }
 
 fn seeds(text: &str) -> Result<Range<u64>, String> {
@@ -222,6 +236,12 @@ fn main() -> ExitCode {
             put(schedule);
             0
         }),
+        Command::Failover {
+            seeds: Some(seeds),
+            jobs,
+            ..
+        } => Ok(soak_failover(seeds, jobs)),
+        Command::Failover { seed, .. } => Ok(explain_failover(seed.unwrap_or_default())),
         Command::Shrink { which, out } => shrink_command(&which, out),
         Command::Soak {
             seeds,
@@ -302,6 +322,34 @@ fn failed(seed: u64, failure: &Failure, again: &str) {
         failure.kind, failure.text
     ));
     say(format_args!("  {version}, repeat with: {again}"));
+}
+
+fn failover_failed(seed: u64, failure: &Failure) {
+    failed(
+        seed,
+        failure,
+        &command(&format!("failover --seed {seed}"), None),
+    );
+}
+
+fn soak_failover(seeds: Range<u64>, jobs: u64) -> u8 {
+    let code = AtomicU8::new(0);
+    say(failover::soak(seeds, jobs, |seed, failure| {
+        failover_failed(seed, failure);
+        code.store(failure.kind.exit_code(), Ordering::Relaxed);
+    }));
+    code.into_inner()
+}
+
+fn explain_failover(seed: u64) -> u8 {
+    say(Plan::generate(seed));
+    let outcome = failover::run(seed, true);
+    outcome.story.iter().for_each(say);
+    say(outcome.counts);
+    let failure = outcome
+        .failure
+        .inspect(|failure| failover_failed(seed, failure));
+    failure.map_or(0, |failure| failure.kind.exit_code())
 }
 
 fn story(failure: &Failure) {

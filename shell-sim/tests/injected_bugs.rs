@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use kingbus_core::base::injected::{Bug, plant};
-use kingbus_sim::injected::{bug, caught};
+use kingbus_sim::injected::{bug, caught, caught_by_seed};
 use kingbus_sim::run::{FailureKind, run};
 use kingbus_sim::schedule::Schedule;
 use kingbus_sim::trace::Print;
@@ -43,11 +43,15 @@ fn every_injected_core_bug_is_still_caught() {
     );
     let mut missed = Vec::new();
     for (bug, by) in known {
-        if caught(bug, &schedule(by)).is_some() {
+        let oracle = match by.parse() {
+            Ok(seed) => caught_by_seed(bug, seed),
+            Err(_) => caught(bug, &schedule(by)),
+        };
+        if oracle.is_some() {
             continue;
         }
         let name = bug.name();
-        let shows = |seed: &u64| caught(bug, &Schedule::generate(*seed, None)).is_some();
+        let shows = |seed: &u64| caught_by_seed(bug, *seed).is_some();
         match (0..SEEDS_MAX).find(shows) {
             Some(seed) => eprintln!("injected_bugs.tsv: {name} is caught by {seed}, not by {by}"),
             None => missed.push(name),

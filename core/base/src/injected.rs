@@ -76,6 +76,29 @@ bugs! {
         "A server is promoted while missing transactions that the store has.",
     LeftSourceFollowed = "left-source-followed":
         "Replication from the old source continues during a failover.",
+    ErrorTakenForSilence = "error-taken-for-silence":
+        "A source that refuses logins counts as unreachable.",
+    BlindStoreCurrent = "blind-store-current":
+        "A cluster that could not replicate counts as caught up.",
+    ErrantGtidsIgnored = "errant-gtids-ignored": "A candidate with errant GTIDs is promoted.",
+    FilterIgnored = "filter-ignored": "A candidate with a replication filter is promoted.",
+    BrokenCandidateRetried = "broken-candidate-retried":
+        "A candidate that has just failed is chosen again.",
+    FenceUnbounded = "fence-unbounded": "Statements have no lock wait timeout.",
+    LostReplyTakenForFailure = "lost-reply-taken-for-failure":
+        "A promotion whose outcome is unknown counts as not done.",
+    OldSourceNotFenced = "old-source-not-fenced": "A former source that returns stays writable.",
+    RoleNotPersisted = "role-not-persisted": "`read_only` is not persisted.",
+    AllChannelsReset = "all-channels-reset": "Replication statements name no channel.",
+    SemiSyncNotCarriedOver = "semi-sync-not-carried-over":
+        "Semi-sync is not enabled on the new source.",
+    AfterHookDropped = "after-hook-dropped": "An `after` hook that fails is not retried.",
+    WritesStoppedEarly = "writes-stopped-early":
+        "A switchover stops writes before the candidate has caught up.",
+    GroupIgnored = "group-ignored": "A member of a replication group is made writable.",
+    PermitNotConfirmed = "permit-not-confirmed":
+        "A task gets its permit without a quorum confirming the leader.",
+    OrdersNumberedAnew = "orders-numbered-anew": "Task numbers restart at 1 in each term.",
 
     // Replication.
     AnsweredOnce = "answered-once": "A follower never repeats an append response.",
@@ -279,7 +302,6 @@ bugs! {
     AlertToldAtOnce = "finding-told-at-once": "A transient condition raises an alert immediately.",
     OldConnectionHeard = "old-connection-heard":
         "Inputs from a closed source connection are processed.",
-    OrdersNumberedAnew = "orders-numbered-anew": "Failover action IDs restart at 1 in each term.",
 
     // Protocol sessions.
     SkipInChunkUntold = "skip-in-chunk-untold":

@@ -2,6 +2,7 @@
 //! warning only informs.
 
 use kingbus_api::failover::{Check, CheckCode};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 
@@ -155,7 +156,7 @@ impl Checker<'_> {
     fn history(&mut self) {
         let (topology, seen) = (self.topology, self.seen);
         let errant = topology.errant(self.server, seen);
-        if !errant.is_empty() {
+        if !errant.is_empty() && !injected(Bug::ErrantGtidsIgnored) {
             let text = format!(
                 "Has errant GTIDs, which would spread to every replica: {}. Rebuild it from a backup.",
                 gtids(&errant)
@@ -320,7 +321,7 @@ impl Checker<'_> {
             checks.warn(CheckCode::OtherChannel, text);
         }
         for channel in &own {
-            if !channel.filters.is_empty() {
+            if !channel.filters.is_empty() && !injected(Bug::FilterIgnored) {
                 let text = format!(
                     "Has a replication filter, so it may be missing data: {}.",
                     channel.filters

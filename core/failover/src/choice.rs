@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use kingbus_api::failover::{CheckCode, Fence};
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
@@ -215,7 +216,7 @@ impl Chooser<'_> {
             let checks = checks::candidate(topology, &server);
             let promotes = self.promotes(&server, &checks, may_promote, force)?;
             let was_promoted = topology.was_promoted(&server, seen);
-            let has_failed = self.has_failed(&server);
+            let has_failed = self.has_failed(&server) && !injected(Bug::BrokenCandidateRetried);
             let awaits_election = topology.is_in_source_group(seen) && !was_promoted;
             if is_automatic && (has_failed || awaits_election) {
                 return None;

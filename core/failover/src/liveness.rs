@@ -3,6 +3,7 @@
 //! It was if it had caught up with the source at the source's last sign of life, and some leader has
 //! been watching ever since. A source that nobody watches may have committed anything.
 
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{TICK_MS, Tick};
 use kingbus_log::state::failover_state::Server;
 use serde::Serialize;
@@ -44,6 +45,7 @@ impl Liveness {
     pub(crate) fn is_current(&self) -> bool {
         self.current_at
             .is_some_and(|at| at.after_ms(LAST_WORDS_MS) >= self.alive_at)
+            || injected(Bug::BlindStoreCurrent)
     }
 
     pub(crate) fn alive_at(&self) -> Tick {

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server, Targets};
@@ -120,6 +121,9 @@ impl Reconciler {
                 .push_back(Output::Answer(request.token, Some(refusal)));
         }
         self.servers.clear();
+        if injected(Bug::OrdersNumberedAnew) {
+            self.last_task = 0;
+        }
         (self.progress, self.setbacks, self.hook) = Default::default();
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server};
@@ -136,11 +137,10 @@ impl Watch {
             Err(Unobserved {
                 answered: true,
                 text,
-            }) => self.set_reach(Reach::Answered(text), running.at),
-            Err(Unobserved {
-                answered: false,
-                text,
-            }) => self.set_reach(Reach::Silent(text), running.at),
+            }) if !injected(Bug::ErrorTakenForSilence) => {
+                self.set_reach(Reach::Answered(text), running.at)
+            }
+            Err(Unobserved { text, .. }) => self.set_reach(Reach::Silent(text), running.at),
         }
     }
 

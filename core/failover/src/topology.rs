@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kingbus_api::failover::Fence;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::SemiSyncSettings;
@@ -225,6 +226,10 @@ impl<'a> Topology<'a> {
             .view
             .definition(server)
             .is_some_and(|one| one.semi_sync);
-        self.view.intents.source.semi_sync.filter(|_| uses_it)
+        self.view
+            .intents
+            .source
+            .semi_sync
+            .filter(|_| uses_it && !injected(Bug::SemiSyncNotCarriedOver))
     }
 }

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::Uuid;
 use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
 use kingbus_source::Release;
@@ -76,7 +77,7 @@ impl Dialect {
     }
 
     fn channel(self, name: &str) -> String {
-        match self.release >= CHANNELS {
+        match self.release >= CHANNELS && !injected(Bug::AllChannelsReset) {
             true => format!(" FOR CHANNEL {}", quoted(name)),
             false => String::new(),
         }
@@ -153,7 +154,7 @@ fn persist(values: Persisted, dialect: Dialect) -> Vec<String> {
         None => format!("RESET PERSIST IF EXISTS {name}"),
     };
     all.into_iter()
-        .filter(|_| dialect.can_persist)
+        .filter(|_| dialect.can_persist && !injected(Bug::RoleNotPersisted))
         .map(statement)
         .collect()
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::intents::{ChannelGoal, Persisted, SemiSyncSettings};
 use kingbus_source::Release;
@@ -141,7 +142,10 @@ impl Observation {
 
     /// Returns `None` if the server cannot persist variables.
     pub fn persisted_read_only(&self) -> Option<Persisted> {
-        let persisted = self.persisted.as_ref()?;
+        let persisted = self
+            .persisted
+            .as_ref()
+            .filter(|_| !injected(Bug::RoleNotPersisted))?;
         let value = |name| persisted.get(name).map(|value| value == "ON");
         Some(Persisted {
             read_only: value("read_only"),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::{Release, Reply};
 
@@ -99,6 +100,9 @@ impl Question {
     pub(super) fn sql(self, seen: &Observation, with_sessions: bool) -> Option<String> {
         let can_persist = seen.release() >= PERSIST && seen.is_on("persisted_globals_load");
         let sql = match self {
+            Question::Session if injected(Bug::FenceUnbounded) => {
+                "SET SESSION timestamp = 2000000000"
+            }
             Question::Session => SESSION,
             Question::Identity => {
                 return Some(format!(
@@ -179,7 +183,7 @@ impl Question {
                 seen.has_old_semi_sync =
                     firsts().any(|name| name == "rpl_semi_sync_master_enabled");
                 let name = seen.variable("group_replication_group_name").to_owned();
-                seen.group = (!name.is_empty()).then_some(Group {
+                seen.group = (!name.is_empty() && !injected(Bug::GroupIgnored)).then_some(Group {
                     name,
                     is_online: None,
                 });

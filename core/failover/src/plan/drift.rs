@@ -1,6 +1,7 @@
 //! Keeps the servers in their roles between operations: the source writable, and all others read-only.
 
 use kingbus_api::failover::{CheckCode, Fence};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{ChannelGoal, Demoted, Promotion, SourceRecord, Stage};
 
@@ -116,6 +117,7 @@ impl Planner<'_> {
             let demoted = intents.demoted(&server);
             let is_rival = seen.is_writable() && !self.topology().was_promoted(&server, &seen);
             let must_fence = match demoted {
+                Some(_) if injected(Bug::OldSourceNotFenced) => false,
                 Some(demoted) => is_rival || demoted.fence != Fence::ReadOnly,
                 // Until the source has been identified, this could be another address of it.
                 None => {

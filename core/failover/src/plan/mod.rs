@@ -14,6 +14,7 @@ mod start;
 use std::sync::Arc;
 
 use kingbus_api::failover::Step;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
@@ -200,7 +201,9 @@ impl<'a> Planner<'a> {
             to: first.to.clone(),
         });
         // A later operation supersedes a hook that fails, perhaps because its server is gone.
-        if result.is_some_and(|result| result.is_ok() || hooks.len() > 1) {
+        if result.is_some_and(|result| {
+            result.is_ok() || hooks.len() > 1 || injected(Bug::AfterHookDropped)
+        }) {
             self.intents().hooks.retain(|one| one != first);
         }
     }

@@ -1,6 +1,7 @@
 //! Advances a failover or switchover up to the change of the source, or abandons it.
 
 use kingbus_api::failover::{CheckCode, Fence};
+use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
 
@@ -158,8 +159,9 @@ impl Planner<'_> {
             .hook
             .as_ref()
             .is_some_and(|runs| runs.hook == before_hook(operation));
-        let is_ready =
-            !is_live || self.is_target_near(operation)? & self.has_no_long_write(operation)?;
+        let is_ready = !is_live
+            || (self.is_target_near(operation)? || injected(Bug::WritesStoppedEarly))
+                & self.has_no_long_write(operation)?;
         if operation.to != operation.origin && (is_ready || has_asked) {
             match self.hook(before_hook(operation)) {
                 None => return Ok(()),
@@ -194,10 +196,9 @@ impl Planner<'_> {
     /// Returns what fences a source that is left without being made read-only.
     fn fence_without_source(&self) -> Fence {
         let intents = self.view.intents;
-        let was_never_promoted = intents
-            .promotion
-            .as_ref()
-            .is_some_and(|one| one.stage == Stage::Connecting);
+        let was_never_promoted = intents.promotion.as_ref().is_some_and(|one| {
+            one.stage == Stage::Connecting || injected(Bug::LostReplyTakenForFailure)
+        });
         let seen = self
             .topology()
             .source_watch()
@@ -422,7 +423,8 @@ impl Planner<'_> {
         let Some(seen) = self.settled(to) else {
             return false;
         };
-        let is_missing = !self.topology().missing(&seen).is_empty();
+        let is_missing =
+            !self.topology().missing(&seen).is_empty() && !injected(Bug::PromotedBehind);
         match (operation.promotes, is_missing) {
             (false, _) => is_recent && !is_missing,
             (true, true) => {

@@ -1,5 +1,6 @@
 //! Makes the configured source writable. This is the only place where any server becomes writable.
 
+use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Promotion, Stage};
 
@@ -56,7 +57,8 @@ impl Planner<'_> {
         let is_known = !is_replacement
             && !self.view.is_refused
             && self.view.intents.source.boot == Some(seen.boot);
-        let is_streaming = self.view.stream != Stream::Down || is_known;
+        let is_streaming =
+            self.view.stream != Stream::Down || is_known || injected(Bug::PromotedBehind);
         let is_alone = !is_replacement || self.fence_others(source).is_none() || promotion.force;
         let is_recent = self
             .watch(source)
@@ -262,6 +264,7 @@ impl Planner<'_> {
             return;
         };
         let cause = match promotion.stage {
+            _ if injected(Bug::LostReplyTakenForFailure) => Cause::Unusable,
             Stage::Connecting => Cause::Unusable,
             // It may have taken writes. If it is gone, only the rules of automatic failover apply.
             Stage::Promoting | Stage::Finishing => match self.topology().current(source) {

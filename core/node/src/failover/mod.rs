@@ -7,6 +7,7 @@ mod version2;
 use kingbus_api::alert::Kind;
 use kingbus_api::failover::FailoverStatus;
 use kingbus_api::status::SourceStatus;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_failover::{Output, Proposal, Reconciler, Stream, TaskResult, View};
 use kingbus_log::state::catalog::Command;
@@ -94,7 +95,9 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<
         },
         semi_sync_since: ingest.semi_sync_since(),
         is_refused: ingest.refusal(node).is_some(),
-        answered_at: ingest.answered_at().filter(|at| *at > Tick(0)),
+        answered_at: ingest
+            .answered_at()
+            .filter(|at| *at > Tick(0) && !injected(Bug::ErrorTakenForSilence)),
         voters_cannot_reach: ingest.is_unreachable_from_all(node),
         store_uuid: node.config.cluster,
         hooks: node.config.options.hooks,
@@ -123,7 +126,7 @@ impl FailoverHandler<'_> {
 
     /// Asks a quorum whether this node still leads, on behalf of a task that is about to act.
     pub(crate) fn request_permit(&mut self, number: u64) {
-        match self.is_permitted(number) {
+        match self.is_permitted(number) && !injected(Bug::PermitNotConfirmed) {
             true => self
                 .consensus
                 .confirm_leadership(Confirmation::Task(number)),

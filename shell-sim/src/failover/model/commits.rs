@@ -167,6 +167,9 @@ impl Server {
         let mut has_moved = true;
         while has_moved {
             has_moved = self.run_appliers();
+            if self.works().next().is_none() {
+                continue;
+            }
             let waiting = self
                 .sessions
                 .iter()

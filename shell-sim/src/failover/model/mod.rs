@@ -239,7 +239,7 @@ impl Server {
 
     /// Whether it runs, and `read_only` is off.
     pub fn is_writable(&self) -> bool {
-        self.is_up && !self.is_on("read_only")
+        self.is_up && !self.variables.is_read_only
     }
 
     pub fn now_ms(&self) -> u64 {

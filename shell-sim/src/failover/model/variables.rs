@@ -39,6 +39,8 @@ const DEFAULTS_SEMI_SYNC: [(&str, &str); 4] = [
 #[derive(Debug, Default)]
 pub(super) struct Variables {
     pub(super) global: BTreeMap<&'static str, String>,
+    /// A copy of `read_only`, which is read too often to look it up.
+    pub(super) is_read_only: bool,
     /// In the order in which they were persisted, and are applied at startup.
     pub(super) persisted: Vec<(&'static str, String)>,
     /// Those whose value comes from a statement or from `mysqld-auto.cnf`.
@@ -68,6 +70,7 @@ impl Server {
             return;
         }
         self.variables.global.insert(name, value.to_owned());
+        self.variables.is_read_only = self.is_on("read_only");
         match (name, value) {
             ("super_read_only", "ON") => self.assign("read_only", "ON"),
             ("read_only", "OFF") => self.assign("super_read_only", "OFF"),
@@ -92,15 +95,17 @@ impl Server {
             .push(("super_read_only", "ON".to_owned()));
     }
 
-    /// Returns the value that a variable would have after a restart, unless that is its default.
-    pub fn at_restart(&self, name: &str) -> Option<&str> {
+    /// Whether `read_only` would be on after a restart.
+    pub fn starts_read_only(&self) -> bool {
         let mut all = self
             .options
             .variables
             .iter()
             .chain(&self.variables.persisted);
-        all.rfind(|(one, _)| *one == name)
-            .map(|(_, value)| value.as_str())
+        let last = all.rfind(|(name, value)| {
+            *name == "read_only" || *name == "super_read_only" && value == "ON"
+        });
+        self.group.is_some() || last.is_some_and(|(_, value)| value == "ON")
     }
 
     pub(super) fn load_variables(&mut self) {
@@ -122,7 +127,7 @@ impl Server {
         self.variables
             .global
             .insert("server_id", options.id.to_string());
-        self.is_semi_sync_active = false;
+        (self.is_semi_sync_active, self.variables.is_read_only) = (false, false);
         let persisted = self.variables.persisted.clone();
         self.variables.set_at_runtime = persisted.iter().map(|(name, _)| *name).collect();
         for (name, value) in options.variables.iter().chain(&persisted) {

@@ -1,0 +1,200 @@
+//! Guarantee 1: a server becomes writable only when every other is fenced, and no other server
+//! acknowledges a write afterwards.
+//!
+//! Two cases are excused, each only until the server can be made read-only:
+//!
+//! * The fence `none`: no node on the leader's side could reach the old source, there is no `fence`
+//!   hook, and semi-sync does not hold its commits through a restart.
+//! * MySQL 5.7 cannot persist `read_only`, so a fenced server whose option file does not set it comes
+//!   back writable.
+
+use kingbus_core::api::failover::Step;
+use kingbus_core::base::types::TICK_MS;
+use kingbus_core::binlog::gtid::Gtid;
+
+use super::{World, name};
+
+const ORACLE: &str = "one_server_is_writable";
+
+/// A server that answers again is noticed within this time, which is one check that hangs.
+const NOTICE_MS: u64 = 6_000;
+
+/// Without faults, a former source is made read-only within this time.
+const FENCE_MS: u64 = 15_000;
+
+/// A node may name a former source as the writer for this long, if it has lost the leader.
+const WRITER_MS: u64 = 2_500;
+
+/// How a server could come to acknowledge writes beside the primary.
+#[derive(Default)]
+pub(super) struct Exposure {
+    pub(super) was_primary: bool,
+    /// Whether it has been unreachable since it last delivered a transaction.
+    pub(super) was_unreachable: bool,
+    /// Whether it is unreachable now.
+    pub(super) is_unreachable: bool,
+    /// Whether it has forgotten its fence in a restart.
+    pub(super) has_forgotten: bool,
+    has_no_fence: bool,
+    was_read_only: bool,
+    /// For how long the leader has been able to get an answer from it.
+    answering_ms: u64,
+    /// For how long it has been writable beside the primary without any fault.
+    writable_ms: u64,
+}
+
+impl Exposure {
+    pub(super) fn delivered(&mut self) {
+        (self.was_unreachable, self.has_forgotten) = (self.is_unreachable, false);
+    }
+}
+
+impl World {
+    pub(super) fn watch_exposure(&mut self) {
+        let (leader, primary) = (self.leader(), self.oracles.primary);
+        let is_calm = self.now_ms > self.faults.until_ms && self.machines[primary].is_running();
+        for server in 0..self.machines.len() {
+            let model = &self.machines[server].server;
+            let (is_up, is_writable) = (model.is_up(), model.is_writable());
+            let reaches = |node| is_up && self.takes_part(node) && self.is_open(node, server);
+            let (is_unreachable, answers) = (
+                !(0..self.hosts.len()).any(reaches),
+                leader.is_some_and(reaches),
+            );
+            // A commit that waits for semi-sync can be ended only with the recommended privileges.
+            let is_fenceable = self.plan.has_recommended || !model.is_writing();
+            let exposure = &self.oracles.servers[server];
+            let is_fenced =
+                (exposure.has_no_fence || exposure.has_forgotten) && self.is_fenced(server);
+            let exposure = &mut self.oracles.servers[server];
+            exposure.is_unreachable = is_unreachable && leader.is_some();
+            exposure.was_unreachable |= exposure.is_unreachable;
+            exposure.answering_ms = if answers {
+                exposure.answering_ms + TICK_MS
+            } else {
+                0
+            };
+            exposure.was_read_only = if is_up {
+                !is_writable
+            } else {
+                exposure.was_read_only
+            };
+            if is_fenced && is_up {
+                (exposure.has_no_fence, exposure.has_forgotten) = (false, false);
+            }
+            let is_exposed = is_calm && is_fenceable && is_writable && server != primary;
+            exposure.writable_ms = if is_exposed {
+                exposure.writable_ms + TICK_MS
+            } else {
+                0
+            };
+            if exposure.writable_ms > FENCE_MS {
+                self.fail(
+                    ORACLE,
+                    format!("{} stays writable beside {}", name(server), name(primary)),
+                );
+            }
+        }
+    }
+
+    pub(in crate::failover) fn judge_restart(&mut self, server: usize) {
+        self.note(format_args!(
+            "{} restarts; writable: {}",
+            name(server),
+            self.machines[server].server.is_writable()
+        ));
+        let (is_primary, can_persist) = (server == self.oracles.primary, self.can_persist(server));
+        self.oracles.has_restarted |= is_primary;
+        let exposure = &mut self.oracles.servers[server];
+        exposure.has_forgotten |=
+            !can_persist && exposure.was_read_only && self.machines[server].server.is_writable();
+    }
+
+    /// Whether a server is read-only or down, and if it can persist that, stays so after a restart.
+    pub(super) fn is_fenced(&self, server: usize) -> bool {
+        let model = &self.machines[server].server;
+        let is_durable =
+            model.starts_read_only() || !self.can_persist(server) && model.is_on("read_only");
+        !model.is_writable() && is_durable
+    }
+
+    pub(super) fn one_server_is_writable(&mut self, promoted: usize) {
+        for server in (0..self.machines.len()).filter(|server| *server != promoted) {
+            let exposure = &self.oracles.servers[server];
+            if self.is_fenced(server)
+                || exposure.has_forgotten
+                || exposure.has_no_fence && exposure.answering_ms <= NOTICE_MS
+            {
+                continue;
+            }
+            let has_semi_sync_fence = self.must_wait(server) && self.can_persist(server);
+            let wrong = match exposure.was_unreachable {
+                false => "it was never unreachable",
+                true if self.plan.hooks.fences => "the fence hook has not run",
+                true if has_semi_sync_fence => continue,
+                true if exposure.answering_ms > NOTICE_MS => "it answers again",
+                true => {
+                    self.oracles.servers[server].has_no_fence = true;
+                    continue;
+                }
+            };
+            let text = format!(
+                "{} becomes writable although {} is not fenced, and {wrong}",
+                name(promoted),
+                name(server)
+            );
+            self.fail(ORACLE, text);
+        }
+    }
+
+    pub(super) fn other_server_acknowledged(&mut self, server: usize, gtid: Gtid) {
+        let (exposure, primary) = (&self.oracles.servers[server], self.oracles.primary);
+        if self.machines[primary].server.logged().contains(&gtid) {
+            return;
+        }
+        match exposure.has_no_fence || exposure.has_forgotten {
+            true => self.oracles.counts.excused_writes += 1,
+            false => self.fail(
+                ORACLE,
+                format!(
+                    "{} acknowledges {gtid} while {} is the primary",
+                    name(server),
+                    name(primary)
+                ),
+            ),
+        }
+    }
+
+    /// The semi-sync fence rests on the promise that a detached cluster acknowledges nothing.
+    pub(in crate::failover) fn judge_step(&mut self, node: usize, step: Step, is_connected: bool) {
+        if step == Step::Detached && is_connected {
+            self.fail(
+                ORACLE,
+                format!(
+                    "node {} reports that it is detached, and still replicates",
+                    node + 1
+                ),
+            );
+        }
+    }
+
+    /// Judges the server that a node names as the one to write to.
+    pub(in crate::failover) fn judge_writer(&mut self, node: usize, server: usize) {
+        let is_stale =
+            server != self.oracles.primary && self.now_ms > self.oracles.promoted_ms + WRITER_MS;
+        if is_stale
+            && !self.plan.is_group
+            && self.machines[server].server.is_writable()
+            && self.oracles.followed != server
+        {
+            self.fail(
+                ORACLE,
+                format!(
+                    "node {} sends writes to the former source {}",
+                    node + 1,
+                    name(server)
+                ),
+            );
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Plays the applications: two write to the server that a node names, and one to any that lets it.
+
+use kingbus_core::source::Reply;
+
+use super::World;
+use super::servers::APPLICATION;
+use crate::failover::model::SessionId;
+
+const PAUSE_MS_MAX: u64 = 1_200;
+
+/// The share of writes that reuse a connection without asking for the writer.
+const REUSE_PPM: u64 = 400_000;
+
+/// A client with one connection.
+pub(super) struct Application {
+    follows_writer: bool,
+    connection: Option<(usize, SessionId)>,
+    /// When its write began, if it is waiting for the reply.
+    writing_ms: Option<u64>,
+    next_ms: u64,
+}
+
+impl Application {
+    pub(super) fn all() -> Vec<Application> {
+        let new = |follows_writer| Application {
+            follows_writer,
+            connection: None,
+            writing_ms: None,
+            next_ms: 0,
+        };
+        [true, true, false].map(new).into()
+    }
+}
+
+impl World {
+    pub(super) fn run_applications(&mut self) {
+        for at in 0..self.applications.len() {
+            let application = &self.applications[at];
+            match (application.connection, application.writing_ms) {
+                (Some((server, session)), Some(since_ms)) => {
+                    self.await_write(at, server, session, since_ms)
+                }
+                _ if application.next_ms <= self.now_ms => self.begin_write(at),
+                _ => {}
+            }
+        }
+    }
+
+    fn begin_write(&mut self, at: usize) {
+        self.applications[at].next_ms = self.now_ms + self.rng.below(PAUSE_MS_MAX);
+        let chosen = match self.applications[at].follows_writer {
+            true => match self.applications[at].connection {
+                Some((server, _)) if self.rng.chance(REUSE_PPM) => Some(server),
+                Some(_) | None => self.ask_for_writer(),
+            },
+            false => {
+                let all = (0..self.machines.len())
+                    .filter(|server| self.machines[*server].server.is_writable());
+                let writable: Vec<usize> = all.collect();
+                (!writable.is_empty()).then(|| *self.rng.pick(&writable))
+            }
+        };
+        let Some(server) = chosen.filter(|server| self.machines[*server].is_running()) else {
+            return;
+        };
+        let application = &mut self.applications[at];
+        let is_stale = |(old, session): &mut (usize, SessionId)| {
+            *old != server || !self.machines[*old].server.is_connected(*session)
+        };
+        if let Some((old, session)) = application.connection.take_if(is_stale) {
+            self.machines[old].server.disconnect(session);
+        }
+        let model = &mut self.machines[server].server;
+        application.connection = application
+            .connection
+            .or_else(|| Some((server, model.connect(APPLICATION, "").ok()?)));
+        if let Some((_, session)) = application.connection {
+            let reply = model.write(session, *self.rng.pick(&[0, 0, 0, 30]));
+            application.writing_ms = reply.is_none().then_some(self.now_ms);
+            self.write_ended(server, session, reply);
+        }
+    }
+
+    fn await_write(&mut self, at: usize, server: usize, session: SessionId, since_ms: u64) {
+        let machine = &mut self.machines[server];
+        let reply = machine
+            .is_running()
+            .then(|| machine.server.reply(session))
+            .flatten();
+        let is_late = self.now_ms - since_ms > self.plan.client_timeout_ms;
+        if reply.is_none() && is_late {
+            machine.server.disconnect(session);
+        }
+        if reply.is_some() || !machine.server.is_connected(session) {
+            self.applications[at].writing_ms = None;
+            self.write_ended(server, session, reply);
+        }
+    }
+
+    fn write_ended(&mut self, server: usize, session: SessionId, reply: Option<Reply>) {
+        if let (Some(Reply::Done), Some(gtid)) =
+            (reply, self.machines[server].server.committed(session))
+        {
+            self.judge_write(server, gtid);
+        }
+    }
+
+    fn ask_for_writer(&mut self) -> Option<usize> {
+        let node = self.rng.below(self.hosts.len() as u64) as usize;
+        let writer = self.status(node)?.writer?;
+        let server = self.server_at(&writer);
+        self.judge_writer(node, server);
+        Some(server)
+    }
+
+    /// Keeps a write running on a server for `ms`, or with `is_idle` a transaction open.
+    pub(super) fn write_slowly(&mut self, server: usize, ms: u64, is_idle: bool) {
+        let machine = &mut self.machines[server];
+        let Some(session) = machine
+            .is_running()
+            .then(|| machine.server.connect(APPLICATION, "").ok())
+            .flatten()
+        else {
+            return;
+        };
+        if is_idle {
+            machine
+                .server
+                .execute(session, "BEGIN")
+                .expect("the model knows it");
+        }
+        let is_written =
+            machine.server.write(session, if is_idle { 0 } else { ms }) == Some(Reply::Done);
+        self.after(ms, move |world| {
+            let machine = &mut world.machines[server];
+            if is_written && machine.is_running() && machine.server.is_connected(session) {
+                let reply = machine
+                    .server
+                    .execute(session, "COMMIT")
+                    .expect("the model knows it");
+                world.write_ended(server, session, reply);
+            }
+        });
+        self.after(ms + 200, move |world| {
+            let reply = world.machines[server].server.reply(session);
+            world.write_ended(server, session, reply);
+            world.machines[server].server.disconnect(session);
+        });
+    }
+}

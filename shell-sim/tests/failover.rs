@@ -1,0 +1,29 @@
+//! Runs fixed seeds of the failover simulation.
+
+use std::sync::Mutex;
+
+use kingbus_sim::failover::{run, soak};
+
+const SEEDS: u64 = 150;
+
+#[test]
+fn fixed_seeds_keep_the_guarantees_and_promote_often() {
+    let failures = Mutex::new(Vec::new());
+    let counts = soak(0..SEEDS, 1, |seed, failure| {
+        failures
+            .lock()
+            .unwrap()
+            .push(format!("seed {seed}: {}", failure.text));
+    });
+    assert_eq!(failures.into_inner().unwrap(), Vec::<String>::new());
+    assert!(counts.promoted >= SEEDS / 3, "{counts}");
+    assert!(counts.promoted_twice >= SEEDS / 20, "{counts}");
+    assert!(counts.impossible <= SEEDS / 10, "{counts}");
+}
+
+#[test]
+fn a_seed_always_tells_the_same_story() {
+    let (first, second) = (run(1, true), run(1, true));
+    assert!(first.story.len() > 1);
+    assert_eq!((first.story, first.counts), (second.story, second.counts));
+}
