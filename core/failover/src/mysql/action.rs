@@ -153,7 +153,11 @@ fn persist(values: Persisted, dialect: Dialect) -> Vec<String> {
         Some(value) => format!("SET PERSIST {name} = {}", on_off(value)),
         None => format!("RESET PERSIST IF EXISTS {name}"),
     };
+    // SET PERSIST also changes the running value, so only a fence persists ON. When a fence is undone,
+    // a variable that was ON before it has remained so.
+    let is_fence = values == Persisted::both(true);
     all.into_iter()
+        .filter(|(_, value)| is_fence || *value != Some(true))
         .filter(|_| dialect.can_persist && !injected(Bug::RoleNotPersisted))
         .map(statement)
         .collect()

@@ -2,7 +2,7 @@
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
-use kingbus_log::state::intents::{Cause, Operation, Promotion, Stage};
+use kingbus_log::state::intents::{Cause, Operation, Persisted, Promotion, Stage};
 
 use super::Planner;
 use crate::checks;
@@ -186,7 +186,14 @@ impl Planner<'_> {
         }
         let is_ours =
             seen.is_writable() && !(self.view.hooks.promotes && promotion.origin.is_some());
-        let differs = |wanted: &_| seen.persisted_read_only().is_some_and(|is| is != *wanted);
+        // Restoring a persisted ON would make the source read-only again.
+        let to_restore = |wanted: Option<bool>, is| wanted != is && wanted != Some(true);
+        let differs = |wanted: &Persisted| {
+            seen.persisted_read_only().is_some_and(|is| {
+                to_restore(wanted.read_only, is.read_only)
+                    || to_restore(wanted.super_read_only, is.super_read_only)
+            })
+        };
         let mut actions: Vec<_> = promotion
             .persist
             .filter(differs)
