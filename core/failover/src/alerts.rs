@@ -236,6 +236,13 @@ pub(crate) fn fence_error(watch: &Watch) -> String {
             watch.error().unwrap_or("it does not respond in time")
         );
     };
+    let to_evict = seen.missing_grant(&[Privilege::Process, Privilege::ConnectionAdmin]);
+    if let Some(grant) = to_evict.filter(|_| watch.is_lock_blocked() && seen.waiting_commits() > 0)
+    {
+        return format!(
+            "{error}. Commits are waiting for semi-sync. To let kingbus end them, run {grant};"
+        );
+    }
     let remedy = match (
         seen.long_write(1),
         seen.missing_grant(&[Privilege::Process]),

@@ -5,7 +5,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Demoted, Persisted};
 
 use super::Planner;
-use crate::mysql::{Action, Observation};
+use crate::mysql::{Action, Observation, Privilege};
 use crate::servers::Reach;
 
 /// An observation of another server is trusted for this long when the source is made writable.
@@ -23,8 +23,10 @@ impl Planner<'_> {
         let is_blocked = self
             .watch(server)
             .is_some_and(|watch| watch.is_lock_blocked());
+        // Without this privilege, `offline_mode` is denied or locks kingbus out too.
+        let can_evict = seen.is_writable() && seen.has(Privilege::ConnectionAdmin);
         let actions = match self.view.intents.demoted(server) {
-            Some(demoted) if seen.is_writable() && (is_blocked || demoted.offline) => {
+            Some(demoted) if can_evict && (is_blocked || demoted.offline) => {
                 self.evict(demoted, &seen)
             }
             Some(_) | None => fence_actions().into(),
