@@ -17,6 +17,7 @@ use kingbus_api::failover::Step;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Intents;
 use serde::Serialize;
@@ -81,6 +82,8 @@ pub(crate) struct Planner<'a> {
     view: &'a View<'a>,
     /// The intents to propose, if a rule has changed them.
     next: Option<Intents>,
+    /// The source to propose instead.
+    next_source: Option<SourceDefinition>,
     /// Whether a rule has asked for a hook.
     wants_hook: bool,
 }
@@ -91,6 +94,7 @@ impl<'a> Planner<'a> {
             state,
             view,
             next: None,
+            next_source: None,
             wants_hook: false,
         }
     }
@@ -138,7 +142,10 @@ impl<'a> Planner<'a> {
         if !self.wants_hook {
             self.state.hook.take_if(|runs| runs.running.is_none());
         }
-        if let Some(next) = self.next.take().filter(|next| next != intents) {
+        // A change of the source also changes the intents, and these would overwrite the result.
+        if let Some(definition) = self.next_source.take() {
+            self.propose(Proposal::Source(Box::new(definition)));
+        } else if let Some(next) = self.next.take().filter(|next| next != intents) {
             self.propose(Proposal::Intents(Box::new(next)));
         }
     }

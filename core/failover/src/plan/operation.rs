@@ -9,7 +9,6 @@ use super::Planner;
 use crate::checks::{self, gtids, matters_when_following};
 use crate::hooks::{Hook, HookEvent, HookRuns};
 use crate::mysql::{Action, Privilege};
-use crate::reconciler::Proposal;
 use crate::servers::Reach;
 
 /// A switchover is abandoned if its target does not get near the source within this time.
@@ -364,7 +363,7 @@ impl Planner<'_> {
         if let (true, None, Some(definition)) =
             (is_applied && is_judged, &rival, self.view.definition(to))
         {
-            self.propose(Proposal::Source(Box::new(definition.clone())));
+            self.next_source = Some(definition.clone());
             return Ok(());
         }
         let since = self.state.progress.since;
