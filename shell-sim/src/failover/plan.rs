@@ -271,6 +271,15 @@ impl Plan {
         for left in (0..rng.range(1, 3)).rev() {
             plan.add_episode(rng, left == 0);
         }
+        // A fence is sent into a partition, and arrives after its switchover was abandoned.
+        if Rng::new(seed, "late fence", 0).chance(60_000) {
+            plan.faults.push(Fault {
+                at_ms: FIRST_FAULT_MS,
+                trigger: Some(Trigger::Sending("GLOBAL super_read_only = ON")),
+                what: Partition(Nodes::Leader, Which::Involved),
+                for_ms: 9_000,
+            });
+        }
         plan.faults.sort_by_key(|fault| fault.at_ms);
         plan
     }

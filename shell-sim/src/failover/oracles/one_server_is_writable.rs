@@ -12,7 +12,7 @@ use kingbus_core::api::failover::Step;
 use kingbus_core::base::types::TICK_MS;
 use kingbus_core::binlog::gtid::Gtid;
 
-use super::{World, name};
+use super::{Quirk, World, name};
 
 const ORACLE: &str = "one_server_is_writable";
 
@@ -62,7 +62,8 @@ impl World {
                 leader.is_some_and(reaches),
             );
             // A commit that waits for semi-sync can be ended only with the recommended privileges.
-            let is_fenceable = self.plan.has_recommended || !model.is_writing();
+            let is_fenceable = (self.plan.has_recommended || !model.is_writing())
+                && self.plan.servers[server].quirk != Quirk::Unprivileged;
             let exposure = &self.oracles.servers[server];
             let is_fenced =
                 (exposure.has_no_fence || exposure.has_forgotten) && self.is_fenced(server);

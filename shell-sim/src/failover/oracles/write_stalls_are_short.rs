@@ -32,12 +32,12 @@ impl World {
         }
         let is_undisturbed =
             self.faults.until_ms == 0 || self.faults.until_ms + AFTERMATH_MS < stalls.writable_ms;
-        // No check reveals that a server will refuse the dump, or that its applier is about to hang.
+        // No check reveals that a server will refuse the dump.
         let has_trap = || {
             self.plan
                 .servers
                 .iter()
-                .any(|one| matches!(one.quirk, Quirk::RefusesDumps | Quirk::Hanging))
+                .any(|one| one.quirk == Quirk::RefusesDumps)
         };
         if now_ms - stalls.unqueued_ms > QUEUED_MS_MAX {
             self.fail(

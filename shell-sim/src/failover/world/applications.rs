@@ -131,7 +131,8 @@ impl World {
         }
         let is_written =
             machine.server.write(session, if is_idle { 0 } else { ms }) == Some(Reply::Done);
-        self.after(ms, move |world| {
+        // This application writes once, and starts to wait when its commit is due.
+        self.after(ms.saturating_sub(1), move |world| {
             let machine = &mut world.machines[server];
             if is_written && machine.is_running() && machine.server.is_connected(session) {
                 let reply = machine
@@ -140,11 +141,12 @@ impl World {
                     .expect("the model knows it");
                 world.write_ended(server, session, reply);
             }
-        });
-        self.after(ms + 200, move |world| {
-            let reply = world.machines[server].server.reply(session);
-            world.write_ended(server, session, reply);
-            world.machines[server].server.disconnect(session);
+            world.applications.push(Application {
+                follows_writer: false,
+                connection: Some((server, session)),
+                writing_ms: Some(world.now_ms),
+                next_ms: u64::MAX,
+            });
         });
     }
 }

@@ -38,7 +38,9 @@ impl World {
         {
             let at_ms = self.plan.faults[0].at_ms - 1_000;
             self.after(at_ms, move |world| {
-                world.machines[server].server.apply_ms = 1 << 40
+                world.machines[server].server.apply_ms = 1 << 40;
+                // From this write on, it lags visibly.
+                world.write_slowly(0, 0, true);
             });
         }
     }

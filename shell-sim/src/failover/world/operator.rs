@@ -126,6 +126,12 @@ impl World {
             for (machine, plan) in self.machines.iter_mut().zip(&self.plan.servers) {
                 machine.grant(plan.quirk != Quirk::Unprivileged, true);
             }
+        } else if is(Kind::MultipleWritable) && alert.text.contains("GRANT ") {
+            let writable = self
+                .machines
+                .iter_mut()
+                .filter(|one| one.server.is_writable());
+            writable.for_each(|machine| machine.grant(true, true));
         } else {
             return;
         }
