@@ -96,8 +96,15 @@ impl Planner<'_> {
         let mut actions: Vec<_> = running
             .map(|one| Action::Stop(one.name.clone(), Threads::Both))
             .collect();
-        // After an abandoned switchover, semi-sync is as the operator left it.
-        let is_restored = promotion.origin.is_none() && promotion.persist.is_some();
+        // After an abandoned switchover, semi-sync is as the operator left it, unless the server restarted.
+        let is_restored = promotion.origin.is_none()
+            && promotion.persist.is_some()
+            && self
+                .view
+                .intents
+                .source
+                .boot
+                .is_none_or(|boot| boot == seen.boot);
         let wanted = topology
             .wanted_semi_sync(source)
             .filter(|_| seen.has_semi_sync_plugin() && !is_restored);
