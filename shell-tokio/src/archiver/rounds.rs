@@ -110,6 +110,10 @@ impl Rounds {
         for step in round.steps(inventory, &files) {
             let step = step.map_err(|Conflict(name)| bucket.conflict_error(name))?;
             let now = self.shared.node.status().await.ok_or(NODE_UNRESPONSIVE)?;
+            // The files may be newer than `status`, which may have had no transaction to compare.
+            if inventory.is_of_other_history(&now.executed) {
+                return Err(bucket.conflict_error("binlog"));
+            }
             let is_reconfigured =
                 self.shared.archive().settings().as_ref() != Some(bucket.settings());
             if is_reconfigured || !round.is_current(&LogState::from(&*now)) {
