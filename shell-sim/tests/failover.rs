@@ -22,6 +22,28 @@ fn fixed_seeds_keep_the_guarantees_and_promote_often() {
 }
 
 #[test]
+fn seeds_that_once_failed_pass() {
+    for (seed, situation) in [
+        (966, "the source restarts during a switchover"),
+        (
+            100_446,
+            "the source returns and takes writes while the fence hook runs",
+        ),
+        (
+            101_649,
+            "a promoted server with a foreign channel restarts read-only",
+        ),
+        (
+            101_836,
+            "a group's new primary vanishes before it is observed",
+        ),
+    ] {
+        let failure = run(seed, false).failure.map(|failure| failure.text);
+        assert_eq!(failure, None, "seed {seed}: {situation}");
+    }
+}
+
+#[test]
 fn a_seed_always_tells_the_same_story() {
     let (first, second) = (run(1, true), run(1, true));
     assert!(first.story.len() > 1);

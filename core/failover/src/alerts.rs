@@ -105,11 +105,12 @@ impl Reconciler {
     ) -> Option<String> {
         let (view, intents) = (topology.view, topology.view.intents);
         let is_changing = intents.operation.is_some() || intents.promotion.is_some();
-        // A source that is itself a replica or a secondary is read-only by design.
+        // A source that is itself a replica or a secondary is read-only by design. One that
+        // kingbus has ever promoted or restored is not such a replica.
         let own = topology.own_channels(source, seen);
         let mut channels = seen.channels.iter().flatten();
-        let is_relay =
-            seen.group.is_some() || channels.any(|one| one.is_running() && !own.contains(&one));
+        let is_relay = seen.group.is_some()
+            || intents.last_id == 0 && channels.any(|one| one.is_running() && !own.contains(&one));
         if seen.is_writable()
             || is_relay
             || is_changing && view.ms_since(self.progress.since) <= STEP_MS_MAX

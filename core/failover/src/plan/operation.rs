@@ -114,14 +114,19 @@ impl Planner<'_> {
         let Some(watch) = self.watch(&source) else {
             return Ok(());
         };
-        // Nothing undoes what the operator's hook has done to the source.
         let is_fencing =
             |runs: &HookRuns| runs.hook.event == HookEvent::Fence && runs.error().is_none();
-        let is_fenced =
-            operation.fence_hook_done || self.state.hook.as_ref().is_some_and(is_fencing);
-        let is_final = operation.force || !operation.promotes || is_fenced;
+        let awaits_hook =
+            !operation.fence_hook_done && self.state.hook.as_ref().is_some_and(is_fencing);
         let reason = match (operation.cause, operation.phase) {
-            (Cause::Unreachable, _) if is_final => None,
+            (Cause::Unreachable, _) if operation.force || !operation.promotes || awaits_hook => {
+                None
+            }
+            // Nothing undoes what the hook has done to the source, so only a loss stops the failover.
+            (Cause::Unreachable, _) if operation.fence_hook_done => {
+                let obstacle = self.chooser().obstacle_to_failover(&operation.to);
+                obstacle.map(|text| format!("The `fence` hook has run, and is not undone. {text}"))
+            }
             (Cause::Unreachable, _)
                 if matches!(watch.reach, Reach::Observed | Reach::Answered(_)) =>
             {
@@ -166,7 +171,10 @@ impl Planner<'_> {
                 None => return Ok(()),
                 Some(Ok(())) => {}
                 Some(Err(error)) => {
-                    self.state.setbacks.vetoed_at = Some(self.view.now);
+                    // A vetoed switchover must not delay a failover.
+                    if !is_live || !operation.promotes {
+                        self.state.setbacks.vetoed_at = Some(self.view.now);
+                    }
                     return Err(Setback::Other(format!("The `before` hook failed: {error}")));
                 }
             }

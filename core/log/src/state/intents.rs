@@ -303,6 +303,8 @@ impl Intents {
         self.forget(named);
         self.source.semi_sync = record.semi_sync;
         if let Some(operation) = completed {
+            // The successor in a group may vanish before it has been observed as the source.
+            self.source.group = record.group.clone().filter(|_| !operation.promotes);
             return self.complete(operation, before, record.group.is_some());
         }
         if was_changing && record.group.is_none() {
