@@ -103,7 +103,7 @@ impl World {
             }
             RequestKind::Purge => Note::Purge { node, done },
             RequestKind::TransferLeadership => Note::TransferLeadership { node, done },
-            RequestKind::FailoverState | RequestKind::Retention | RequestKind::Find => {
+            RequestKind::Retention | RequestKind::Find => {
                 unreachable!("nobody asks for that here")
             }
         };
