@@ -103,6 +103,7 @@ impl Following {
                     Uuid([2; 16])
                 },
                 variables: on.into(),
+                privileges: ["ALL PRIVILEGES".to_owned()].into(),
                 ..Observation::default()
             });
             let result = TaskResult::Visited(Box::new(VisitResult {
