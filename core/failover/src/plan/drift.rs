@@ -179,7 +179,7 @@ impl Planner<'_> {
             }
         } else if is_calm && !demoted.attaches && seen.is_fenced() {
             self.keep_applying(server);
-            // DNS no longer lists it, and it stays read-only by itself.
+            // DNS no longer lists it, and its fence needs no further attention.
             if view
                 .applied
                 .catalog

@@ -100,7 +100,7 @@ impl Planner<'_> {
         };
         let channel = self.topology().own_channel(server, &seen);
         let actions = towards(goal, &seen, channel);
-        // A thread that stops again by itself is the operator's to look at.
+        // A thread that fails again after it was started is left to the operator.
         let watch = self
             .watch(server)
             .filter(|watch| watch.is_as_of(self.state.progress.since));
