@@ -7,6 +7,7 @@ mod bounds;
 mod catalog;
 mod cluster;
 mod corpus;
+mod disconnected_replicas;
 mod dump_by_position;
 mod dump_seek;
 mod error_codes;

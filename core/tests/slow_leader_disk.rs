@@ -29,6 +29,11 @@ struct Following {
     chunks: u64,
 }
 
+/// Returns three nodes that have stored binlog, and so serve replicas.
+pub(crate) fn serving_cluster() -> Cluster {
+    Following::new().cluster
+}
+
 impl Following {
     /// Creates a cluster that has stored the header of the first file.
     fn new() -> Following {

@@ -15,13 +15,13 @@ spec:
     metadata:
       labels: {app: kingbus}
     spec:
-      # Each on a machine of its own.
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector:
-            matchLabels: {app: kingbus}
+      # Each pod runs on a different machine, so that losing one machine cannot lose quorum.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: kingbus}
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -44,11 +44,11 @@ spec:
             - {name: replicas, containerPort: 3307}
             - {name: nodes, containerPort: 7307}
             - {name: admin, containerPort: 9306}
-          # There is no liveness probe: a node that fails ends by itself, and one that catches up must go on.
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 2
             timeoutSeconds: 3
+          # Fails only if the process hangs. A node that is catching up or has no leader is not restarted.
           livenessProbe:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 10
@@ -79,7 +79,7 @@ spec:
         resources:
           requests: {storage: 100Gi}
 ---
-# For the nodes among themselves: each has a name here, also before it serves.
+# Gives each pod a DNS name, even while it is not ready. The other nodes and Prometheus use it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -91,6 +91,7 @@ spec:
   selector: {app: kingbus}
   ports:
     - {name: nodes, port: 7307}
+    - {name: admin, port: 9306}
 ---
 # For replicas: leads to a node that serves.
 apiVersion: v1

@@ -1,37 +1,51 @@
-# Alert rules for Prometheus. The nodes find out what is wrong (docs/findings.md); the rules pass that on, in the
-# same words. Each node tells of the whole cluster, so an alert is about a cluster, whichever node says it.
+# Prometheus alert rules for kingbus; see docs/monitoring.md. The nodes detect problems themselves (docs/findings.md), and
+# the first two rules forward their alerts. Every node reports on the whole cluster, so use one job per cluster.
+#
+# An alert's text can change while it is active. It must not be a label of the result, or each change would restart the
+# `for` period. The summary looks it up instead.
 groups:
   - name: kingbus
     rules:
       - alert: KingbusCritical
-        expr: max by (job, name, node, text) (kingbus_finding{urgency="critical"}) > 0
+        expr: max by (job, name, node) (kingbus_finding{urgency="critical"}) > 0
         labels:
           severity: critical
-        annotations:
-          summary: "{{ $labels.text }}"
+        annotations: &forwarded
+          summary: >-
+            {{- $series := printf "kingbus_finding{job=%q,name=%q,node=%q}" $labels.job $labels.name $labels.node -}}
+            {{- range $i, $alert := printf "max by (text) (%s)" $series | query | sortByLabel "text" -}}
+            {{- if $i }}; {{ end }}{{ $alert.Labels.text -}}
+            {{- end -}}
           description: "See the section {{ $labels.name }} of docs/findings.md."
       - alert: KingbusWarning
-        expr: max by (job, name, node, text) (kingbus_finding{urgency="warning"}) > 0
+        expr: max by (job, name, node) (kingbus_finding{urgency="warning"}) > 0
         for: 1m
         labels:
           severity: warning
-        annotations:
-          summary: "{{ $labels.text }}"
-          description: "See the section {{ $labels.name }} of docs/findings.md."
-      # A node that is asked and does not answer; if all are gone, nothing else tells it.
+        annotations: *forwarded
+      # If all nodes are down, this is the only alert.
       - alert: KingbusDown
         expr: up{job="kingbus"} == 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "The node {{ $labels.instance }} does not answer Prometheus"
-          description: "Look whether `kingbus serve` runs there, and whether the token is right."
+          summary: "Prometheus cannot scrape the node {{ $labels.instance }}"
+          description: "Check that `kingbus serve` is running, that admin.listen is reachable, and the monitoring token."
       - alert: KingbusDiskFullSoon
         expr: kingbus_disk_full_in_seconds < 2 * 86400
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full in {{ $value | humanizeDuration }}"
-          description: "Keep less binlog (kingbus retention), or make room."
+          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
+          description: "Reduce the retention with `kingbus retention set`, or add disk space."
+      # Server ID 0 is a one-shot reader, such as mysqlbinlog.
+      - alert: KingbusReplicaSendLag
+        expr: max by (job, server_id) (kingbus_replica_behind_seconds{server_id!="0"}) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The replica with server ID {{ $labels.server_id }} has not caught up for {{ $value | humanizeDuration }}"
+          description: "It reads too slowly or has stopped reading. Check its network, relay log space and applier."

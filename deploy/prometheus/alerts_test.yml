@@ -22,7 +22,7 @@ tests:
       - eval_time: 1m
         alertname: KingbusCritical
         exp_alerts:
-          - exp_labels: { severity: critical, job: kingbus, name: source-lost, text: "the source db1:3306 is not followed: refused" }
+          - exp_labels: { severity: critical, job: kingbus, name: source-lost }
             exp_annotations:
               summary: "the source db1:3306 is not followed: refused"
               description: "See the section source-lost of docs/findings.md."
@@ -35,7 +35,7 @@ tests:
       - eval_time: 2m
         alertname: KingbusWarning
         exp_alerts:
-          - exp_labels: { severity: warning, job: kingbus, name: node-unreachable, node: "3", text: "node 3 (c:7307) is not heard of" }
+          - exp_labels: { severity: warning, job: kingbus, name: node-unreachable, node: "3" }
             exp_annotations:
               summary: "node 3 (c:7307) is not heard of"
               description: "See the section node-unreachable of docs/findings.md."
@@ -44,12 +44,56 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: kingbus, instance: "c:9306" }
             exp_annotations:
-              summary: "The node c:9306 does not answer Prometheus"
-              description: "Look whether `kingbus serve` runs there, and whether the token is right."
+              summary: "Prometheus cannot scrape the node c:9306"
+              description: "Check that `kingbus serve` is running, that admin.listen is reachable, and the monitoring token."
       - eval_time: 11m
         alertname: KingbusDiskFullSoon
         exp_alerts:
           - exp_labels: { severity: warning, job: kingbus, instance: "a:9306" }
             exp_annotations:
-              summary: "The disk of a:9306 is full in 1d 0h 0m 0s"
-              description: "Keep less binlog (kingbus retention), or make room."
+              summary: "The disk of a:9306 will be full in 1d 0h 0m 0s"
+              description: "Reduce the retention with `kingbus retention set`, or add disk space."
+  # No text lasts for a minute, and the warning still fires, with the current text.
+  - interval: 15s
+    input_series:
+      - series: 'kingbus_finding{job="kingbus", name="purge-hindered", urgency="warning", node="1", text="first"}'
+        values: "1 1 stale"
+      - series: 'kingbus_finding{job="kingbus", name="purge-hindered", urgency="warning", node="1", text="second"}'
+        values: "_ _ 1 1 stale"
+      - series: 'kingbus_finding{job="kingbus", name="purge-hindered", urgency="warning", node="1", text="third"}'
+        values: "_ _ _ _ 1 1 stale"
+      - series: 'kingbus_finding{job="kingbus", name="purge-hindered", urgency="warning", node="1", text="fourth"}'
+        values: "_ _ _ _ _ 1 stale"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: KingbusWarning
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kingbus, name: purge-hindered, node: "1" }
+            exp_annotations:
+              summary: "third"
+              description: "See the section purge-hindered of docs/findings.md."
+      - eval_time: 75s
+        alertname: KingbusWarning
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kingbus, name: purge-hindered, node: "1" }
+            exp_annotations:
+              summary: "fourth; third"
+              description: "See the section purge-hindered of docs/findings.md."
+      - eval_time: 90s
+        alertname: KingbusWarning
+        exp_alerts: []
+  # A replica that has stopped reading raises an alert, and a slow one-shot reader does not.
+  - interval: 1m
+    input_series:
+      - series: 'kingbus_replica_behind_seconds{job="kingbus", client="repl@a:1", server_id="7"}'
+        values: "0+60x15"
+      - series: 'kingbus_replica_behind_seconds{job="kingbus", client="repl@b:1", server_id="0"}'
+        values: "0+60x15"
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: KingbusReplicaSendLag
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kingbus, server_id: "7" }
+            exp_annotations:
+              summary: "The replica with server ID 7 has not caught up for 12m 0s"
+              description: "It reads too slowly or has stopped reading. Check its network, relay log space and applier."

@@ -111,6 +111,31 @@ fn account_created_on_one_node_works_on_all() {
         assert!(late.contains(&format!("late\n{answer}")), "{late}");
     }
 
+    // An administrator ends the dump of another account, and the replica reconnects.
+    let dump_id = || {
+        let listed = says(&ask(
+            ports[1],
+            "admin",
+            "an operator's",
+            &[],
+            "SHOW PROCESSLIST",
+        ));
+        let dump = listed.lines().find(|line| line.contains("Binlog Dump"))?;
+        dump.split('\t').next().map(str::to_owned)
+    };
+    let killed = dump_id().expect("the replica's dump");
+    let kill = format!("KILL {killed}");
+    let denied = says(&ask(ports[1], "copied", "of the source", &[], &kill));
+    assert!(denied.contains("ERROR 1095"), "{denied}");
+    assert!(
+        ask(ports[1], "admin", "an operator's", &[], &kill)
+            .status
+            .success()
+    );
+    wait::until("a new dump", seconds(20), || {
+        dump_id().filter(|id| *id != killed)
+    });
+
     // Accounts survive a cluster restart.
     for node in &mut cluster.nodes {
         node.stop();
@@ -157,6 +182,7 @@ fn command_line_makes_and_changes_accounts() {
     for (arguments, part) in [
         (&["remove", "watch"][..], "no account 'watch'"),
         (&["add", "repl"], "account of the configuration"),
+        (&["add", "x@10.%"], "does not support host names"),
         (&["add", "x", "--rights", "all"], "`all`"),
     ] {
         let (text, well) = node.command(&[&["user"], arguments].concat(), None);

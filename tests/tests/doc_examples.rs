@@ -12,6 +12,9 @@ use toml::{Table, Value};
 /// Stand-in for every secret file.
 const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
 
+/// Stand-in for the monitoring token's file, which must differ from the admin token's.
+const OTHER_SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/lib.rs");
+
 /// Required settings that a partial example may omit.
 const BASE: &str = r#"
     data = "data"
@@ -81,7 +84,8 @@ fn merge(into: &mut Table, from: Table) {
             merge(inner.as_table_mut().expect("a section"), from);
         } else if let Some(secret) = key.strip_suffix("_file") {
             into.remove(secret);
-            into.insert(key, SECRET.into());
+            let is_monitor = secret == "monitor_token";
+            into.insert(key, if is_monitor { OTHER_SECRET } else { SECRET }.into());
         } else {
             into.insert(key, value);
         }
@@ -201,7 +205,7 @@ fn commands_and_keys_are_found() {
 
 #[test]
 fn metrics_of_alerts_and_dashboards_are_there() {
-    let made = std::fs::read_to_string(root().join("shell-tokio/src/metrics/released.txt"));
+    let made = std::fs::read_to_string(root().join("docs/metrics.md"));
     let made = made.expect("text");
     let mut missing = Vec::new();
     for (path, text) in ["yml", "json"]
@@ -212,7 +216,7 @@ fn metrics_of_alerts_and_dashboards_are_there() {
             let is_end = |c: char| !c.is_ascii_lowercase() && c != '_';
             let name = rest.split(is_end).next().unwrap_or_default();
             let name = name.trim_end_matches("_bucket");
-            if !made.contains(&format!("# TYPE kingbus_{name} ")) {
+            if !made.contains(&format!("| `kingbus_{name}` |")) {
                 missing.push(format!("{}: kingbus_{name}", path.display()));
             }
         }

@@ -14,7 +14,7 @@ use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
-use kingbus_tests::{binaries, ports};
+use kingbus_tests::{binaries, http, ports};
 
 /// Contains characters that need escaping in the configuration file or in SQL.
 const PASSWORD: &str = r#"a'b"c\ #é $(x)"#;
@@ -237,8 +237,55 @@ fn three_configurations_are_one_cluster() {
     assert!(ended.ok, "{}", ended.err);
     let file = |name: &str| scratch.path().join(name).display().to_string();
     let files = [place.config, file("kingbus-2.toml"), file("kingbus-3.toml")];
-    let _nodes = files.map(|file| serve(&file));
+    for file in &files {
+        let text = fs::read_to_string(file).expect("written");
+        let reported = "[replicas]\nreport_host = \"kingbus.test\"\nreport_port = 13307\n";
+        fs::write(file, text.replace("[replicas]\n", reported)).expect("written");
+    }
+    let running = files.each_ref().map(|file| serve(file));
     assert_connects(&scratch, &ended.out, &source);
+    let registered: Vec<(u32, String, u16, u32, String)> = source.rows("SHOW REPLICAS");
+    assert_eq!(
+        (&*registered[0].1, registered[0].2),
+        ("kingbus.test", 13307)
+    );
+
+    // The tokens of node 1 are valid on every node.
+    let text = fs::read_to_string(&files[0]).expect("written");
+    let config: toml::Table = text.parse().expect("TOML");
+    let token = |key: &str| config["admin"][key].as_str().expect("a token");
+    let (admin, monitor) = (token("token"), token("monitor_token"));
+    let first: u16 = place.admin["127.0.0.1:".len()..].parse().expect("a port");
+    let ask = |port, request: &str, token: &str| {
+        let header = format!("Authorization: Bearer {token}");
+        http::request_with(port, request, &[&header], "").expect("a response")
+    };
+    for port in first..first + 3 {
+        assert_eq!(ask(port, "GET /metrics", monitor).code, 200);
+        assert_eq!(ask(port, "GET /v1/users", monitor).code, 403);
+        assert_eq!(ask(port, "GET /v1/users", admin).code, 200);
+    }
+    let reserved = ask(first, "PUT /v1/consumers/archive", admin);
+    assert!(
+        reserved.code == 400 && reserved.body.contains("reserved"),
+        "{reserved:?}"
+    );
+
+    fs::write(&files[0], text.replace(monitor, "rotated")).expect("written");
+    running[0].hang_up();
+    wait::until("the old token is refused", seconds(10), || {
+        (ask(first, "GET /metrics", monitor).code == 401).then_some(())
+    });
+    let metrics = ask(first, "GET /metrics", "rotated").body;
+    assert!(
+        metrics.contains("kingbus_tokens_refused_total{reason=\"invalid\"} 1\n"),
+        "{metrics}"
+    );
+    wait::until("the refusal is logged", seconds(10), || {
+        let log = fs::read_to_string(scratch.path().join("kingbus.log")).ok()?;
+        log.contains("refused GET /metrics: the token is invalid")
+            .then_some(())
+    });
 }
 
 /// A command running on its own pseudo-terminal.

@@ -29,6 +29,7 @@ mod mysql_tools;
 mod partition;
 mod peer_tls;
 mod process_settings;
+mod prometheus;
 mod purge;
 mod readers;
 mod recorded;

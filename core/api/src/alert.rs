@@ -94,6 +94,8 @@ pub enum Kind {
     SourceLeftGroup,
     /// Scheduled events are still disabled on a source that used to be a replica.
     EventsDisabled,
+    /// A replica is no longer connected to any node.
+    ReplicaDisconnected,
 }
 
 impl Kind {
@@ -111,6 +113,7 @@ impl Kind {
             | Kind::FailoverBlocked
             | Kind::CandidateDiverged
             | Kind::NotArchived
+            | Kind::ReplicaDisconnected
             | Kind::NoUsableCandidate
             | Kind::MultipleWritable
             | Kind::NoWritable
@@ -135,7 +138,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 31] = [
+    pub const ALL: [Kind; 32] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -167,6 +170,7 @@ impl Kind {
         Kind::HookFailed,
         Kind::SourceLeftGroup,
         Kind::EventsDisabled,
+        Kind::ReplicaDisconnected,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -274,6 +278,13 @@ impl Kind {
                  become a source for others.",
                 "Commit empty transactions with these GTIDs on the source, or give the replica a new copy of \
                  the data.",
+            ),
+            Kind::ReplicaDisconnected => (
+                "replica-disconnected",
+                Warning,
+                "The replica receives no new transactions, and the binlog that it needs may be purged.",
+                "Check `SHOW REPLICA STATUS` on the replica. If it was removed on purpose, run `kingbus \
+                 replicas forget SERVER_ID`.",
             ),
             Kind::PurgeBlocked => (
                 "purge-hindered",
@@ -495,7 +506,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::EventsDisabled as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::ReplicaDisconnected as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

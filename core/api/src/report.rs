@@ -92,7 +92,8 @@ pub struct ReplicaReport {
     pub uuid: Option<String>,
     /// `locating`, `streaming` or `waiting` (for new binlog from the source).
     pub state: ReplicaState,
-    /// How long the client has been lagging behind its node, in milliseconds.
+    /// Send lag in milliseconds: how long the node has had binlog that the client has not been sent.
+    /// It says nothing about what a replica has applied.
     pub behind_ms: u64,
     /// Position up to which everything has been sent.
     pub sent: Option<Coordinate>,

@@ -74,6 +74,9 @@ pub struct Status {
     pub members: Vec<MemberStatus>,
     /// Clients that are reading binlog from this node.
     pub replicas: Vec<ReplicaStatus>,
+    /// Replicas that used to read from the cluster and are not connected to any node.
+    #[serde(default)]
+    pub disconnected_replicas: Vec<DisconnectedReplica>,
     /// Row change consumers that have reported their position.
     #[serde(default)]
     pub consumers: Vec<ConsumerStatus>,
@@ -182,6 +185,22 @@ pub struct ReplicaStatus {
     /// The position that it last acknowledged. Present only for semi-sync replicas.
     #[serde(default)]
     pub acknowledged: Option<Coordinate>,
+}
+
+/// A replica that is no longer connected to any node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DisconnectedReplica {
+    /// The replica's server ID.
+    pub server_id: u32,
+    /// The replica's server UUID.
+    pub uuid: String,
+    /// User and address of its last connection.
+    pub client: String,
+    /// ID of the node that it was last connected to.
+    pub node: u64,
+    /// Seconds since it was last seen.
+    pub disconnected_s: u64,
 }
 
 /// A row change consumer.

@@ -9,5 +9,6 @@ pub mod fingerprint;
 pub mod injected;
 pub mod reader;
 pub mod sealed;
+pub mod text;
 pub mod types;
 pub mod version;

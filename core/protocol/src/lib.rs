@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod account_name;
 pub mod accounts;
 pub mod auth;
 pub mod compression;

@@ -43,7 +43,7 @@ impl Account {
     }
 
     /// Returns the accounts in the Raft log.
-    pub fn stored(&self) -> &StoredAccounts {
+    pub fn stored(&self) -> &Arc<StoredAccounts> {
         &self.stored
     }
 

@@ -35,8 +35,13 @@ pub enum NodeRequest {
     ChangeAccount(AccountChange),
     /// List the accounts in the Raft log: [`NodeReply::Accounts`].
     Accounts,
-    /// Close the connection with this ID, if it belongs to the same user: [`NodeReply::Done`].
-    Kill(u32),
+    /// Close a connection: [`NodeReply::Done`].
+    Kill {
+        /// The connection ID.
+        id: u32,
+        /// Whether it may belong to another user.
+        any_user: bool,
+    },
 }
 
 /// A change to the source settings. Omitted fields keep their values.

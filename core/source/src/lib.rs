@@ -48,6 +48,8 @@ pub struct Settings {
     pub server_id: u32,
     /// Our UUID, as `@replica_uuid`.
     pub uuid: Uuid,
+    /// Host to register with, for `SHOW REPLICAS` on the source; empty for none. At most 60 bytes.
+    pub report_host: String,
     /// Port to register with, for `SHOW REPLICAS` on the source; 0 for none.
     pub port: u16,
     /// Heartbeat interval of an idle source, in milliseconds.

@@ -223,8 +223,10 @@ fn variable(row: Vec<Value>) -> Option<(String, String)> {
 fn register(settings: &Settings) -> Vec<u8> {
     let mut out = vec![COM_REGISTER_SLAVE];
     out.extend_from_slice(&settings.server_id.to_le_bytes());
-    // Host, user and password are empty.
-    out.extend_from_slice(&[0, 0, 0]);
+    out.push(u8::try_from(settings.report_host.len()).expect("the configuration limits it"));
+    out.extend_from_slice(settings.report_host.as_bytes());
+    // User and password are empty.
+    out.extend_from_slice(&[0, 0]);
     out.extend_from_slice(&settings.port.to_le_bytes());
     // Rank and the source's server id.
     out.extend_from_slice(&[0; 8]);

@@ -231,6 +231,7 @@ fn account_may_do_what_it_was_granted() {
         ("CREATE USER x IDENTIFIED BY 'p'", [false, false, true]),
         ("SHOW GRANTS FOR rules", [false, false, true]),
         ("SHOW GRANTS", [true, true, true]),
+        ("FLUSH PRIVILEGES", [true, true, true]),
     ] {
         let is = ["none", "watches", "rules"].map(|user| may(user, sql));
         assert_eq!(is, allowed, "{sql}");
@@ -260,6 +261,12 @@ fn accounts_change_their_own_password_and_nothing_else() {
     assert!(is_ok(&ask("ALTER USER USER() IDENTIFIED BY 'q'")));
     assert!(is_ok(&ask("SET PASSWORD = 'r'")));
     assert!(ask("ALTER USER a REQUIRE NONE").starts_with("ERR 1227"));
+    assert!(ask("SET PASSWORD = 's' RETAIN CURRENT PASSWORD").starts_with("ERR 1227"));
+    let shown = ask("SHOW CREATE USER a");
+    assert!(
+        shown.contains("AS '<secret>'") && !shown.contains("$A$"),
+        "{shown}"
+    );
     assert!(ask("SET PASSWORD FOR admin = 'r'").starts_with("ERR 1227"));
     assert!(is_ok(&log_in(&stored, true, "a", "r").1));
 }
@@ -304,12 +311,32 @@ fn what_cannot_be_is_said() {
         ),
         ("GRANT FILE ON *.* TO there", 1235, "REPLICATION SLAVE"),
         ("SHOW GRANTS FOR other", 1141, "no such grant"),
-        ("CREATE USER x", 1235, "CREATE USER"),
+        ("SHOW GRANTS FOR repl", 1396, "configuration"),
+        ("SHOW CREATE USER other", 1396, "SHOW CREATE USER failed"),
+        ("CREATE USER x", 1235, "only this form"),
+        ("CREATE USER 'x\\ny' IDENTIFIED BY 'p'", 1470, "line breaks"),
         (
             "CREATE USER x@localhost IDENTIFIED BY 'p'",
             1235,
-            "CREATE USER",
+            "('localhost'). Use '%'",
         ),
+        ("GRANT SUPER ON *.* TO 'there'@'10.0.%'", 1235, "('10.0.%')"),
+        ("DROP USER there@10.0.0.1", 1235, "('10.0.0.1')"),
+        ("SHOW GRANTS FOR 'there'@'h'", 1235, "('h')"),
+        ("DROP USER there, other", 1235, "one account at a time"),
+        (
+            "ALTER USER there PASSWORD EXPIRE",
+            1235,
+            "no password expiry",
+        ),
+        ("ALTER USER there ACCOUNT LOCK", 1235, "account locking"),
+        (
+            "GRANT SELECT ON shop.* TO there",
+            1235,
+            "only global privileges",
+        ),
+        ("GRANT readers TO there", 1235, "no roles"),
+        ("RENAME USER there TO here", 1235, "cannot rename"),
     ] {
         let said = &operate(&stored, &[sql])[0];
         assert!(
@@ -322,5 +349,84 @@ fn what_cannot_be_is_said() {
         "DROP USER IF EXISTS other",
     ] {
         assert!(is_ok(&operate(&stored, &[sql])[0]), "{sql}");
+    }
+}
+
+#[test]
+fn super_sees_the_status_and_kills_any_connection() {
+    let stored = Arc::default();
+    operate(
+        &stored,
+        &[
+            "CREATE USER none IDENTIFIED BY 'p'",
+            "CREATE USER watches IDENTIFIED BY 'p'",
+            "GRANT PROCESS ON *.* TO watches",
+            "CREATE USER dba IDENTIFIED BY 'p'",
+            "GRANT SUPER ON *.* TO dba",
+        ],
+    );
+    for (user, sees, kills) in [
+        ("none", false, false),
+        ("watches", true, false),
+        ("dba", true, true),
+    ] {
+        let (mut client, _) = log_in(&stored, true, user, "p");
+        let mut ask = |sql| ask(&mut client, sql);
+        assert_eq!(
+            ask("SHOW PROCESSLIST").contains("Binlog Dump"),
+            sees,
+            "{user}"
+        );
+        assert_eq!(
+            ask("SHOW BINARY LOG STATUS").contains("binlog.000003"),
+            sees,
+            "{user}"
+        );
+        assert!(ask("SHOW ENGINES").contains("Savepoints"));
+        assert_eq!(is_ok(&ask("KILL 13")), kills, "{user}");
+    }
+}
+
+#[test]
+fn new_password_keeps_the_plugin() {
+    let stored = Arc::<StoredAccounts>::default();
+    let create = "CREATE USER old IDENTIFIED WITH mysql_native_password BY 'p'";
+    operate(&stored, &[create, "ALTER USER old IDENTIFIED BY 'q'"]);
+    let hash = &stored.all()["old"].password;
+    assert!(hash.plugin == Plugin::Native && hash.is(&Password::new("q")));
+}
+
+#[test]
+fn printed_statements_recreate_the_account() {
+    // MySQL's salts contain any seven-bit character except NUL and `$`.
+    let odd = format!(r"$A$005$\'\\\n\Z{}", "x".repeat(59));
+    let plain = format!("$A$005${}", "x".repeat(63));
+    for (hash, as_hex, literal) in [
+        (&odd, "OFF", "AS 0x"),
+        (&plain, "OFF", "AS '"),
+        (&plain, "ON", "AS 0x"),
+    ] {
+        let original = Arc::<StoredAccounts>::default();
+        let said = operate(
+            &original,
+            &[
+                &format!(
+                    "CREATE USER 'a`b@c' IDENTIFIED WITH caching_sha2_password AS '{hash}' REQUIRE SSL"
+                ),
+                "GRANT ALL ON *.* TO 'a`b@c'",
+                &format!("SET print_identified_with_as_hex = {as_hex}"),
+                "SHOW CREATE USER 'a`b@c'",
+                "SHOW GRANTS FOR 'a`b@c'",
+            ],
+        );
+        let statement = |raw: &str, first: &str, last: &str| {
+            let (start, end) = (raw.find(first).expect(raw), raw.rfind(last).expect(raw));
+            raw[start..end + last.len()].to_owned()
+        };
+        let create = statement(&said[3], "CREATE USER `", "REQUIRE SSL");
+        assert!(create.contains(literal), "{create}");
+        let copy = Arc::<StoredAccounts>::default();
+        operate(&copy, &[&create, &statement(&said[4], "GRANT ", "@`%`")]);
+        assert_eq!(copy.all(), original.all());
     }
 }

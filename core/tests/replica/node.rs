@@ -27,10 +27,16 @@ pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
             let rows = events.rows.unwrap_or(u64::MAX) as usize;
             NodeReply::Events(self::events().into_iter().take(rows).collect())
         }
-        NodeRequest::Kill(7) => NodeReply::Refused(1094, "Unknown thread id: 7".to_owned()),
+        NodeRequest::Kill { id: 7, .. } => {
+            NodeReply::Refused(1094, "Unknown thread id: 7".to_owned())
+        }
+        NodeRequest::Kill {
+            id: 13,
+            any_user: false,
+        } => NodeReply::Refused(1095, "You are not owner of thread 13".to_owned()),
         NodeRequest::Find(_) => NodeReply::Refused(1220, "it is not in the store".to_owned()),
         NodeRequest::Accounts => NodeReply::Accounts(Default::default()),
-        NodeRequest::Kill(_)
+        NodeRequest::Kill { .. }
         | NodeRequest::ChangeAccount(_)
         | NodeRequest::PurgeTo(_)
         | NodeRequest::PurgeBefore(_)
@@ -82,6 +88,7 @@ pub(crate) fn status() -> Status {
         impostor: None,
         members: Vec::new(),
         replicas: Vec::new(),
+        disconnected_replicas: Vec::new(),
         consumers: Vec::new(),
         disk: DiskStatus {
             state: DiskState::Ok,

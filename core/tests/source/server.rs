@@ -34,6 +34,7 @@ pub(crate) fn settings() -> Settings {
         password: Password::new("repl"),
         server_id: 33070,
         uuid: Uuid([0x11; 16]),
+        report_host: String::new(),
         port: 3307,
         heartbeat_ms: 1000,
         timeout_ms: 5000,

@@ -48,6 +48,7 @@ impl Requests {
             | AdminInput::StepDown { token }
             | AdminInput::ChangeFailover { token, .. }
             | AdminInput::Consume { token, .. }
+            | AdminInput::ForgetReplica { token, .. }
             | AdminInput::Failover { token, .. }
             | AdminInput::SetLimits { token, .. }
             | AdminInput::Schemas { token }

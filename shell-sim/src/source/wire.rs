@@ -203,6 +203,7 @@ fn settings(method: Option<Method>) -> Settings {
         password: Password::new(PASSWORD),
         server_id: 33_070,
         uuid: CLUSTER,
+        report_host: String::new(),
         port: 3307,
         heartbeat_ms: 250,
         timeout_ms: 1_500,

@@ -229,13 +229,15 @@ impl World {
 
     /// Checks that a node reports unreachable members, and records its alerts. Some alerts are
     /// ignored because they persist in a healthy run: an identity mismatch stays raised for
-    /// minutes, the replicas have errant GTIDs, no candidate exists, not every binlog file can be
-    /// purged, and only the next transaction shows that a source has resumed semi-sync.
+    /// minutes, the replicas have errant GTIDs or have stopped for good, no candidate exists, not
+    /// every binlog file can be purged, and only the next transaction shows that a source has
+    /// resumed semi-sync.
     fn check_unreachable_alerts(&mut self, node: usize, status: &Status) -> Result<(), Violation> {
         let found = status.alerts.iter();
         let lasting = [
             Kind::IdentityMismatch,
             Kind::ErrantGtids,
+            Kind::ReplicaDisconnected,
             Kind::PurgeBlocked,
             Kind::NoUsableCandidate,
             Kind::SourceDoesNotWait,

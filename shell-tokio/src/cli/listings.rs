@@ -1,10 +1,7 @@
-//! Implements `kingbus binlogs` and `kingbus replicas`, which list the stored files and the
-//! connected clients.
+//! Implements `kingbus binlogs`, and the options that all listings share.
 
 use clap::Args;
 use kingbus_core::api::states::OperationState;
-use kingbus_core::api::status::Status;
-use kingbus_core::base::types::Coordinate;
 use serde::de::DeserializeOwned;
 
 use super::client::{Client, Method, encoded};
@@ -12,7 +9,6 @@ use super::node_args::NodeArgs;
 use super::output::{pretty, say};
 use super::status_text::table;
 use crate::http::binlogs::Binlog;
-use crate::http::replicas::{Replica, all_replicas};
 
 /// Which node, and how it is shown.
 #[derive(Debug, Args)]
@@ -21,12 +17,12 @@ pub(super) struct ListingArgs {
     node: NodeArgs,
     /// As JSON
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
 }
 
 impl ListingArgs {
     /// Fetches `path` and prints it as JSON or formatted by `text`.
-    fn show<T: DeserializeOwned>(
+    pub(super) fn show<T: DeserializeOwned>(
         &self,
         path: &str,
         text: impl FnOnce(T) -> String,
@@ -53,45 +49,6 @@ impl ListingArgs {
                 ["FILE", "BYTES", "LAST COMMIT (UTC)", "GTIDS"],
                 &rows.collect::<Vec<_>>(),
             )
-        })
-    }
-
-    pub(super) fn replicas(&self) -> Result<(), String> {
-        // The text form uses `/status`, which version 0.1 nodes also support.
-        if self.json {
-            return self.show("/v1/replicas", |_: serde_json::Value| String::new());
-        }
-        self.show("/status", |status: Status| {
-            let rows = all_replicas(&status)
-                .into_iter()
-                .map(|Replica { node, report }| {
-                    let place = |at: Option<Coordinate>| {
-                        at.map_or_else(String::new, |at| format!("{}:{}", at.file, at.position))
-                    };
-                    [
-                        node.to_string(),
-                        report.client,
-                        report.server_id.to_string(),
-                        report.state.to_string(),
-                        format!("{:.1} s", report.behind_ms as f64 / 1e3),
-                        report
-                            .lacks
-                            .map_or_else(|| "?".to_owned(), |gtids| gtids.count().to_string()),
-                        place(report.sent),
-                        place(report.acknowledged),
-                    ]
-                });
-            let heads = [
-                "NODE",
-                "CLIENT",
-                "SERVER ID",
-                "STATE",
-                "BEHIND",
-                "LACKS",
-                "SENT",
-                "ACKNOWLEDGED",
-            ];
-            table(heads, &rows.collect::<Vec<_>>())
         })
     }
 }

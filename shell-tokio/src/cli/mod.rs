@@ -21,6 +21,7 @@ mod output_file;
 mod progress;
 mod recover;
 mod remote_files;
+mod replicas;
 mod restore;
 mod retention;
 mod schema;
@@ -129,8 +130,8 @@ enum Command {
     },
     /// List the binlog files that are stored: length, last commit and GTIDs
     Binlogs(ListingArgs),
-    /// List the clients that read binlog, of all nodes
-    Replicas(ListingArgs),
+    /// List the clients that read binlog from any node, and the replicas that have disconnected
+    Replicas(replicas::ReplicasArgs),
     /// Say where a transaction is: file, position, length and time
     Find(FindArgs),
     /// Print the changes of rows as they come, a JSON object a line
@@ -221,7 +222,7 @@ impl Cli {
                 ))
             }
             Command::Binlogs(look) => look.binlogs(),
-            Command::Replicas(look) => look.replicas(),
+            Command::Replicas(replicas) => replicas.run(),
             Command::Find(find) => find.run(),
             Command::Changes(changes) => changes.run(),
             Command::Consumers { command } => command.run(),

@@ -6,6 +6,7 @@ use kingbus_core::api::alert::{AlertStatus, Severity};
 use kingbus_core::api::report::Report;
 use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
+use kingbus_core::base::text::printable;
 
 use crate::config::units::{bytes, limits, span};
 use crate::http::source::leaders_source;
@@ -103,6 +104,13 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     for one in &status.replicas {
         line("replica", replica(one));
     }
+    for one in &status.disconnected_replicas {
+        let (client, id, span) = (&one.client, one.server_id, span(one.disconnected_s));
+        line(
+            "replica",
+            format!("{client} (server id {id}), disconnected for {span}"),
+        );
+    }
     out + "\n" + &nodes(status)
 }
 
@@ -158,12 +166,14 @@ fn nodes(status: &Status) -> String {
 /// Formats rows under their headings, sizing each column to fit.
 pub(crate) fn table<const N: usize>(heads: [&str; N], rows: &[[String; N]]) -> String {
     let heads = heads.map(str::to_owned);
-    let all: Vec<_> = std::iter::once(&heads).chain(rows).collect();
+    // Cells hold names that clients and the source have chosen.
+    let escaped = |row: &[String; N]| row.each_ref().map(|cell| printable(cell).into_owned());
+    let all: Vec<_> = std::iter::once(&heads).chain(rows).map(escaped).collect();
     let widths: [usize; N] = std::array::from_fn(|column| {
         let each = all.iter().map(|row| row[column].chars().count());
         each.max().unwrap_or(0)
     });
-    let line = |row: &&[String; N]| {
+    let line = |row: &[String; N]| {
         let cells = row.iter().zip(widths);
         let line: String = cells
             .map(|(cell, width)| format!("{cell:<width$}  "))
@@ -311,5 +321,10 @@ mod tests {
             ["bcd".to_owned(), String::new()],
         ];
         assert_eq!(table(["X", "Y"], &rows), "X    Y\na    1\nbcd\n");
+    }
+
+    #[test]
+    fn cells_cannot_break_lines() {
+        assert_eq!(table(["X"], &[["a\nb".to_owned()]]), "X\na\\nb\n");
     }
 }

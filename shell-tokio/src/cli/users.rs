@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use kingbus_core::base::text::printable;
 use serde_json::json;
 
 use super::client::{Method, encoded};
@@ -25,11 +26,11 @@ pub enum UserCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Make an account that counts on all nodes. Without a password it gets one, which is printed
+    /// Create an account on all nodes. Without a password, one is generated and printed
     Add {
         #[command(flatten)]
         node: NodeArgs,
-        /// Its name
+        /// The user name. Accounts are valid from every host, so the only host that may follow is @%
         name: String,
         /// File with its password; or KINGBUS_USER_PASSWORD in the environment
         #[arg(long, value_name = "FILE")]
@@ -60,7 +61,7 @@ pub enum UserCommand {
         #[arg(long, conflicts_with_all = ["keep_old", "password_file"])]
         discard_old: bool,
     },
-    /// Remove an account. Its connections go on until they end
+    /// Remove an account. Its open connections continue until you end them with KILL
     Remove {
         #[command(flatten)]
         node: NodeArgs,
@@ -99,7 +100,7 @@ impl UserCommand {
                     require,
                 };
                 node.client()?.ask(Method::Post(json!(user)), "/v1/users")?;
-                say(&format!("done: it counts on all nodes\n{told}"))
+                say(&format!("Created user '{}'.\n{told}", user.name))
             }
             UserCommand::Password {
                 node,
@@ -122,12 +123,15 @@ impl UserCommand {
                 };
                 let path = format!("/v1/users/{}", encoded(&name));
                 node.client()?.ask(Method::Post(json!(new)), &path)?;
-                say(&format!("done: it counts on all nodes\n{told}"))
+                say(&format!("Updated user '{}'.\n{told}", printable(&name)))
             }
             UserCommand::Remove { node, name } => {
                 let path = format!("/v1/users/{}", encoded(&name));
                 node.client()?.ask(Method::Delete, &path)?;
-                say("done: nobody logs in with it any more\n")
+                say(&format!(
+                    "Removed user '{}'. Its open connections continue; end them with KILL on each node.\n",
+                    printable(&name)
+                ))
             }
         }
     }
@@ -154,7 +158,7 @@ fn line(user: &User) -> String {
         .then_some("  has an old password, too");
     format!(
         "{:<20}  {:<24}  {}{}{}\n",
-        user.name,
+        printable(&user.name),
         user.rights.join(","),
         user.plugin,
         require.unwrap_or_default(),

@@ -89,6 +89,10 @@ pub struct Record {
 pub struct Replicas {
     /// Address and port.
     pub listen: String,
+    /// The host with which this node registers at its source.
+    pub report_host: Option<String>,
+    /// The port with which it registers, if that is not the port of `listen`.
+    pub report_port: Option<u16>,
     /// The replication account.
     pub user: String,
     /// The replication account's password.
@@ -119,6 +123,8 @@ pub struct Admin {
     pub token: Option<Secret>,
     /// The configured token file, if it does not exist yet. [`Config::with_token`] creates it.
     pub token_file_missing: Option<PathBuf>,
+    /// A token that can only read metrics and status.
+    pub monitor_token: Option<Secret>,
     /// The server certificate and its key. If `None`, the cluster's own CA issues one.
     pub certificate: Option<(String, Secret)>,
     /// Whether unencrypted requests are rejected.

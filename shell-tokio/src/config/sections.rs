@@ -141,6 +141,13 @@ pub(super) struct LogSection {
 pub(super) struct ReplicasSection {
     /// `HOST:PORT` to listen on, such as `0.0.0.0:3307`.
     pub(super) listen: String,
+    /// Host name or IP address of this node in the source's `SHOW REPLICAS`, like MySQL's
+    /// `report_host`. A change applies to the next connection to the source.
+    /// Default: the value of `KINGBUS_REPORT_HOST`, or none
+    pub(super) report_host: Option<String>,
+    /// Port of this node in the source's `SHOW REPLICAS`, like MySQL's `report_port`.
+    /// Default: the port of `listen`
+    pub(super) report_port: Option<u16>,
     /// The replication account, which is read-only.
     pub(super) user: String,
     /// The account's password.
@@ -209,6 +216,11 @@ pub(super) struct AdminSection {
     /// File containing the token. The node creates it if it is missing.
     #[cfg_attr(test, schemars(extend("format" = "path")))]
     pub(super) token_file: Option<PathBuf>,
+    /// A read-only token for metrics and status. Set the same value on every node.
+    pub(super) monitor_token: Option<String>,
+    /// File containing the monitoring token.
+    #[cfg_attr(test, schemars(extend("format" = "path")))]
+    pub(super) monitor_token_file: Option<PathBuf>,
     /// File containing the server certificate for `https://`.
     /// Default: issued by the cluster's own CA, `ca.pem` in the data directory
     #[cfg_attr(test, schemars(extend("format" = "path")))]

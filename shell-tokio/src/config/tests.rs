@@ -310,7 +310,8 @@ fn secrets_of_files_and_variables_come_without_line_ends_and_marks() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), "\u{feff}0123456789abcdef\r\n").expect("written");
     let named = format!("secret_file = \"{}\"", file.path().display());
-    let env = |_: &str| Some("0123456789abcdef\n".to_owned());
+    let env =
+        |name: &str| (name != "KINGBUS_MONITOR_TOKEN").then(|| "0123456789abcdef\n".to_owned());
     for (with, literal) in [
         (named.as_str(), "\u{feff}0123456789abcdef"),
         ("", "0123456789abcdef\n"),

@@ -14,6 +14,7 @@ use tokio_rustls::TlsAcceptor;
 use tracing::{Instrument as _, info_span, warn};
 
 use super::connections::ConnectionInfo;
+use super::tokens::{self, Denial, DenialLog};
 use super::{cross_site, error, ui};
 use crate::config::{ChangeReader, Config};
 use crate::secret::Secret;
@@ -35,6 +36,7 @@ pub struct AccessPolicy {
     /// Accounts defined in the configuration, which are not in the Raft log.
     pub(super) configured: Vec<String>,
     token: Option<Secret>,
+    monitor_token: Option<Secret>,
     readers: Vec<ChangeReader>,
     requires_tls: bool,
     pub(super) acceptor: TlsAcceptor,
@@ -57,11 +59,35 @@ impl AccessPolicy {
         AccessPolicy {
             configured,
             token: config.token.clone(),
+            monitor_token: config.monitor_token.clone(),
             readers: config.readers.clone(),
             requires_tls: config.requires_tls,
             acceptor: acceptor.expect("it was checked when the configuration was read"),
         }
     }
+
+    /// Returns the holder of the request's token, if that token permits the request.
+    fn authorize(&self, request: &Request) -> Result<Holder<'_>, Denial> {
+        let given = tokens::bearer(request).ok_or(Denial::Missing)?;
+        // Several spaces may follow the scheme, but a configured token may also start with one.
+        let is_given = |token: &Secret| token.is(given) || token.is(given.trim_start_matches(' '));
+        if self.token.as_ref().is_some_and(is_given) {
+            return Ok(Holder::Admin);
+        }
+        if self.monitor_token.as_ref().is_some_and(is_given) {
+            return tokens::check_monitor(request).map(|()| Holder::Monitor);
+        }
+        let reader = self.readers.iter().find(|reader| is_given(&reader.token));
+        let reader = reader.ok_or(Denial::Invalid)?;
+        tokens::check_reader(reader, request).map(|()| Holder::Reader(reader))
+    }
+}
+
+/// The holder of a valid token.
+enum Holder<'a> {
+    Admin,
+    Monitor,
+    Reader(&'a ChangeReader),
 }
 
 /// Admits requests according to the current policy.
@@ -70,6 +96,7 @@ pub struct Admission {
     pub(super) terms: watch::Receiver<Arc<AccessPolicy>>,
     /// When the unencrypted-token warning was last logged.
     warned: Arc<Mutex<Option<Instant>>>,
+    denials: Arc<DenialLog>,
 }
 
 impl Admission {
@@ -77,6 +104,7 @@ impl Admission {
         Admission {
             terms,
             warned: Arc::default(),
+            denials: Arc::default(),
         }
     }
 
@@ -142,36 +170,21 @@ async fn admitted(
     if let Some(text) = cross_site::refusal(request.headers(), cross_site::is_this_machine, open) {
         return error(StatusCode::FORBIDDEN, text);
     }
-    let needed = terms.token.as_ref();
-    let Some(token) = needed.filter(|_| !is_open(request.uri().path())) else {
-        return next.run(request).await;
-    };
-    let given = request.headers().get(header::AUTHORIZATION);
-    let given = given.and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
-    let given = given.and_then(|value| value.strip_prefix("Bearer "));
-    if given.is_some_and(|given| token.is(given)) {
-        admission.warn_if_unencrypted(arrival);
+    if open || is_open(request.uri().path()) {
         return next.run(request).await;
     }
-    if let Some(reader) = terms
-        .readers
-        .iter()
-        .find(|reader| given.is_some_and(|given| reader.token.is(given)))
-    {
-        let own = format!("/v1/consumers/{}", reader.name);
-        if !["/v1/changes", &own].contains(&request.uri().path()) {
-            return error(
-                StatusCode::FORBIDDEN,
-                &format!("this token is for /v1/changes and {own} only"),
-            );
+    match terms.authorize(&request) {
+        Ok(Holder::Admin) => admission.warn_if_unencrypted(arrival),
+        Ok(Holder::Monitor) => {}
+        Ok(Holder::Reader(reader)) => {
+            request.extensions_mut().insert(reader.tables.clone());
         }
-        request.extensions_mut().insert(reader.tables.clone());
-        return next.run(request).await;
+        Err(denial) => {
+            admission.denials.record(&denial, arrival.from, &request);
+            return denial.response();
+        }
     }
-    error(
-        StatusCode::UNAUTHORIZED,
-        "this port needs the header `Authorization: Bearer TOKEN` with admin.token of the configuration",
-    )
+    next.run(request).await
 }
 
 #[cfg(test)]
@@ -197,11 +210,102 @@ pub mod tests {
         let terms = AccessPolicy {
             configured: Vec::new(),
             token: None,
+            monitor_token: None,
             readers: Vec::new(),
             requires_tls: false,
             acceptor,
         };
         watch::channel(Arc::new(terms)).1
+    }
+
+    /// Returns the status with which a request such as `GET /status` is refused, or 200.
+    fn status(authorization: &str, line: &str) -> u16 {
+        let text = "data = '/d'\n[replicas]\nlisten = 'a:1'\nuser = 'u'\npassword = 'p'\n[admin]\n\
+                    token = 'admin'\nmonitor_token = 'monitor'\nreaders = [\
+                    { name = 'cache', token = 'cache', tables = 'd.*' },\
+                    { name = 'archive', token = 'archive', tables = 'd.*' }]";
+        let config = Config::parse(Path::new("k.toml"), text, &|_| None).expect("accepted");
+        let keys = Keys::new(&Secret::new("of this test"));
+        let policy = AccessPolicy::new(&config, &Authority::for_each_secret(&keys)[0]);
+        let (method, uri) = line.split_once(' ').expect("a method and a path");
+        let request = Request::builder().method(method).uri(uri);
+        let request = request.header(header::AUTHORIZATION, authorization);
+        match policy.authorize(&request.body(Default::default()).expect("a request")) {
+            Ok(_) => 200,
+            Err(denial) => {
+                let response = denial.response();
+                let challenge = &response.headers()[header::WWW_AUTHENTICATE];
+                assert!(challenge.as_bytes().starts_with(b"Bearer realm="));
+                response.status().as_u16()
+            }
+        }
+    }
+
+    #[test]
+    fn scheme_is_case_insensitive_and_the_token_is_not() {
+        for (authorization, expected) in [
+            ("Bearer admin", 200),
+            ("bearer admin", 200),
+            ("BEARER  admin", 200),
+            ("Bearer ADMIN", 401),
+            ("Bearer ", 401),
+            ("Basic admin", 401),
+            ("admin", 401),
+        ] {
+            assert_eq!(
+                status(authorization, "POST /purge"),
+                expected,
+                "{authorization}"
+            );
+        }
+    }
+
+    #[test]
+    fn monitoring_token_changes_nothing_and_reads_no_data() {
+        assert_eq!(status("Bearer monitor", "GET /metrics"), 200);
+        assert_eq!(status("Bearer monitor", "GET /v1/status"), 200);
+        let routes = super::super::routes::all()
+            .into_iter()
+            .map(|route| route.request);
+        let changes = routes.filter(|request| !request.starts_with("GET "));
+        let data = [
+            "GET /v1/changes",
+            "GET /v1/binlogs/binlog.000001",
+            "GET /v1/archive/files/binlog.000001",
+            "GET /v1/transaction?scn=1",
+            "GET /v1/schema",
+            "GET /sources",
+            "GET /v1/users",
+        ];
+        for request in changes.chain(data) {
+            let request = request.replace(['{', '}'], "");
+            assert_eq!(status("Bearer monitor", &request), 403, "{request}");
+        }
+    }
+
+    #[test]
+    fn reader_uses_only_its_own_consumer() {
+        for (token, request, expected) in [
+            ("cache", "GET /v1/changes?consumer=cache", 200),
+            ("cache", "PUT /v1/consumers/cache", 200),
+            ("cache", "GET /v1/changes?consumer=other", 403),
+            (
+                "cache",
+                "GET /v1/changes?consumer=cache&%63onsumer=other",
+                403,
+            ),
+            ("cache", "PUT /v1/consumers/other", 403),
+            ("cache", "GET /metrics", 403),
+            ("archive", "GET /v1/changes", 200),
+            ("archive", "GET /v1/changes?consumer=archive", 403),
+            ("archive", "DELETE /v1/consumers/archive", 403),
+        ] {
+            assert_eq!(
+                status(&format!("Bearer {token}"), request),
+                expected,
+                "{request}"
+            );
+        }
     }
 
     #[test]

@@ -9,7 +9,9 @@ use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::{ConsumerStatus, Status};
 use kingbus_core::base::types::Index;
 use kingbus_core::binlog::scn::Scn;
-use kingbus_core::log::state::consumers::{CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange};
+use kingbus_core::log::state::consumers::{
+    ARCHIVE, CONSUMER_NAME_BYTES_MAX, Consumer, ConsumerChange,
+};
 use serde::{Deserialize, Serialize};
 
 use super::signature::JsonBody;
@@ -38,7 +40,13 @@ pub(super) async fn put(
     let is_name = |byte: u8| byte.is_ascii_graphic() && byte != b'/';
     if name.is_empty() || name.len() > CONSUMER_NAME_BYTES_MAX || !name.bytes().all(is_name) {
         let text = format!(
-            "`{name}` cannot be a name: take 1 to {CONSUMER_NAME_BYTES_MAX} letters, digits or signs"
+            "{name:?} cannot be a name: take 1 to {CONSUMER_NAME_BYTES_MAX} letters, digits or signs"
+        );
+        return Err(bad_request(text));
+    }
+    if name == ARCHIVE {
+        let text = format!(
+            "The consumer name '{ARCHIVE}' is reserved for the archive's position. Choose another name."
         );
         return Err(bad_request(text));
     }

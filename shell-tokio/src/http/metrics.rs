@@ -1,15 +1,18 @@
 //! Serves `GET /metrics`, which renders the status in the Prometheus text format 0.0.4.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kingbus_core::api::alert::AlertStatus;
 use kingbus_core::api::report::NodeReport;
 use kingbus_core::api::states::{NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, Status};
 
 use crate::metrics::counters::{
     ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVE_WAITING, ARCHIVE_WAITING_S, ARCHIVED_BYTES,
-    CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS, REFUSED, SENT_BYTES,
+    CACHE_BYTES, CLIENTS, INDEX_BYTES, READ_BYTES, REASONS, REFUSED, SENT_BYTES, TOKEN_REASONS,
+    TOKENS_REFUSED,
 };
 use crate::metrics::exposition::Exposition;
 use crate::metrics::histogram::{COMMIT, SYNC};
@@ -25,12 +28,12 @@ const SOURCE_STATES: [SourceState; 5] = [
     SourceState::Paused,
 ];
 
-/// Renders all metrics of a node.
-pub(super) fn text(status: &Status) -> String {
+/// Renders all metrics of a node. `active` holds the status's alerts with the texts to export.
+pub(super) fn text(status: &Status, active: &[AlertStatus]) -> String {
     let mut page = Exposition::default();
     page.gauge(
         "build_info",
-        "Version of the program; always 1",
+        "Version of the binary; always 1",
         [(
             &[("version", env!("CARGO_PKG_VERSION").to_owned())][..],
             1_u8,
@@ -38,7 +41,7 @@ pub(super) fn text(status: &Status) -> String {
     );
     page.one(
         "leader",
-        "Whether this node leads",
+        "Whether this node is the leader",
         u8::from(status.role == NodeRole::Leader),
     );
     page.one(
@@ -48,28 +51,30 @@ pub(super) fn text(status: &Status) -> String {
     );
     page.one(
         "raft_term",
-        "Raft term: it grows with each election",
+        "Raft term, which increases with each election",
         status.term,
     );
     page.one(
         "log_last_entry",
-        "Last entry in the log of this node",
+        "Index of the last entry in this node's Raft log",
         status.last,
     );
     page.one(
         "log_committed_entry",
-        "Last entry that is on a majority",
+        "Index of the last committed entry",
         status.commit,
     );
-    alerts(&mut page, status);
+    alerts(&mut page, active);
     source(&mut page, status);
     let own = status.nodes.iter().find(|node| node.node == status.node);
     if let Some(own) = own {
         log(&mut page, own);
         replicas(&mut page, own);
     }
+    disconnected_replicas(&mut page, status);
     consumers(&mut page, status);
     clients(&mut page);
+    admin_port(&mut page);
     archive(&mut page);
     corruption(&mut page, &status.disk);
     members(&mut page, status);
@@ -78,22 +83,33 @@ pub(super) fn text(status: &Status) -> String {
     page.text()
 }
 
-fn alerts(page: &mut Exposition, status: &Status) {
-    let labels = status.alerts.iter().map(|alert| {
+fn alerts(page: &mut Exposition, active: &[AlertStatus]) {
+    let (mut counts, mut texts) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
+    for alert in active {
         let severity = format!("{:?}", alert.severity).to_lowercase();
-        let node = alert.node.map_or_else(String::new, |node| node.to_string());
-        [
-            ("name", alert.name.clone()),
+        let name = ("name", alert.name.clone());
+        let node = (
+            "node",
+            alert.node.map_or_else(String::new, |node| node.to_string()),
+        );
+        let labels = [name.clone(), ("severity", severity.clone()), node.clone()];
+        *counts.entry(labels).or_default() += 1;
+        texts.insert([
+            name,
             ("urgency", severity),
-            ("node", node),
+            node,
             ("text", alert.text.clone()),
-        ]
-    });
-    let labels: Vec<_> = labels.collect();
+        ]);
+    }
+    page.gauge(
+        "alert",
+        "Number of active alerts with this name",
+        counts.iter().map(|(labels, count)| (&labels[..], *count)),
+    );
     page.gauge(
         "finding",
-        "What is wrong with the cluster, as this node knows it; see docs/findings.md",
-        labels.iter().map(|labels| (&labels[..], 1_u8)),
+        "An active alert with its text; always 1",
+        texts.iter().map(|labels| (&labels[..], 1_u8)),
     );
 }
 
@@ -104,7 +120,7 @@ fn source(page: &mut Exposition, status: &Status) {
     let states = SOURCE_STATES.map(|state| (state, [("state", state.to_string())]));
     page.gauge(
         "source_state",
-        "State of the connection to the source; 1 for the one it is in",
+        "State of the connection to the source; 1 for the current state",
         states
             .iter()
             .map(|(state, labels)| (&labels[..], u8::from(*state == status.source.state))),
@@ -115,26 +131,26 @@ fn source(page: &mut Exposition, status: &Status) {
     };
     page.one(
         "source_lag_seconds",
-        "How long the last transaction took from its commit at the source to this node, by their clocks",
+        "Time from the last transaction's commit on the source to its arrival, by the two clocks",
         lag.as_secs_f64(),
     );
     if let Some(behind_ms) = status.source.behind_ms {
         page.one(
             "source_behind_seconds",
-            "For how long the store lacks something that the source has",
+            "How long the cluster has been missing transactions that the source has",
             behind_ms as f64 / 1e3,
         );
     }
     if let Some(waits) = status.source.waits {
         page.one(
             "source_waits",
-            "Whether the source waited for the store with the last transaction",
+            "Whether the source waited for a semi-sync acknowledgement of the last transaction",
             u8::from(waits),
         );
     }
     page.one(
         "source_quiet_seconds",
-        "For how long no transaction came",
+        "Time since the last transaction arrived",
         status.quiet_ms as f64 / 1e3,
     );
 }
@@ -147,22 +163,22 @@ fn corruption(page: &mut Exposition, disk: &DiskStatus) {
         .sum();
     page.one(
         "damaged_entries",
-        "Entries in the damaged parts of this node's log",
+        "Corrupt entries in this node's log",
         entries,
     );
     page.counter(
         "repairs_total",
-        "Damaged parts of the log that were written anew",
+        "Corrupt ranges that were repaired",
         disk.repaired,
     );
     page.one(
         "scrub_progress_ratio",
-        "How much of the log the scrub's pass has read",
+        "Progress of the current scrub pass, from 0 to 1",
         disk.scrub.percent as f64 / 1e2,
     );
     page.counter(
         "scrub_passes_total",
-        "Passes of the scrub over the whole log",
+        "Completed scrub passes",
         disk.scrub.passes,
     );
 }
@@ -171,12 +187,12 @@ fn log(page: &mut Exposition, own: &NodeReport) {
     let Some(report) = &own.report else { return };
     page.counter(
         "log_bytes_total",
-        "Bytes of binlog that came, purged ones too",
+        "Bytes of binlog received, including purged ones",
         report.log_bytes,
     );
     page.counter(
         "transactions_total",
-        "Transactions that the store has or had",
+        "Transactions received, including purged ones",
         report.transactions,
     );
     page.one(
@@ -185,10 +201,10 @@ fn log(page: &mut Exposition, own: &NodeReport) {
         report.kept_bytes,
     );
     if let Some(free) = report.free_bytes {
-        page.one("disk_free_bytes", "Bytes that the disk has left", free);
+        page.one("disk_free_bytes", "Free disk space", free);
     }
     if let Some(seconds) = report.full_in_s {
-        let help = "Time until the disk is full, if binlog comes as it came within the last day";
+        let help = "Estimated time until the disk is full, at the growth rate of the last day";
         page.one("disk_full_in_seconds", help, seconds);
     }
 }
@@ -210,9 +226,41 @@ fn replicas(page: &mut Exposition, own: &NodeReport) {
     );
     page.gauge(
         "replica_behind_seconds",
-        "For how long a client was not sent all there is",
+        "Send lag: how long a client has had unsent binlog. This is not its apply lag",
         all.iter()
             .map(|(labels, ms)| (&labels[..], *ms as f64 / 1e3)),
+    );
+}
+
+fn disconnected_replicas(page: &mut Exposition, status: &Status) {
+    let all = status.disconnected_replicas.iter();
+    let all: Vec<_> = all
+        .map(|one| {
+            (
+                [("server_id", one.server_id.to_string())],
+                one.disconnected_s,
+            )
+        })
+        .collect();
+    page.one(
+        "replicas_disconnected",
+        "Known replicas that are not connected to any node",
+        all.len(),
+    );
+    page.gauge(
+        "replica_disconnected_seconds",
+        "Time since such a replica was last seen",
+        all.iter().map(|(labels, seconds)| (&labels[..], *seconds)),
+    );
+}
+
+fn admin_port(page: &mut Exposition) {
+    let reasons = TOKEN_REASONS.map(|reason| [("reason", reason.to_owned())]);
+    let refused = reasons.iter().zip(&TOKENS_REFUSED);
+    page.counters(
+        "tokens_refused_total",
+        "Admin port requests that were refused because of their token",
+        refused.map(|(labels, count)| (&labels[..], count.load(Ordering::Relaxed))),
     );
 }
 
@@ -223,13 +271,13 @@ fn consumers(page: &mut Exposition, status: &Status) {
         .collect();
     page.gauge(
         "consumer_behind_transactions",
-        "Transactions that came since a program said how far it is",
+        "Transactions after a consumer's stored position",
         all.iter().map(|(labels, behind)| (&labels[..], *behind)),
     );
     let silent = all.iter().zip(&status.consumers);
     page.gauge(
         "consumer_silent_seconds",
-        "Time since a program said how far it is",
+        "Time since a consumer stored its position",
         silent.filter_map(|((labels, _), one)| Some((&labels[..], one.silent_s?))),
     );
 }
@@ -242,7 +290,7 @@ fn archive(page: &mut Exposition) {
     );
     page.one(
         "archive_waiting_seconds",
-        "Age of the first of them",
+        "Age of the oldest closed binlog file that is not archived yet",
         ARCHIVE_WAITING_S.load(Ordering::Relaxed),
     );
     page.counter(
@@ -265,22 +313,22 @@ fn archive(page: &mut Exposition) {
 fn clients(page: &mut Exposition) {
     page.one(
         "connections",
-        "Connections at the port for replicas",
+        "Open connections on the MySQL port",
         CLIENTS.load(Ordering::Relaxed),
     );
     page.counter(
         "sent_bytes_total",
-        "Bytes that went to clients of the port for replicas",
+        "Bytes sent on the MySQL port",
         SENT_BYTES.load(Ordering::Relaxed),
     );
     page.counter(
         "log_read_bytes_total",
-        "Bytes that were read from the disk, since they were not in memory any more",
+        "Bytes of the log that were read from disk because they were not cached",
         READ_BYTES.load(Ordering::Relaxed),
     );
     page.one(
         "cache_bytes",
-        "Bytes of the log in memory, since they were written lately",
+        "Bytes of recently written log in the cache",
         CACHE_BYTES.load(Ordering::Relaxed),
     );
     page.one(
@@ -292,7 +340,7 @@ fn clients(page: &mut Exposition) {
     let refused = reasons.iter().zip(&REFUSED);
     page.counters(
         "refused_total",
-        "Clients that were refused at the port for replicas",
+        "Clients that were refused on the MySQL port",
         refused.map(|(labels, count)| (&labels[..], count.load(Ordering::Relaxed))),
     );
 }
@@ -305,7 +353,7 @@ fn members(page: &mut Exposition, status: &Status) {
         .collect();
     page.gauge(
         "member_silent_seconds",
-        "For how long nothing was heard of a member",
+        "Time since a member was last seen",
         nodes
             .iter()
             .map(|(labels, node)| (&labels[..], node.silent_ms as f64 / 1e3)),
@@ -317,7 +365,7 @@ fn members(page: &mut Exposition, status: &Status) {
     let lacks: Vec<_> = lacks.collect();
     page.gauge(
         "member_lacks_entries",
-        "Entries of the log that a member lacks; only the leader knows",
+        "A member's lag in log entries; exported by the leader",
         lacks
             .iter()
             .map(|(labels, entries)| (&labels[..], *entries)),
@@ -327,7 +375,7 @@ fn members(page: &mut Exposition, status: &Status) {
         .filter_map(|(labels, node)| Some((labels, node.report.as_ref()?)));
     page.gauge(
         "member_behind_seconds",
-        "For how long a member lacks something that the leader has, as it said last",
+        "A member's lag behind the leader, from its latest health report",
         said.map(|(labels, report)| (&labels[..], report.behind_ms as f64 / 1e3)),
     );
 }
@@ -359,16 +407,53 @@ mod tests {
             "source": { "state": "streaming", "semi_sync": true, "waits": true, "behind_ms": 0 },
             "members": [{ "node": 1, "address": "", "role": "voter", "outgoing": false, "lacks": 0 }],
             "consumers": [{ "name": "etl", "scn": 1, "behind": 3, "silent_s": 4 }],
+            "disconnected_replicas": [
+                { "server_id": 8, "uuid": "", "client": "", "node": 1, "disconnected_s": 70 },
+            ],
             "disk": { "state": "ok", "segment": 1 },
             "nodes": [{ "node": 1, "address": "", "silent_ms": 0, "report": report }],
         });
         serde_json::from_value(status).expect("a status")
     }
 
+    fn scrape() -> String {
+        let status = status();
+        text(&status, &status.alerts)
+    }
+
+    #[test]
+    fn manual_lists_every_metric_with_its_type() {
+        let manual = include_str!("../../../docs/metrics.md");
+        for line in scrape().lines() {
+            if let Some((name, kind)) = line
+                .strip_prefix("# TYPE ")
+                .and_then(|rest| rest.split_once(' '))
+            {
+                let row = format!("| `{name}` | {kind} |");
+                assert!(manual.contains(&row), "docs/metrics.md needs the row {row}");
+            }
+        }
+    }
+
+    #[test]
+    fn alerts_with_the_same_labels_are_one_series() {
+        let status = status();
+        let text = text(
+            &status,
+            &[status.alerts.clone(), status.alerts.clone()].concat(),
+        );
+        assert!(
+            text.contains(
+                "\nkingbus_alert{name=\"disk-full\",severity=\"critical\",node=\"1\"} 2\n"
+            )
+        );
+        assert_eq!(text.matches("\nkingbus_finding{").count(), 1);
+    }
+
     /// Dashboards and alerting rules depend on the names, types, labels and buckets.
     #[test]
     fn released_series_are_all_exported() {
-        let text = text(&status()).replace(env!("CARGO_PKG_VERSION"), "VERSION");
+        let text = scrape().replace(env!("CARGO_PKG_VERSION"), "VERSION");
         let series = text.lines().map(|line| match line.starts_with('#') {
             true => line,
             false => line.rsplit_once(' ').expect("a value").0,
@@ -381,8 +466,9 @@ mod tests {
 
     #[test]
     fn values_are_plain_decimals() {
-        let text = text(&status());
+        let text = scrape();
         assert!(text.contains("\nkingbus_log_bytes_total 5000000000\n"));
         assert!(text.contains("server_id=\"9\"} 1.5\n"));
+        assert!(text.contains("disconnected_seconds{server_id=\"8\"} 70\n"));
     }
 }

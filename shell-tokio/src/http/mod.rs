@@ -23,6 +23,7 @@ pub mod signature;
 pub mod source;
 pub mod status;
 mod streaming;
+pub mod tokens;
 mod ui;
 pub mod users;
 mod writer;
@@ -46,6 +47,7 @@ use self::auth::{Admission, admit};
 use self::connections::Connections;
 use self::errors::{bad_request, error, node_refusal, refused};
 use self::operations::Operations;
+use crate::metrics::alert_labels::AlertLabels;
 use crate::node::handle::NodeHandle;
 use crate::node::serving::OPENING;
 use crate::os::TcpListener;
@@ -85,6 +87,8 @@ pub struct Port {
     pub operations: Arc<Operations>,
     /// Starts in-process binlog dumps.
     pub dumps: LocalDumps,
+    /// The alert texts of the previous scrape.
+    pub alert_labels: Arc<AlertLabels>,
     /// Provides the schema history.
     pub tracker: Arc<SchemaTracker>,
     /// The node's identity as seen by replicas.

@@ -1,13 +1,14 @@
-//! Serves the list of clients that read binlog.
+//! Lists the clients that read binlog, and forgets disconnected replicas.
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::response::Response;
 use kingbus_core::api::report::ReplicaReport;
 use kingbus_core::api::status::Status;
 use serde::{Deserialize, Serialize};
+use tracing::info;
 
-use super::Port;
+use super::{Done, Port, bad_request};
 
 /// A client that reads binlog from one of the nodes.
 #[derive(Deserialize, Serialize)]
@@ -37,4 +38,18 @@ pub fn all_replicas(status: &Status) -> Vec<Replica> {
 
 pub(super) async fn replicas(State(port): State<Port>) -> Result<Json<Vec<Replica>>, Response> {
     Ok(Json(all_replicas(&*port.status().await?)))
+}
+
+pub(super) async fn forget(
+    State(port): State<Port>,
+    Path(server_id): Path<String>,
+) -> Result<Json<Done>, Response> {
+    let text = "A replica is identified by its server ID, a number from 1 to 4294967295.";
+    let server_id: u32 = server_id
+        .parse()
+        .map_err(|_| bad_request(text.to_owned()))?;
+    let done = port.done(|node| async move { node.forget_replica(server_id).await });
+    let done = done.await?;
+    info!("an operator forgot the replica with server ID {server_id}");
+    Ok(done)
 }

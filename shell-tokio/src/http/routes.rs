@@ -185,6 +185,11 @@ fn v1_routes() -> Vec<Route> {
             "The clients that read binlog, of all nodes",
         ),
         route(
+            "DELETE /v1/replicas/{server_id}",
+            replicas::forget,
+            "Forgets a disconnected replica, which clears its alert",
+        ),
+        route(
             "GET /v1/binlogs",
             binlogs::binlogs,
             "The stored binlog files",

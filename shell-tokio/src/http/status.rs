@@ -10,7 +10,7 @@ use axum::response::Response;
 use kingbus_core::api::alert::AlertStatus;
 use kingbus_core::api::status::Status;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::signature::Text;
 use super::{Backend, Port, error, metrics};
@@ -79,7 +79,8 @@ pub(super) async fn metrics(State(port): State<Port>) -> Result<Text, Response> 
         None => Arc::from(port.status().await?),
     };
     let form = [(header::CONTENT_TYPE, metrics::CONTENT_TYPE)];
-    Ok(Text::new((form, metrics::text(&status))))
+    let alerts = port.alert_labels.steady(&status.alerts, Instant::now());
+    Ok(Text::new((form, metrics::text(&status, &alerts))))
 }
 
 pub(super) async fn alerts(State(port): State<Port>) -> Result<Json<Vec<AlertStatus>>, Response> {

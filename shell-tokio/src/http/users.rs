@@ -4,8 +4,10 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use kingbus_core::base::text::printable;
+use kingbus_core::protocol::account_name;
 use kingbus_core::protocol::accounts::{
-    Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
+    Account, AccountChange, AccountOperation, AllAccounts, PasswordHash, Privileges, Requires,
 };
 use kingbus_core::protocol::auth::{Password, Plugin};
 use serde::{Deserialize, Serialize};
@@ -14,9 +16,6 @@ use tracing::info;
 use super::signature::JsonBody;
 use super::{Done, Port, bad_request, error};
 use crate::os;
-
-/// MySQL's maximum user name length.
-const NAME_CHARACTERS_MAX: usize = 32;
 
 /// An account.
 #[derive(Debug, Deserialize, Serialize)]
@@ -40,7 +39,7 @@ pub struct User {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
-    /// User name.
+    /// User name, optionally followed by `@%`. Other hosts are not supported.
     pub name: String,
     /// The account's password.
     pub password: String,
@@ -92,6 +91,7 @@ pub(super) async fn password(
     Path(name): Path<String>,
     body: JsonBody<NewPassword>,
 ) -> Result<Json<Done>, Response> {
+    let name = resolved(&port.accounts.all(), name).map_err(host_not_found)?;
     let plugin = port
         .accounts
         .all()
@@ -106,10 +106,26 @@ pub(super) async fn password(
     changed(&port, change).await
 }
 
+/// Returns the user name in a path. An existing account whose name contains `@` takes precedence
+/// over reading the rest as a host.
+fn resolved(accounts: &AllAccounts, name: String) -> Result<String, String> {
+    match accounts.contains_key(&name) {
+        true => Ok(name),
+        false => account_name::without_host(&name).map(str::to_owned),
+    }
+}
+
+fn host_not_found(text: String) -> Response {
+    error(StatusCode::NOT_FOUND, &text)
+}
+
 /// Returns the 404 response for an unknown account. Accounts from the configuration are known, but
 /// cannot be changed here.
 fn unknown(name: &str) -> Response {
-    let text = format!("the log has no account '{name}': GET /v1/users lists them");
+    let text = format!(
+        "There is no account '{}'. `kingbus user list` shows all accounts.",
+        printable(name)
+    );
     error(StatusCode::NOT_FOUND, &text)
 }
 
@@ -117,6 +133,7 @@ pub(super) async fn remove(
     State(port): State<Port>,
     Path(name): Path<String>,
 ) -> Result<Json<Done>, Response> {
+    let name = resolved(&port.accounts.all(), name).map_err(host_not_found)?;
     if !port.accounts.all().contains_key(&name) && !is_configured(&port, &name) {
         return Err(unknown(&name));
     }
@@ -157,9 +174,8 @@ async fn changed(
 }
 
 fn created(new: NewUser) -> Result<AccountChange, String> {
-    if new.name.is_empty() || new.name.chars().count() > NAME_CHARACTERS_MAX {
-        return Err(format!("name: has 1 to {NAME_CHARACTERS_MAX} characters"));
-    }
+    let name = account_name::without_host(&new.name)?.to_owned();
+    account_name::check(&name)?;
     let plugin = match &new.plugin {
         None => Plugin::CachingSha2,
         Some(name) => Plugin::from_name(name.as_bytes()).ok_or_else(|| {
@@ -186,7 +202,6 @@ fn created(new: NewUser) -> Result<AccountChange, String> {
         account,
         unless_there: false,
     };
-    let name = new.name;
     Ok(AccountChange { name, what })
 }
 
@@ -281,9 +296,26 @@ mod tests {
     }
 
     #[test]
+    fn wildcard_host_is_dropped_unless_it_is_part_of_an_existing_name() {
+        let new = parse(br#"{"name":"dc2@%","password":"hunter2"}"#).expect("accepted");
+        let AccountChange { name, what } = created(new).expect("accepted");
+        let AccountOperation::Create { account, .. } = what else {
+            panic!("{what:?}");
+        };
+        assert_eq!(name, "dc2");
+        let accounts = AllAccounts::new([("old@10.%".to_owned(), account)].into());
+        let resolved = |name: &str| resolved(&accounts, name.to_owned());
+        assert_eq!(resolved("old@10.%").as_deref(), Ok("old@10.%"));
+        assert_eq!(resolved("dc2@%").as_deref(), Ok("dc2"));
+        assert!(resolved("dc2@10.%").is_err());
+    }
+
+    #[test]
     fn wrong_bodies_are_refused_without_quoting_a_password() {
         for (body, part) in [
             (r#"{"name":"","password":"hunter2"}"#, "name"),
+            (r#"{"name":"a@10.%","password":"hunter2"}"#, "('10.%')"),
+            (r#"{"name":"a\nb","password":"hunter2"}"#, "line breaks"),
             (r#"{"name":"a","password":""}"#, "empty"),
             (
                 r#"{"name":"a","password":"hunter2","rights":["all"]}"#,

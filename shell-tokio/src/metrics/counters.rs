@@ -35,6 +35,13 @@ pub(crate) static ARCHIVE_READ_BYTES: AtomicU64 = AtomicU64::new(0);
 /// Bytes of binlog that this node archived.
 pub(crate) static ARCHIVED_BYTES: AtomicU64 = AtomicU64::new(0);
 
+/// Reasons for refusing a request on the admin port.
+pub(crate) const TOKEN_REASONS: [&str; 3] = ["missing", "invalid", "forbidden"];
+
+/// Refused requests per reason.
+pub(crate) static TOKENS_REFUSED: [AtomicU64; TOKEN_REASONS.len()] =
+    [const { AtomicU64::new(0) }; TOKEN_REASONS.len()];
+
 /// Reasons for rejecting a client.
 pub(crate) const REASONS: [&str; 3] = ["login", "certificate", "connections"];
 

@@ -18,7 +18,7 @@ pub(crate) static SYNC: LazyLock<Histogram> =
 pub(crate) static COMMIT: LazyLock<Histogram> = LazyLock::new(|| {
     latency(
         "commit_seconds",
-        "Time from binlog of the source until a majority has it, which is acknowledged then; of the leader",
+        "Time from receiving binlog until a quorum has it on disk; observed on the leader",
     )
 });
 

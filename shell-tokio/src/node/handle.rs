@@ -227,6 +227,12 @@ impl NodeHandle {
             .await
     }
 
+    /// Stops reporting a replica as disconnected.
+    pub async fn forget_replica(&self, server_id: u32) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::ForgetReplica { token, server_id })
+            .await
+    }
+
     /// Returns the location of the schema history.
     pub async fn schemas(&self) -> Result<Schemas, Refusal> {
         match self.ask(|token| AdminInput::Schemas { token }).await {

@@ -92,15 +92,13 @@ pub fn pages() -> (String, Vec<(&'static str, String)>) {
     (overview, pages.into())
 }
 
-/// Returns the leaf commands with their full names.
+/// Returns the commands that can be run, with their full names.
 fn leaves<'a>(path: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
     let shown = command.get_subcommands();
     let shown = shown.filter(|inner| !inner.is_hide_set() && inner.get_name() != "help");
     let inner = shown.flat_map(|inner| leaves(&format!("{path} {}", inner.get_name()), inner));
-    match command.has_subcommands() {
-        true => inner.collect(),
-        false => vec![(path.to_owned(), command)],
-    }
+    let own = (!command.is_subcommand_required_set()).then(|| (path.to_owned(), command));
+    own.into_iter().chain(inner).collect()
 }
 
 fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {

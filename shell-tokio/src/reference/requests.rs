@@ -2,9 +2,9 @@
 
 use super::schema::Type;
 use super::table;
-use crate::http::auth;
 use crate::http::routes::{self, Route};
 use crate::http::status::NodeStatus;
+use crate::http::{auth, tokens};
 
 const HEAD: &str = "\
 # HTTP
@@ -13,6 +13,8 @@ The port of `admin.listen` takes these requests, over HTTP and HTTPS. Where a to
 the header `Authorization: Bearer TOKEN`. Bodies and answers are JSON. Programs find the same in
 [openapi.json](../openapi.json), which each node answers, too. Every node has the leader do what only the
 leader can.
+
+The `token` column names the least privileged token that a request accepts.
 
 What answers with an `Operation` takes long: it is begun, and `GET /v1/operations/{id}` says how it goes.
 ";
@@ -24,7 +26,7 @@ const ANSWERS: &str = r#"
 | 202 | It is begun |
 | 400 | The body cannot be used. As for all errors below, `error` says why and `code` identifies it |
 | 401 | The token is missing or wrong |
-| 403 | The request comes from a web page of another site, or with a reader's token that does not allow it |
+| 403 | The request comes from a web page of another site, or its token does not permit it |
 | 413 | The body is longer than 4 MiB |
 | 426 | `admin.require_tls` is set: use `https://` |
 | 503 | It was not done, or the node cannot answer now |
@@ -43,7 +45,12 @@ pub fn page() -> String {
     let all = routes::all();
     let rows = all.iter().map(|route| {
         let is_open = route.request.split(' ').any(auth::is_open);
-        let token = if is_open { "no" } else { "yes" };
+        let (method, path) = route.request.split_once(' ').expect("method and path");
+        let token = match (is_open, tokens::is_monitoring(method, path)) {
+            (true, _) => "none",
+            (false, true) => "monitoring",
+            (false, false) => "admin",
+        };
         [
             format!("`{}`", route.request),
             token.to_owned(),

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kingbus_core::server::{Client, ClientDump, Clients as Known, Registration};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use tracing::info;
 
 /// All of a node's client connections. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -102,15 +103,26 @@ impl Clients {
         }
     }
 
-    /// Kills one of `user`'s connections. Fails if the ID is unknown or belongs to another user.
-    pub(super) fn kill(&self, number: u32, user: &str) -> Result<(), (u16, String)> {
+    /// Kills a connection on behalf of `user`. Unless `any_user` is set, it must be that user's own.
+    pub(super) fn kill(
+        &self,
+        number: u32,
+        user: &str,
+        any_user: bool,
+    ) -> Result<(), (u16, String)> {
         let all = self.lock();
         match all.connected.get(&number) {
             None => Err((1094, format!("Unknown thread id: {number}"))),
-            Some(entry) if entry.client.user != user => {
+            Some(entry) if entry.client.user != user && !any_user => {
                 Err((1095, format!("You are not owner of thread {number}")))
             }
             Some(entry) => {
+                let Client {
+                    user: owner,
+                    address,
+                    ..
+                } = &entry.client;
+                info!("{user} killed connection {number} of {owner}@{address}");
                 entry.connection.abort();
                 Ok(())
             }

@@ -61,7 +61,7 @@ impl Port {
                 }
             }
             NodeRequest::Events(events) => self.events(events).await,
-            NodeRequest::Kill(number) => done(self.clients.kill(number, user)),
+            NodeRequest::Kill { id, any_user } => done(self.clients.kill(id, user, any_user)),
             NodeRequest::PurgeTo(file) => {
                 info!("{user} purges what is before {file}");
                 done(self.purge(&requests, file).await)

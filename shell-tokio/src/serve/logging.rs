@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use kingbus_core::base::text::printable;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -195,7 +196,8 @@ fn write(jobs: &Receiver<Job>, mut out: impl Write, json: bool, again_after: Dur
 fn put(out: &mut impl Write, json: bool, at: &str, line: &str) {
     let line = match json {
         true => format!("{{\"timestamp\":\"{at}\",{}", line.trim_start_matches('{')),
-        false => format!("{at} {line}"),
+        // A name that a client has chosen must not be able to forge a line.
+        false => format!("{at} {}\n", printable(line.trim_end_matches('\n'))),
     };
     let _ = out.write_all(line.as_bytes());
 }
@@ -246,6 +248,14 @@ mod tests {
         assert_eq!(
             written(&["{\"message\":\"a\"}"], true),
             ["{\"timestamp\":\"T\",\"message\":\"a\"}"]
+        );
+    }
+
+    #[test]
+    fn one_event_is_one_line() {
+        assert_eq!(
+            written(&[" INFO a\n WARN b"], false),
+            ["T  INFO a\\n WARN b"]
         );
     }
 

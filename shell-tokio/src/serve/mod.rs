@@ -456,6 +456,7 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         impostor: None,
         members: Vec::new(),
         replicas: Vec::new(),
+        disconnected_replicas: Vec::new(),
         consumers: Vec::new(),
         cluster_version: Version::FIRST.0,
         supported_version: Version::LAST.0,

@@ -108,6 +108,7 @@ impl Ports {
             clustered: config.cluster.is_some(),
             operations: Arc::default(),
             dumps: port.local_dumps(),
+            alert_labels: Arc::default(),
             tracker: Arc::new(SchemaTracker::new(
                 port.local_dumps(),
                 source::Identity {

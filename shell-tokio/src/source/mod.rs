@@ -451,12 +451,22 @@ async fn connect(address: &str) -> Result<TcpStream, CloseReason> {
 fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settings, CloseReason> {
     let password = identity.keys.open(&definition.password);
     let password = password.map_err(|wrong| CloseReason::Lost(wrong.to_string().into()))?;
+    let config = identity
+        .config
+        .as_ref()
+        .map(|config| config.borrow().clone());
+    let replicas = config.as_ref().map(|config| &config.replicas);
     Ok(Settings {
         user: definition.user.clone(),
         password: Password::new(password.reveal().as_bytes()),
         server_id: identity.server_id,
         uuid: identity.server_uuid,
-        port: identity.port,
+        report_host: replicas
+            .and_then(|own| own.report_host.clone())
+            .unwrap_or_default(),
+        port: replicas
+            .and_then(|own| own.report_port)
+            .unwrap_or(identity.port),
         heartbeat_ms: HEARTBEAT_MS,
         timeout_ms: TIMEOUT_MS,
         semi_sync: definition.semi_sync,

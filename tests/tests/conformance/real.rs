@@ -219,6 +219,7 @@ impl Connection {
             password: Password::new(""),
             server_id: 0,
             uuid: Uuid::default(),
+            report_host: String::new(),
             port: 0,
             heartbeat_ms: 0,
             timeout_ms: 0,

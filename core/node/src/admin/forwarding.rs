@@ -33,6 +33,8 @@ pub(crate) enum LeaderRequest {
     SwitchSource(Option<Server>),
     /// A failover request that cluster version 2 cannot express.
     Failover(Request),
+    /// Forget the disconnected replica with this server ID.
+    ForgetReplica(u32),
 }
 
 /// Admin requests that other nodes have forwarded to this one.

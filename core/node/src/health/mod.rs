@@ -10,13 +10,14 @@
 //! detect is that it is unreachable.
 
 mod growth;
+pub(crate) mod replica_roster;
 pub(crate) mod round_trip;
 
 use std::collections::BTreeMap;
 
 use kingbus_api::alert::{Alert, AlertStatus, Kind};
 use kingbus_api::failover::FailoverStatus;
-use kingbus_api::report::{NodeReport, Report};
+use kingbus_api::report::{NodeReport, ReplicaReport, Report};
 use kingbus_api::states::NodeRole;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
@@ -24,11 +25,13 @@ use kingbus_base::version::Version;
 use serde::Serialize;
 
 use self::growth::Growth;
+use self::replica_roster::{Census, ReplicaRoster};
 use self::round_trip::{PeerTimings, Ping};
 use crate::consensus::Consensus;
 use crate::peers::Peers;
 use crate::peers::control_message::ControlMessage;
 use crate::state::{Effects, NodeState};
+use crate::status::REPLICAS_REPORTED_MAX;
 
 /// Interval between health reports, and between evaluations of the alerts.
 const REPORT_TICKS: u64 = 1_000 / TICK_MS;
@@ -50,6 +53,7 @@ pub(crate) struct Health {
     conditions: BTreeMap<(Kind, String), (Tick, String)>,
     growth: Growth,
     timings: PeerTimings,
+    pub(crate) roster: ReplicaRoster,
     /// Why archiving is failing, if this node is the leader.
     archive_error: Option<String>,
 }
@@ -97,6 +101,48 @@ impl Health {
         });
         self.conditions = conditions.collect();
         self.growth.note(now, node.applied.log_bytes);
+    }
+
+    /// Updates the roster from `own`, the clients of this node, and from the recent reports.
+    pub(crate) fn update_roster(
+        &mut self,
+        node: &NodeState,
+        has_leader: bool,
+        own: &[ReplicaReport],
+    ) {
+        let others = self.reports.iter().filter_map(|(id, (at, report))| {
+            let report = report.as_ref()?;
+            (node.ms_since(*at) <= UNREACHABLE_AFTER_MS).then_some((*id, &report.replicas[..]))
+        });
+        let identity = node.applied.catalog.identity.as_ref();
+        let mut census = Census {
+            clients: Vec::new(),
+            is_complete: true,
+            has_leader,
+            source_uuid: identity.map(|source| source.server_uuid.to_string()),
+        };
+        for (id, clients) in std::iter::once((node.config.id, own)).chain(others) {
+            census.is_complete &= clients.len() < REPLICAS_REPORTED_MAX;
+            census
+                .clients
+                .extend(clients.iter().map(|client| (id.0, client)));
+        }
+        self.roster.update(&census);
+    }
+
+    /// Sends the disconnected replicas to the other members, if this node is the leader.
+    pub(crate) fn announce_roster(
+        &self,
+        node: &NodeState,
+        consensus: &Consensus,
+        peers: &Peers,
+        out: &mut Effects,
+    ) {
+        let is_due = consensus.is_leader() && node.applied.cluster_version >= Version::THIRD;
+        if is_due && let Some(entries) = self.roster.announcement() {
+            let message = ControlMessage::DisconnectedReplicas(entries);
+            peers.send_control(node, consensus, out, &message, self.reports.keys().copied());
+        }
     }
 
     /// Starts and stops tracking nodes to match the membership. Returns whether this node exchanges

@@ -109,6 +109,8 @@ pub enum AdminInput {
     },
     /// Rejoin the cluster under a new node ID after this node's disk was replaced.
     Rejoin { token: u64 },
+    /// Stop reporting a replica as disconnected.
+    ForgetReplica { token: u64, server_id: u32 },
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

@@ -59,6 +59,14 @@ impl Node {
                 .maintenance
                 .receive_repair_copies(None, first, repair_copies),
             AdminInput::Rejoin { token } => self.membership_handler().request_rejoin(token),
+            AdminInput::ForgetReplica { token, server_id } => {
+                let request = LeaderRequest::ForgetReplica(server_id);
+                // Before version 3 the leader may not know the request, and shares no roster.
+                match self.state.applied.cluster_version >= Version::THIRD {
+                    true => self.execute_or_forward(token, request),
+                    false => self.execute_on_leader(token, request),
+                }
+            }
             AdminInput::Configured { limits, options } => {
                 (self.state.config.limits, self.state.config.options) = (limits, options);
             }
@@ -110,6 +118,7 @@ impl Node {
             LeaderRequest::ChangeMembers(changes) => {
                 self.membership_handler().request_change(token, &changes)
             }
+            LeaderRequest::ForgetReplica(server_id) => self.forget_replica(token, server_id),
             LeaderRequest::Purge(to) => {
                 let index_error = self.maintenance.index_error(&self.replication);
                 self.retention_handler()
@@ -131,6 +140,26 @@ impl Node {
             LeaderRequest::Failover(request) => self.failover_handler().request(token, request),
             LeaderRequest::TransferLeadership => self.transfer_handler().request(token),
         }
+    }
+
+    fn forget_replica(&mut self, token: u64, server_id: u32) {
+        if self.state.applied.cluster_version >= Version::THIRD && !self.consensus.is_leader() {
+            let text = "No leader is available to forget the replica. Try again.";
+            return self
+                .request_handler()
+                .refuse(token, ErrorCode::NoLeader, text);
+        }
+        if !self.health.roster.forget(server_id) {
+            let text = format!(
+                "No disconnected replica has server ID {server_id}. `kingbus replicas` lists them."
+            );
+            return self
+                .request_handler()
+                .refuse(token, ErrorCode::NotFound, &text);
+        }
+        self.health
+            .announce_roster(&self.state, &self.consensus, &self.peers, &mut self.out);
+        self.request_handler().answer_done(token);
     }
 
     /// Refuses a request if the index is unavailable, and returns whether it is available.

@@ -16,6 +16,7 @@ use crate::config::{
 };
 use crate::consensus::envelope::MESSAGE_ENTRIES_MAX;
 use crate::consensus::{FETCH_ROWS_MAX, MESSAGE_BYTES_MAX};
+use crate::health::replica_roster::ROSTER_MAX;
 use crate::maintenance::{CORRUPT_RANGES_MAX, SUSPECTS_MAX};
 
 /// Maximum bytes a source session can have in flight. It stops reading once it exceeds its limit,
@@ -43,13 +44,13 @@ impl Bound {
 impl Node {
     /// Returns the usage of all queues and buffers. Call it right after an input, before polling
     /// the effects.
-    pub fn bounds(&self) -> [Bound; 30] {
+    pub fn bounds(&self) -> [Bound; 31] {
         let log = self.consensus.log();
         let (applied, last) = (self.state.applied.index.0, log.last().0);
 
         let dumps = self.readers.replicas.dumps();
         let usage = self.readers.replicas.usage();
-        let list: [(&'static str, usize, usize); 30] = [
+        let list: [(&'static str, usize, usize); 31] = [
             (
                 "effects of one input",
                 self.out.len(),
@@ -118,6 +119,7 @@ impl Node {
                 self.readers.listings.count(),
                 REQUESTS_MAX,
             ),
+            ("known replicas", self.health.roster.count(), ROSTER_MAX),
             ("searches", self.readers.searches.count(), REQUESTS_MAX),
             (
                 "reports of members",

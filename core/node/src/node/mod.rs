@@ -191,12 +191,15 @@ impl Node {
         let conditions = self.reporter().alert_conditions();
         self.health.update_alerts(&self.state, conditions);
         let role = self.membership.role(&self.state, &self.consensus);
+        let report = self.reporter().report();
+        let has_leader = self.consensus.leader().is_some();
+        self.health
+            .update_roster(&self.state, has_leader, &report.replicas);
         if !self.health.track_members(&self.state, role) {
             return;
         }
         self.consensus
             .set_election_spread(self.health.election_spread(&self.state));
-        let report = self.reporter().report();
         self.health.send_report(
             &self.state,
             &self.consensus,
@@ -204,6 +207,8 @@ impl Node {
             &mut self.out,
             report,
         );
+        self.health
+            .announce_roster(&self.state, &self.consensus, &self.peers, &mut self.out);
         // Both need the set of tracked members to be current.
         self.membership_handler().notify_unreachable();
         self.membership_handler().promote_caught_up();

@@ -117,6 +117,11 @@ impl Node {
                     self.execute_on_leader(token, request);
                 }
             }
+            ControlMessage::DisconnectedReplicas(entries) => {
+                if self.consensus.leader() == Some(from) {
+                    self.health.roster.adopt(entries);
+                }
+            }
             ControlMessage::TryReach => self.ingest_handler().probe_for_leader(from, false),
             ControlMessage::Measure => self.ingest_handler().probe_for_leader(from, true),
             ControlMessage::Measured(ms) => self.ingest_handler().voter_reported_latency(from, ms),

@@ -21,6 +21,7 @@ use super::Peers;
 use crate::admin::LeaderRequest;
 use crate::consensus::Consensus;
 use crate::consensus::envelope::Envelope;
+use crate::health::replica_roster::RosterEntry;
 use crate::health::round_trip::Ping;
 use crate::io::Effect;
 use crate::state::{Effects, NodeState};
@@ -67,6 +68,8 @@ pub(crate) enum ControlMessage {
     DiskReplaced(NodeId),
     /// Reply to `TryReach`: the source answered, but with an error.
     SourceAnswered,
+    /// The replicas that the leader knows to be disconnected.
+    DisconnectedReplicas(Vec<RosterEntry>),
 }
 
 impl ControlMessage {

@@ -71,6 +71,9 @@ impl Reporter<'_> {
             if let Some(text) = self.older_members() {
                 add(Kind::OlderVersion, text);
             }
+            if let Some(text) = self.health.roster.alert_text() {
+                add(Kind::ReplicaDisconnected, text);
+            }
             if let Some(text) = self.health.archive_error() {
                 add(Kind::NotArchived, format!("the archive is behind: {text}"));
             }

@@ -23,7 +23,7 @@ use crate::retention::Retention;
 use crate::state::NodeState;
 
 /// Maximum number of replicas in a report.
-const REPLICAS_REPORTED_MAX: usize = 256;
+pub(crate) const REPLICAS_REPORTED_MAX: usize = 256;
 
 /// Reads the components to build the status, the alerts and the health report.
 pub(crate) struct Reporter<'a> {
@@ -83,6 +83,7 @@ impl Reporter<'_> {
             impostor: self.peers.identity_mismatch(self.node),
             members: self.member_status(),
             replicas: self.replicas.status(self.node, self.consensus, self.ingest),
+            disconnected_replicas: self.health.roster.disconnected(),
             consumers: self.consumer_status(),
             disk: self.disk_status(),
             retention: self.node.limits(),

@@ -1,6 +1,7 @@
 //! Handles account management statements: builds the request for the node, and the results of SHOW
 //! GRANTS and SHOW CREATE USER.
 
+use kingbus_protocol::account_name;
 use kingbus_protocol::accounts::{
     Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
 };
@@ -14,9 +15,7 @@ use crate::errors;
 use crate::node_request::{NodeReply, NodeRequest};
 use crate::result::{ResultSet, SqlError};
 use crate::sql::{AccountStatement, Identified};
-
-/// Longest account name.
-const NAME_CHARACTERS_MAX: usize = 32;
+use crate::variables::Variable;
 
 impl SessionState {
     /// Builds the node request for an account statement. Fails if privileges are missing or the
@@ -32,23 +31,17 @@ impl SessionState {
             && matches!(
                 spoken,
                 AccountStatement::Alter {
-                    password: Some(_),
+                    password: Some((_, false)),
+                    discard_old: false,
                     requires: None,
-                    ..
                 }
             );
         if !self.rights.admin && !alters_itself {
             return Err(errors::missing_privilege("CREATE USER"));
         }
-        if self.configured.contains(name) {
-            let text = format!(
-                "'{name}' is an account of the configuration: change it there, in [replicas], on every node"
-            );
-            return Err(SqlError::new(1396, "HY000", text));
-        }
-        if name.is_empty() || name.chars().count() > NAME_CHARACTERS_MAX {
-            let text = format!("a user's name has 1 to {NAME_CHARACTERS_MAX} characters");
-            return Err(SqlError::new(1470, "HY000", text));
+        self.refuse_configured(name)?;
+        if let AccountStatement::Create { .. } = spoken {
+            account_name::check(name).map_err(|text| SqlError::new(1470, "HY000", text))?;
         }
         let what = match spoken {
             AccountStatement::Create {
@@ -57,7 +50,7 @@ impl SessionState {
                 unless_there,
             } => AccountOperation::Create {
                 account: Account {
-                    password: self.kept(password)?,
+                    password: self.kept(password, Plugin::CachingSha2)?,
                     password_before: None,
                     rights: Privileges::default(),
                     requires: *requires,
@@ -70,7 +63,15 @@ impl SessionState {
                 requires,
             } => AccountOperation::Alter {
                 password: match password {
-                    Some((password, retain)) => Some((self.kept(password)?, *retain)),
+                    Some((password, retain)) => {
+                        // Without WITH, the account keeps its plugin, as in MySQL.
+                        let current = self
+                            .stored
+                            .named(name.as_bytes())
+                            .map(|account| account.password.plugin);
+                        let plugin = current.unwrap_or(Plugin::CachingSha2);
+                        Some((self.kept(password, plugin)?, *retain))
+                    }
                     None => None,
                 },
                 discard_old: *discard_old,
@@ -86,8 +87,18 @@ impl SessionState {
         Ok(NodeRequest::ChangeAccount(AccountChange { name, what }))
     }
 
-    fn kept(&self, password: &Identified) -> Result<PasswordHash, SqlError> {
-        let plugin = password.plugin.unwrap_or(Plugin::CachingSha2);
+    fn refuse_configured(&self, name: &String) -> Result<(), SqlError> {
+        if !self.configured.contains(name) {
+            return Ok(());
+        }
+        let text = format!(
+            "'{name}' is an account of the configuration. See or change it in [replicas] on each node."
+        );
+        Err(SqlError::new(1396, "HY000", text))
+    }
+
+    fn kept(&self, password: &Identified, default: Plugin) -> Result<PasswordHash, SqlError> {
+        let plugin = password.plugin.unwrap_or(default);
         let given = &password.text.0;
         if password.copied {
             let copied = PasswordHash::copied(plugin, given.clone());
@@ -145,6 +156,9 @@ impl SessionState {
             None if *name == self.user.0 => Some(self.rights),
             None => None,
         };
+        if stored.is_none() && !(grants && rights.is_some()) {
+            self.refuse_configured(name)?;
+        }
         let missing = || {
             let text = format!("There is no such grant defined for user '{name}' on host '%'");
             SqlError::new(1141, "42000", text)
@@ -155,13 +169,34 @@ impl SessionState {
                 grant(name, rights.ok_or_else(missing)?),
             )
         } else {
+            let account = stored.ok_or_else(|| {
+                let text = format!("Operation SHOW CREATE USER failed for '{name}'@'%'");
+                SqlError::new(1396, "HY000", text)
+            })?;
             (
                 format!("CREATE USER for {name}@%"),
-                created(name, stored.ok_or_else(missing)?),
+                created(name, account, &self.hash_literal(&account.password)),
             )
         };
         let row: Row = vec![Some(row)];
         Ok(self.table(&[(&heading, text(1024))], vec![row]))
+    }
+
+    /// Formats a hash for SHOW CREATE USER. Only administrators see it, as in MySQL.
+    fn hash_literal(&self, hash: &PasswordHash) -> String {
+        if !self.rights.admin {
+            return "'<secret>'".to_owned();
+        }
+        let as_hex = Variable::named("print_identified_with_as_hex").expect("of the table");
+        let wants_hex =
+            self.session.get(as_hex) == Some("ON") && hash.plugin == Plugin::CachingSha2;
+        // Escapes would depend on the reader's `sql_mode`, and on how its client prints them.
+        let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"'\\".contains(&byte);
+        if !wants_hex && hash.text.bytes().all(is_plain) {
+            return format!("'{}'", hash.text);
+        }
+        let digits = hash.text.bytes().map(|byte| format!("{byte:02X}"));
+        format!("0x{}", digits.collect::<String>())
     }
 
     /// Checks that the client may see this account: its own, or any if it is an admin.
@@ -187,18 +222,23 @@ fn grant(name: &str, rights: Privileges) -> String {
     let named = names.iter().filter(|(has, _)| *has).map(|(_, name)| *name);
     let named = named.collect::<Vec<&str>>().join(", ");
     let named = if named.is_empty() { "USAGE" } else { &named };
-    format!("GRANT {named} ON *.* TO `{name}`@`%`")
+    format!("GRANT {named} ON *.* TO {}", quoted(name))
 }
 
-fn created(name: &str, account: &Account) -> String {
+/// Quotes an account name for SQL.
+fn quoted(name: &str) -> String {
+    format!("`{}`@`%`", name.replace('`', "``"))
+}
+
+fn created(name: &str, account: &Account, hash: &str) -> String {
     let requires = match account.requires {
         Requires::Nothing => "NONE",
         Requires::Tls => "SSL",
         Requires::Certificate => "X509",
     };
     format!(
-        "CREATE USER `{name}`@`%` IDENTIFIED WITH '{}' AS '{}' REQUIRE {requires}",
+        "CREATE USER {} IDENTIFIED WITH '{}' AS {hash} REQUIRE {requires}",
+        quoted(name),
         account.password.plugin.name(),
-        account.password.text
     )
 }

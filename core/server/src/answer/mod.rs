@@ -8,11 +8,14 @@ mod operations;
 mod shows;
 mod source;
 
+use std::sync::Arc;
+
 use kingbus_api::facts::SourceVariables;
 use kingbus_protocol::accounts::Privileges;
 
 use self::columns::Row;
 pub(super) use self::shows::statistics;
+use super::accounts::StoredAccounts;
 use super::errors;
 use super::handshake::Greeting;
 use super::node_request::{NodeReply, NodeRequest};
@@ -55,6 +58,8 @@ pub(super) struct SessionState {
     pub(super) rights: Privileges,
     /// Names of the accounts defined in the configuration.
     configured: Vec<String>,
+    /// The accounts in the Raft log.
+    stored: Arc<StoredAccounts>,
     /// Random and unique per connection.
     seed: [u8; 32],
     /// `DATABASE()`.
@@ -87,6 +92,7 @@ impl SessionState {
             user: (String::new(), String::new()),
             rights: Privileges::default(),
             configured: Vec::new(),
+            stored: Arc::default(),
             seed: greeting.map_or([0; 32], |g| g.seed),
             database: None,
             encryption: None,
@@ -104,9 +110,20 @@ impl SessionState {
         self.charset = self.charset_at_login;
     }
 
-    /// Sets the account's privileges and the names of the accounts in the configuration.
-    pub(super) fn may(&mut self, rights: Privileges, configured: Vec<String>) {
-        (self.rights, self.configured) = (rights, configured);
+    /// Sets the account's privileges, the names of the accounts in the configuration, and the
+    /// accounts in the Raft log.
+    pub(super) fn may(
+        &mut self,
+        rights: Privileges,
+        configured: Vec<String>,
+        stored: Arc<StoredAccounts>,
+    ) {
+        (self.rights, self.configured, self.stored) = (rights, configured, stored);
+    }
+
+    /// Whether the account may see the status and other accounts' connections. SUPER includes that.
+    fn may_monitor(&self) -> bool {
+        self.rights.monitor || self.rights.admin
     }
 
     /// Whether the source writes checksums into its events.
@@ -169,7 +186,7 @@ impl SessionState {
                 | ShowKind::Source { .. }
                 | ShowKind::Files
                 | ShowKind::Transaction(_)
-                    if !self.rights.monitor =>
+                    if !self.may_monitor() =>
                 {
                     return Err(errors::missing_privilege("SUPER, REPLICATION CLIENT"));
                 }
@@ -191,6 +208,7 @@ impl SessionState {
                 }
                 ShowKind::Warnings
                 | ShowKind::Databases
+                | ShowKind::Engines
                 | ShowKind::Charsets
                 | ShowKind::Collations => None,
             },

@@ -20,8 +20,10 @@ impl SessionState {
         unix_time: u64,
     ) -> Result<NodeRequest, SqlError> {
         let (question, privilege, instead) = match operation {
-            // Limited to connections of the same user.
-            Operation::Kill(id) => return Ok(NodeRequest::Kill(*id)),
+            Operation::Kill(id) => {
+                let (id, any_user) = (*id, self.rights.admin);
+                return Ok(NodeRequest::Kill { id, any_user });
+            }
             Operation::PurgeTo(file) => {
                 let question = NodeRequest::PurgeTo(file.clone());
                 (question, "BINLOG_ADMIN", "kingbus purge")

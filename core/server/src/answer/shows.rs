@@ -59,6 +59,18 @@ impl SessionState {
             ShowKind::Databases => {
                 self.table(&[("Database", text(64))], vec![row!["information_schema"]])
             }
+            // Percona Toolkit looks for InnoDB here, and fails on an error.
+            ShowKind::Engines => self.table(
+                &[
+                    ("Engine", text(64)),
+                    ("Support", text(8)),
+                    ("Comment", text(80)),
+                    ("Transactions", text_or_null(3)),
+                    ("XA", text_or_null(3)),
+                    ("Savepoints", text_or_null(3)),
+                ],
+                Vec::new(),
+            ),
             ShowKind::Charsets => self.charsets(),
             ShowKind::Collations => self.collations(),
             ShowKind::Grants(name) => return self.shown_account(name.as_ref(), true, known),
@@ -104,7 +116,8 @@ impl SessionState {
     }
 
     fn processes(&self, clients: &Clients) -> ResultSet {
-        let rows = clients.all.iter().map(|client| {
+        let is_visible = |client: &&Client| self.may_monitor() || client.user == self.user.0;
+        let rows = clients.all.iter().filter(is_visible).map(|client| {
             let (command, state, info) = self.doing(client);
             let user = match client.user.as_str() {
                 "" => "unauthenticated user",

@@ -455,7 +455,8 @@ impl Session {
         let (account, key) = (self.account.clone(), self.key.clone());
         let (login, step) = Login::begin(account, key, greeting, response, secured);
         let configured = self.account.configured();
-        self.conversation.may(login.rights(), configured);
+        let stored = self.account.stored().clone();
+        self.conversation.may(login.rights(), configured, stored);
         self.phase = Phase::Login(login);
         self.login_step(step);
     }

@@ -24,6 +24,10 @@ impl Parser<'_> {
         if self.words(&["revoke"]) {
             return self.grant("from");
         }
+        if self.words(&["flush", "privileges"]) {
+            // Account changes take effect at once, but scripts send this out of habit.
+            return Ok(Some(Statement::Set(Vec::new())));
+        }
         Ok(self.user_statement())
     }
 
@@ -184,17 +188,18 @@ impl Parser<'_> {
         }
     }
 
-    /// Skips the default options that SHOW CREATE USER prints at the end.
+    /// Skips the options that describe what kingbus does anyway. SHOW CREATE USER prints them.
     fn defaults(&mut self) {
-        const WORDS: &str =
-            "password expire default account unlock history reuse interval require current";
-        while let Some(Kind::ControlMessage(word)) = self.peek()
-            && WORDS
-                .split(' ')
-                .any(|known| word.eq_ignore_ascii_case(known))
-        {
-            self.at += 1;
-        }
+        const OPTIONS: [&[&str]; 7] = [
+            &["password", "expire", "default"],
+            &["password", "expire", "never"],
+            &["account", "unlock"],
+            &["password", "history", "default"],
+            &["password", "reuse", "interval", "default"],
+            &["password", "require", "current", "default"],
+            &["password", "require", "current", "optional"],
+        ];
+        while OPTIONS.iter().any(|option| self.words(option)) {}
     }
 
     /// Parses GRANT or REVOKE.
@@ -204,6 +209,7 @@ impl Parser<'_> {
             let mut named = Vec::new();
             while let Some(Kind::ControlMessage(word)) = self.peek()
                 && !word.eq_ignore_ascii_case("on")
+                && !word.eq_ignore_ascii_case(of)
             {
                 named.push(word.to_uppercase());
                 self.at += 1;
@@ -218,7 +224,8 @@ impl Parser<'_> {
                 | "CONNECTION_ADMIN"
                 | "REPLICATION_SLAVE_ADMIN" => rights.admin = true,
                 "ALL" | "ALL PRIVILEGES" => rights = Privileges::ALL,
-                "" => return Ok(None),
+                // A role, or `GRANT OPTION`.
+                _ if named.is_empty() || self.word(of) => return Ok(None),
                 other if IGNORED_PRIVILEGES.split(", ").any(|known| known == other) => {}
                 other => {
                     let text = format!(

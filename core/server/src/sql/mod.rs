@@ -1,5 +1,6 @@
 //! Parses SQL text into a [`Statement`], and returns MySQL-style errors for anything unsupported.
 
+mod account_errors;
 mod accounts;
 mod operate;
 mod select;
@@ -37,7 +38,9 @@ pub(super) fn parse(sql: &str) -> Result<Statement, SqlError> {
     }
     match parser.statement()? {
         Some(statement) if parser.at_end() => Ok(statement),
-        Some(_) | None if parser.is_known() => Err(parser.unsupported()),
+        Some(_) | None if parser.is_known() => Err(parser
+            .account_error()
+            .unwrap_or_else(|| parser.unsupported())),
         Some(_) | None => Err(syntax_error(sql, tokens[0].start)),
     }
 }

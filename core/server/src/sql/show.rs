@@ -64,6 +64,9 @@ impl Parser<'_> {
         if self.words(&["character", "set"]) || self.word("charset") {
             return Some(ShowKind::Charsets);
         }
+        if self.word("engines") || self.words(&["storage", "engines"]) {
+            return Some(ShowKind::Engines);
+        }
         if self.word("collation") {
             return Some(ShowKind::Collations);
         }

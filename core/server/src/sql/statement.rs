@@ -157,6 +157,8 @@ pub(crate) enum ShowKind {
     Warnings,
     /// DATABASES: there are none.
     Databases,
+    /// ENGINES: there are none.
+    Engines,
     /// CHARACTER SET.
     Charsets,
     /// COLLATION.

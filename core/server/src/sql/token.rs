@@ -140,6 +140,8 @@ impl<'a> Lexer<'a> {
                     't' => text.push('\t'),
                     'r' => text.push('\r'),
                     '0' => text.push('\0'),
+                    'b' => text.push('\x08'),
+                    'Z' => text.push('\x1a'),
                     // For LIKE, which resolves these itself.
                     c @ ('%' | '_') => text.extend(['\\', c]),
                     c => text.push(c),
@@ -225,11 +227,11 @@ mod tests {
     #[test]
     fn quotes_are_resolved() {
         assert_eq!(
-            kinds(r#"'it''s' "a\"b" '\n\\' `x``y`"#),
+            kinds(r#"'it''s' "a\"b" '\n\\\Z\b' `x``y`"#),
             vec![
                 Kind::Text("it's".to_owned()),
                 Kind::Text("a\"b".to_owned()),
-                Kind::Text("\n\\".to_owned()),
+                Kind::Text("\n\\\x1a\x08".to_owned()),
                 Kind::Quoted("x`y".to_owned()),
             ]
         );

@@ -152,6 +152,7 @@ pub(crate) const VARIABLES: &[Variable] = {
         v("offline_mode", Switch, Global, Is("OFF")),
         v("performance_schema", Switch, Global, Is("OFF")),
         v("port", Number, Global, Origin::Port),
+        v("print_identified_with_as_hex", Switch, Both, Is("OFF")),
         v("protocol_version", Number, Global, Is("10")),
         v("pseudo_thread_id", Number, Session, Origin::ConnectionId),
         v("query_cache_size", Number, Global, Is("0")),

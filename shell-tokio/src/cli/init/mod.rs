@@ -60,7 +60,7 @@ struct PortArgs {
     /// one, which is printed]
     #[arg(long, value_name = "FILE")]
     replicas_password_file: Option<PathBuf>,
-    /// Where the node listens for operators
+    /// Address of the admin port. Use 0.0.0.0:9306 to reach it from Prometheus on another machine
     #[arg(long, value_name = "ADDRESS:PORT", default_value = ADMIN_DEFAULT)]
     admin_listen: String,
     /// Of an old node, if no other is given.
@@ -100,6 +100,8 @@ impl InitArgs {
                 listen: self.ports.listen.trim().to_owned(),
                 account,
                 admin_listen: self.ports.admin_listen.trim().to_owned(),
+                admin_token: new_secret::<32>(),
+                monitor_token: new_secret::<32>(),
                 source: Some(source),
                 cluster: (!nodes.is_empty()).then(|| Cluster {
                     nodes,

@@ -21,6 +21,10 @@ pub struct Answers {
     pub account: Account,
     /// Address of the admin port.
     pub admin_listen: String,
+    /// The admin token, which all nodes share.
+    pub admin_token: Secret,
+    /// The read-only monitoring token, which all nodes share.
+    pub monitor_token: Secret,
     /// `None` if the source will be configured later.
     pub source: Option<Source>,
     /// `None` for a standalone node.
@@ -64,12 +68,18 @@ impl Answers {
         out.push_str("\n# What replicas connect to.\n[replicas]\n");
         keys(&mut out, &[("listen", quoted(&own.listen))]);
         account(&mut out, &own.account);
-        out.push_str("\n# What `kingbus status` connects to. The node makes the token.\n[admin]\n");
+        out.push_str("\n# The admin port. monitor_token is read-only, for Prometheus.\n[admin]\n");
         if own.admin_listen != ADMIN_DEFAULT {
             keys(&mut out, &[("listen", quoted(&own.admin_listen))]);
         }
-        let token = path(&own.data.join("admin.token"));
-        keys(&mut out, &[("token_file", token)]);
+        let tokens = [
+            ("token", &own.admin_token),
+            ("monitor_token", &own.monitor_token),
+        ];
+        keys(
+            &mut out,
+            &tokens.map(|(key, token)| (key, quoted(token.reveal()))),
+        );
         if let Some(source) = &own.source {
             out.push_str("\n# What a new store follows. Later: `kingbus source set`.\n[source]\n");
             let (host, port) = (quoted(&source.host), source.port.to_string());
@@ -139,6 +149,8 @@ mod tests {
             listen: "0.0.0.0:3307".to_owned(),
             account: account("repl"),
             admin_listen: ADMIN_DEFAULT.to_owned(),
+            admin_token: Secret::new("admin"),
+            monitor_token: Secret::new("monitor"),
             source: Some(Source {
                 host: "[::1]".to_owned(),
                 port: 3316,
@@ -180,6 +192,8 @@ mod tests {
         };
         let config = read(&written, 2);
         assert_eq!(config.limits.bytes, Some(20 << 30));
+        assert_eq!(config.admin.token, Some(Secret::new("admin")));
+        assert_eq!(config.admin.monitor_token, Some(Secret::new("monitor")));
         let cluster = config.cluster.expect("one");
         assert_eq!((cluster.id, cluster.listen.as_str()), (2, "10.0.0.2:7307"));
         let (one, two) = (written.text(1), written.text(2));

@@ -1,6 +1,7 @@
 //! Builds a [`Config`] from the TOML file: resolves secrets, validates values and suggests fixes.
 
 mod cluster;
+mod monitoring;
 mod readers;
 
 use std::cell::RefCell;
@@ -318,6 +319,8 @@ impl ConfigReader<'_> {
         .map_err(|text| self.error("replicas.ssl_ca", text))?;
         Ok(Replicas {
             listen: self.address("replicas.listen", &section.listen)?,
+            report_host: self.report_host(section.report_host)?,
+            report_port: section.report_port.filter(|port| *port != 0),
             operator: match section.operator {
                 Some(operator) => Some(self.operator(operator, &section.user)?),
                 None => None,
@@ -446,15 +449,19 @@ impl ConfigReader<'_> {
                 "without admin.token everybody reads all tables: set that, or admin.token_file";
             return Err(self.error("admin.readers", text));
         }
-        Ok(Admin {
+        let mut admin = Admin {
             readers: self.readers(section.readers, token.as_ref())?,
             listen,
             token,
             token_file_missing: missing,
+            monitor_token: None,
             certificate: self.certificate("admin", section.ssl_cert, section.ssl_key)?,
             requires_tls: section.require_tls,
             listen_08: self.listen_08(section.listen_08)?,
-        })
+        };
+        admin.monitor_token =
+            self.monitor_token(section.monitor_token, section.monitor_token_file, &admin)?;
+        Ok(admin)
     }
 
     /// Reads `admin.listen_08`, which must be a loopback address because kingbus 0.8 requests carry

@@ -1,5 +1,6 @@
 //! Parses `admin.readers`, the tokens that can only read row changes.
 
+use kingbus_core::log::state::consumers::ARCHIVE;
 use kingbus_core::rows::Filter;
 
 use super::ConfigReader;
@@ -27,6 +28,13 @@ impl ConfigReader<'_> {
             if name.is_empty() || !name.bytes().all(is_plain) {
                 return Err(wrong("a name has letters, digits, `-`, `_` and `.`"));
             }
+            if name == ARCHIVE {
+                // Not an error, so that a node with such a reader still starts after an upgrade.
+                tracing::warn!(
+                    "admin.readers: the name `{ARCHIVE}` is reserved, so this reader cannot store its \
+                     position. Rename it"
+                );
+            }
             let token = self.secret("admin.readers.token", token, token_file, "")?;
             let token = token
                 .map(|token| token.meant)
@@ -45,7 +53,7 @@ impl ConfigReader<'_> {
                 .parse::<Filter>()
                 .map_err(|error| wrong(&error.to_string()))?;
             if tables.is_all() {
-                return Err(wrong("`tables` is empty; \"*.*\" allows all"));
+                return Err(wrong("`tables` is empty; \"*.*\" allows all tables"));
             }
             all.push(ChangeReader {
                 name,

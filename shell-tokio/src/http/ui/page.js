@@ -122,7 +122,7 @@ function showFlow(status, rate) {
     if (clients[at]) {
       arrow(460, y + 26, 556, y + 26, "", "");
       box(556, y, 160, "", `${clients[at]} ${clients[at] === 1 ? "reader" : "readers"}`,
-        `${number(Math.max(...node.report.replicas.map((one) => one.behind_ms)) / 1000)} s behind at most`);
+        `${number(Math.max(...node.report.replicas.map((one) => one.behind_ms)) / 1000)} s send lag at most`);
     }
   });
   byId("flow").replaceChildren(svg);
@@ -151,13 +151,16 @@ const place = (at) => (at ? `${at.file}:${at.position}` : "");
 function showReplicas(status) {
   const all = status.nodes.filter((node) => !isLost(node))
     .flatMap((node) => node.report.replicas.map((replica) => [node.node, replica]));
-  table(byId("replicas"), ["Client", right("Server id"), "Node", "State", right("Behind"), right("Lacks"), "Sent",
+  table(byId("replicas"), ["Client", right("Server id"), "Node", "State", right("Send lag"), right("Unsent"), "Sent",
     "Acknowledged"],
     all.map(([node, replica]) => [
       replica.client, right(String(replica.server_id)), String(node), replica.state,
       { text: span(replica.behind_ms / 1000), class: replica.behind_ms > 10000 ? "number bad" : "number" },
       right(replica.lacks === null ? "?" : number(gtids(replica.lacks))), place(replica.sent), place(replica.acknowledged),
-    ]), "Nobody reads binlog from the cluster.");
+    ]).concat(status.disconnected_replicas.map((replica) => [
+      replica.client, right(String(replica.server_id)), String(replica.node),
+      { text: `disconnected for ${span(replica.disconnected_s)}`, class: "bad" }, "", "", "", "",
+    ])), "Nobody reads binlog from the cluster.");
 }
 
 function showConsumers(status) {
@@ -217,7 +220,7 @@ function showCharts(history) {
     ["Binlog", rates("log_bytes"), (value) => `${bytes(value)}/s`, 1000],
     ["Transactions", rates("transactions"), (value) => `${number(value)}/s`, 1],
     ["Behind the source", values("source_lag_ms"), span, 1],
-    ["Slowest reader, behind", values("replicas_behind_ms"), span, 1],
+    ["Send lag of the slowest reader", values("replicas_behind_ms"), span, 1],
   ];
   byId("charts").replaceChildren(...charts.map(([name, points, show, least]) => {
     // What is next to nothing does not fill a chart.

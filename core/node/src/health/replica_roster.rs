@@ -1,0 +1,257 @@
+//! Remembers which replicas use the cluster, so that one that disconnects is noticed.
+//!
+//! Every node maintains a roster from the health reports. The leader's is authoritative: it raises
+//! the alert, and sends its disconnected replicas to the other nodes, so that they survive a change
+//! of leader and a rolling restart. Nothing is stored on disk.
+
+use std::collections::BTreeMap;
+
+use kingbus_api::report::ReplicaReport;
+use kingbus_api::status::DisconnectedReplica;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of replicas in the roster.
+pub(crate) const ROSTER_MAX: usize = 1_024;
+
+/// A client that disconnects sooner than this is a one-shot reader, not a replica.
+const ESTABLISHED_AFTER_S: u64 = 10;
+
+/// Time for a replica to restart or to move to another node before the alert is raised.
+const ALERT_AFTER_S: u64 = 60;
+
+/// A replica that has been disconnected for this long is forgotten.
+const FORGOTTEN_AFTER_S: u64 = 7 * 86_400;
+
+/// The leader notices a disconnect at most this much later than another node.
+const LEADER_DELAY_S: u64 = 5;
+
+/// Maximum number of replicas that the alert names.
+const NAMED_MAX: usize = 8;
+
+/// The known replicas by server ID, which a replica keeps when it is rebuilt or changes nodes.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct ReplicaRoster {
+    entries: BTreeMap<u32, RosterEntry>,
+    /// Whether a replica has ever been disconnected. Until then there is nothing to send.
+    has_news: bool,
+}
+
+/// A known replica. Nodes exchange this type, so its fields must not change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct RosterEntry {
+    server_id: u32,
+    uuid: String,
+    client: String,
+    node: u64,
+    connected_s: u64,
+    /// Zero while it is connected.
+    disconnected_s: u64,
+    /// The part of `disconnected_s` during which the cluster had a leader.
+    overdue_s: u64,
+}
+
+/// What a node knows about the cluster's clients at one health check.
+pub(crate) struct Census<'a> {
+    /// The clients that read binlog, each with its node.
+    pub(crate) clients: Vec<(u64, &'a ReplicaReport)>,
+    /// False if a report was truncated, so that a replica may be connected but not listed.
+    pub(crate) is_complete: bool,
+    pub(crate) has_leader: bool,
+    /// The source's server UUID. A replica that was promoted is not expected back.
+    pub(crate) source_uuid: Option<String>,
+}
+
+impl ReplicaRoster {
+    /// Updates the roster. Call it once per second.
+    pub(crate) fn update(&mut self, census: &Census<'_>) {
+        let mut before = std::mem::take(&mut self.entries);
+        for (node, client) in &census.clients {
+            // mysqlbinlog and most CDC clients have no server UUID.
+            let Some(uuid) = client.uuid.clone().filter(|_| client.server_id != 0) else {
+                continue;
+            };
+            let server_id = client.server_id;
+            if self.entries.len() < ROSTER_MAX && !self.entries.contains_key(&server_id) {
+                let known = before.remove(&server_id);
+                let entry = RosterEntry {
+                    server_id,
+                    uuid,
+                    client: client.client.clone(),
+                    node: *node,
+                    connected_s: known.map_or(0, |known| known.connected_s.saturating_add(1)),
+                    disconnected_s: 0,
+                    overdue_s: 0,
+                };
+                self.entries.insert(server_id, entry);
+            }
+        }
+        for mut entry in before.into_values() {
+            if census.is_complete {
+                entry.disconnected_s = entry.disconnected_s.saturating_add(1);
+                entry.overdue_s = entry.overdue_s.saturating_add(census.has_leader.into());
+            }
+            let is_expected = entry.connected_s >= ESTABLISHED_AFTER_S
+                && entry.disconnected_s < FORGOTTEN_AFTER_S
+                && census.source_uuid.as_ref() != Some(&entry.uuid);
+            if is_expected {
+                self.insert(entry);
+            }
+        }
+    }
+
+    /// Returns the disconnected replicas for the other nodes, or `None` if there has never been one.
+    pub(crate) fn announcement(&self) -> Option<Vec<RosterEntry>> {
+        self.has_news.then(|| self.absent().cloned().collect())
+    }
+
+    /// Replaces the disconnected replicas with those that the leader announced.
+    pub(crate) fn adopt(&mut self, announced: Vec<RosterEntry>) {
+        self.entries
+            .retain(|_, entry| entry.disconnected_s <= LEADER_DELAY_S);
+        announced.into_iter().for_each(|entry| self.insert(entry));
+    }
+
+    /// Removes a disconnected replica. Returns false if there is none with this server ID.
+    pub(crate) fn forget(&mut self, server_id: u32) -> bool {
+        let is_absent = self.absent().any(|entry| entry.server_id == server_id);
+        is_absent && self.entries.remove(&server_id).is_some()
+    }
+
+    pub(crate) fn disconnected(&self) -> Vec<DisconnectedReplica> {
+        let status = self.absent().map(|entry| DisconnectedReplica {
+            server_id: entry.server_id,
+            uuid: entry.uuid.clone(),
+            client: entry.client.clone(),
+            node: entry.node,
+            disconnected_s: entry.disconnected_s,
+        });
+        status.collect()
+    }
+
+    /// Returns the text of the alert, if any replica has been disconnected for too long.
+    pub(crate) fn alert_text(&self) -> Option<String> {
+        let overdue = self
+            .absent()
+            .filter(|entry| entry.overdue_s >= ALERT_AFTER_S);
+        let names =
+            overdue.map(|entry| format!("{} (server ID {})", entry.client, entry.server_id));
+        let names: Vec<String> = names.collect();
+        match names.len() {
+            0 => None,
+            1 => Some(format!("replica {} is disconnected", names[0])),
+            count => Some(format!(
+                "{count} replicas are disconnected: {}{}",
+                names[..count.min(NAMED_MAX)].join(", "),
+                if count > NAMED_MAX { ", ..." } else { "" }
+            )),
+        }
+    }
+
+    /// Returns the number of known replicas.
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    fn absent(&self) -> impl Iterator<Item = &RosterEntry> {
+        let entries = self.entries.values();
+        entries.filter(|entry| entry.disconnected_s > 0)
+    }
+
+    fn insert(&mut self, entry: RosterEntry) {
+        if self.entries.len() < ROSTER_MAX {
+            self.has_news |= entry.disconnected_s > 0;
+            self.entries.insert(entry.server_id, entry);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_api::states::ReplicaState;
+
+    use super::*;
+
+    fn replica(server_id: u32) -> ReplicaReport {
+        ReplicaReport {
+            client: "repl@10.0.0.9:4000".to_owned(),
+            server_id,
+            uuid: Some(format!("uuid-{server_id}")),
+            state: ReplicaState::Waiting,
+            behind_ms: 0,
+            sent: None,
+            acknowledged: None,
+            lacks: None,
+        }
+    }
+
+    fn census(clients: &[ReplicaReport]) -> Census<'_> {
+        Census {
+            clients: clients.iter().map(|client| (1, client)).collect(),
+            is_complete: true,
+            has_leader: true,
+            source_uuid: None,
+        }
+    }
+
+    fn pass(roster: &mut ReplicaRoster, seconds: u64, census: &Census<'_>) {
+        (0..seconds).for_each(|_| roster.update(census));
+    }
+
+    /// Returns a roster that has known these replicas for long enough.
+    fn knowing(replicas: &[ReplicaReport]) -> ReplicaRoster {
+        let mut roster = ReplicaRoster::default();
+        pass(&mut roster, ESTABLISHED_AFTER_S + 1, &census(replicas));
+        roster
+    }
+
+    #[test]
+    fn one_shot_readers_are_not_missed() {
+        let mysqlbinlog = ReplicaReport {
+            uuid: None,
+            ..replica(1)
+        };
+        let mut roster = knowing(&[mysqlbinlog]);
+        pass(&mut roster, ESTABLISHED_AFTER_S, &census(&[replica(2)]));
+        pass(&mut roster, 1, &census(&[]));
+        assert_eq!(roster.count(), 0);
+        assert!(roster.announcement().is_none());
+    }
+
+    #[test]
+    fn promoted_replica_is_not_missed() {
+        let mut roster = knowing(&[replica(1), replica(2)]);
+        let mut promoted = census(&[]);
+        promoted.source_uuid = replica(1).uuid;
+        pass(&mut roster, ALERT_AFTER_S, &promoted);
+        let text = "replica repl@10.0.0.9:4000 (server ID 2) is disconnected";
+        assert_eq!(roster.alert_text().as_deref(), Some(text));
+    }
+
+    #[test]
+    fn outage_and_truncated_reports_raise_no_alert() {
+        for (has_leader, is_complete, listed) in [(false, true, 1), (true, false, 0)] {
+            let mut roster = knowing(&[replica(1)]);
+            let mut blind = census(&[]);
+            (blind.has_leader, blind.is_complete) = (has_leader, is_complete);
+            pass(&mut roster, 2 * ALERT_AFTER_S, &blind);
+            assert_eq!(roster.disconnected().len(), listed);
+            pass(&mut roster, ALERT_AFTER_S - 1, &census(&[]));
+            assert_eq!(roster.alert_text(), None);
+            pass(&mut roster, 1, &census(&[]));
+            assert!(roster.alert_text().is_some());
+        }
+    }
+
+    #[test]
+    fn roster_and_alert_are_bounded() {
+        let many: Vec<_> = (1..=2 * ROSTER_MAX as u32).map(replica).collect();
+        let mut roster = knowing(&many);
+        pass(&mut roster, ALERT_AFTER_S, &census(&[]));
+        let text = roster.alert_text().expect("an alert");
+        assert!(text.starts_with("1024 replicas") && text.ends_with("(server ID 8), ..."));
+
+        let mut roster = knowing(&[replica(1)]);
+        pass(&mut roster, FORGOTTEN_AFTER_S, &census(&[]));
+        assert_eq!(roster.count(), 0);
+    }
+}
