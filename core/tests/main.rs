@@ -5,6 +5,7 @@
 
 mod bounds;
 mod catalog;
+mod change_memory;
 mod cluster;
 mod corpus;
 mod disconnected_replicas;

@@ -329,3 +329,30 @@ fn what_cannot_be_read_is_not_taken_and_the_node_says_why() {
         );
     }
 }
+
+#[test]
+fn malformed_entry_is_blamed_on_its_sender() {
+    let mut two = two();
+    let entry = Entry {
+        term: 1,
+        index: 1,
+        data: vec![1].into(),
+        ..Entry::default()
+    };
+    let append = Message {
+        msg_type: MessageType::MsgAppend,
+        entries: vec![entry].into(),
+        ..heartbeat(0)
+    };
+    assert!(two.told(says(1, 1, 0, append)).is_empty());
+    for _ in 0..1_000 {
+        two.told(Input::Tick);
+    }
+    let status = two.status();
+    assert_eq!((status.disk.state, status.last), (DiskState::Ok, 0));
+    let alert = status
+        .alerts
+        .iter()
+        .find(|one| one.name == "malformed-message");
+    assert!(alert.is_some_and(|alert| alert.text.contains("node 1")));
+}

@@ -205,6 +205,11 @@ impl Dump {
         self.send(0, &dump);
     }
 
+    /// Sends bytes as they are, without waiting for a response.
+    pub fn send_raw(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.stream.write_all(bytes)
+    }
+
     fn send(&mut self, mut seq: u8, payload: &[u8]) {
         let mut packet = Vec::new();
         write_packet(&mut packet, &mut seq, payload);

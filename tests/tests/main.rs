@@ -7,6 +7,7 @@ mod alerts;
 mod api;
 mod archive;
 mod changes;
+mod client_memory;
 mod clients;
 mod compression;
 mod configured_source;

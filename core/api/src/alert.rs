@@ -96,6 +96,8 @@ pub enum Kind {
     EventsDisabled,
     /// A replica is no longer connected to any node.
     ReplicaDisconnected,
+    /// Another node sent a log entry or snapshot that cannot be decoded.
+    MalformedMessage,
 }
 
 impl Kind {
@@ -132,13 +134,14 @@ impl Kind {
             | Kind::PurgeBlocked
             | Kind::ClusterMismatch
             | Kind::IdentityMismatch
+            | Kind::MalformedMessage
             | Kind::DuplicateNode
             | Kind::NotAMember => false,
         }
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 32] = [
+    pub const ALL: [Kind; 33] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -171,6 +174,7 @@ impl Kind {
         Kind::SourceLeftGroup,
         Kind::EventsDisabled,
         Kind::ReplicaDisconnected,
+        Kind::MalformedMessage,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -305,6 +309,13 @@ impl Kind {
                 "Nothing that it said was heard. Either a certificate was copied to another node, or \
                  somebody knows the cluster's secret.",
                 "Look which machine it is. If you do not know it, change the secret.",
+            ),
+            Kind::MalformedMessage => (
+                "malformed-message",
+                Critical,
+                "The receiver's data is intact, but it cannot replicate past that message.",
+                "Run `kingbus verify` on the sending node and check its memory. If it is the leader, stop \
+                 it so that another node takes over.",
             ),
             Kind::OlderVersion => (
                 "older-program",

@@ -65,7 +65,7 @@ impl LogState {
             .iter()
             .zip(files.iter().skip(1))
             .map(move |(file, next)| {
-                number += file.gtids.count();
+                number = number.saturating_add(file.gtids.count());
                 (file, next, number)
             })
     }

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 /// The current manifest format.
 pub const FORMAT: u32 = 1;
 
+/// Longest plausible binlog file: 16 TiB. The sizes of a million such files can still be added up.
+const FILE_BYTES_MAX: u64 = 1 << 44;
+
 /// The metadata of an archived file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -45,6 +48,26 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// Checks a manifest that was read from the storage as that of the file `name`.
+    pub fn check(&self, name: &str) -> Result<(), String> {
+        let (format, bytes) = (self.format, self.bytes);
+        if format != FORMAT {
+            return Err(format!(
+                "it has format {format}, which a newer kingbus wrote: use that one"
+            ));
+        }
+        if self.name != name {
+            return Err(format!("it is the manifest of {}", self.name));
+        }
+        if bytes >= FILE_BYTES_MAX || self.gtids.count() >= FILE_BYTES_MAX {
+            return Err(format!(
+                "it is corrupt: no binlog file has {bytes} bytes and {} transactions",
+                self.gtids.count()
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the SCN of the file's `nth` transaction, counting from 1; 0 is the one before the
     /// file.
     pub fn scn_of(&self, nth: u64) -> Scn {
@@ -65,5 +88,28 @@ impl Manifest {
     /// Returns the GTIDs missing between this file and the next.
     pub(super) fn missing_before(&self, next: &Manifest) -> GtidSet {
         self.missing_until(&next.before, next.scn_of(0).number())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn impossible_sizes_are_rejected() {
+        let file = Manifest {
+            format: FORMAT,
+            name: "binlog.000001".to_owned(),
+            bytes: 1 << 30,
+            ..Manifest::default()
+        };
+        assert_eq!(file.check("binlog.000001"), Ok(()));
+        let gtids = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9223372036854775806";
+        let (mut long, mut full) = (file.clone(), file);
+        (long.bytes, full.gtids) = (u64::MAX, gtids.parse().expect("a set"));
+        for file in [long, full] {
+            let error = file.check("binlog.000001").expect_err("impossible");
+            assert!(error.contains("corrupt"), "{error}");
+        }
     }
 }

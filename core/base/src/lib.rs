@@ -1,8 +1,9 @@
-//! Provides what every other core crate needs: identifiers, a byte reader, checksums, buffers and
-//! format versions.
+//! Provides what every other core crate needs: identifiers, a byte reader, checksums, buffers,
+//! the memory budget and format versions.
 
 #![forbid(unsafe_code)]
 
+pub mod budget;
 pub mod buffers;
 pub mod checksum;
 pub mod fingerprint;

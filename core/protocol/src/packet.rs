@@ -93,13 +93,17 @@ impl Inbound {
         Inbound { limit, begun: None }
     }
 
+    /// Returns the bytes that it holds of an incomplete payload.
+    pub fn buffered_bytes(&self) -> usize {
+        self.begun.as_ref().map_or(0, |(bytes, _)| bytes.len())
+    }
+
     /// Consumes the next payload from `input`; None if it is incomplete. Allocates nothing until
     /// the length is known to be within the limit.
     pub fn feed(&mut self, input: &mut BytesMut) -> Option<Result<Payload, PacketError>> {
         loop {
             let (len, seq) = parse_header(input)?;
-            let before = self.begun.as_ref().map_or(0, |(bytes, _)| bytes.len());
-            if before + len > self.limit {
+            if self.buffered_bytes() + len > self.limit {
                 return Some(Err(PacketError::TooLong { limit: self.limit }));
             }
             if let Some(missing) = (HEADER_LEN + len)

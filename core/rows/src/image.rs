@@ -84,6 +84,17 @@ impl<'a> Rows<'a> {
         })
     }
 
+    /// Returns the length of the unread rows.
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.rest.len()
+    }
+
+    /// Skips rows until `unread_bytes` are left, to resume where an earlier reader stopped.
+    pub(super) fn resume(&mut self, unread_bytes: usize) {
+        self.rest
+            .bytes(self.rest.len().saturating_sub(unread_bytes));
+    }
+
     /// Whether there is no further row.
     pub(super) fn is_empty(&self) -> bool {
         self.rest.is_empty()

@@ -4,6 +4,7 @@
 //! takes two bytes in a small container and four in a large one; short values are inlined instead
 //! of an offset.
 
+use std::borrow::Cow;
 use std::io::Write;
 
 use kingbus_base::reader::Reader;
@@ -13,7 +14,7 @@ use super::text::{put_base64_digits, put_escaped, put_real, put_signed, put_text
 use super::time::{JsonTime, put_json_time};
 
 /// MySQL's nesting limit.
-const DEPTH_MAX: usize = 100;
+pub(super) const DEPTH_MAX: usize = 100;
 
 /// Type tags of values.
 mod tag {
@@ -42,6 +43,16 @@ mod opaque {
     pub(super) const NEWDECIMAL: u8 = 246;
 }
 
+/// Appends a document as text, without building its tree. Returns None if it is malformed.
+pub(super) fn put_json(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
+    match bytes.split_first() {
+        // The implicit default of a NOT NULL column.
+        None => out.extend_from_slice(b"null"),
+        Some((tag, value)) => Decoder::of(bytes).put(out, *tag, value, 0)?,
+    }
+    Some(())
+}
+
 /// A mutable document tree. Scalars are kept as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Document {
@@ -56,7 +67,7 @@ impl Document {
         match bytes.split_first() {
             // The implicit default of a NOT NULL column.
             None => Some(Document::Scalar(b"null".to_vec())),
-            Some((tag, value)) => parse(*tag, value, 0),
+            Some((tag, value)) => Decoder::of(bytes).tree(*tag, value, 0),
         }
     }
 
@@ -90,61 +101,160 @@ impl Document {
     }
 }
 
-fn parse(tag: u8, value: &[u8], depth: usize) -> Option<Document> {
-    if depth > DEPTH_MAX {
-        return None;
-    }
-    let (is_object, wide) = match tag {
-        tag::SMALL_OBJECT => (true, false),
-        tag::LARGE_OBJECT => (true, true),
-        tag::SMALL_ARRAY => (false, false),
-        tag::LARGE_ARRAY => (false, true),
-        _ => {
-            let mut text = Vec::new();
-            put_scalar(&mut text, tag, value)?;
-            return Some(Document::Scalar(text));
-        }
-    };
-    let place = |r: &mut Reader<'_>| match wide {
-        true => r.u32().map(|place| place as usize),
-        false => r.u16().map(usize::from),
-    };
-    let mut r = Reader::new(value);
-    let (count, size) = (place(&mut r)?, place(&mut r)?);
-    let value = value.get(..size)?;
-    // Each member has at least a tag and an offset.
-    if count > value.len() {
-        return None;
-    }
-    let mut names = Vec::new();
-    if is_object {
-        for _ in 0..count {
-            let (from, len) = (place(&mut r)?, usize::from(r.u16()?));
-            let name = value.get(from..from.checked_add(len)?)?;
-            names.push(String::from_utf8_lossy(name).into_owned());
-        }
-    }
-    let mut members = Vec::with_capacity(count);
-    for _ in 0..count {
-        let tag = r.u8()?;
-        let here = r.rest();
-        let at = place(&mut r)?;
-        let is_here = match tag {
-            tag::LITERAL | tag::INT16 | tag::UINT16 => true,
-            tag::INT32 | tag::UINT32 => wide,
-            _ => false,
-        };
-        let member = if is_here { here } else { value.get(at..)? };
-        members.push(parse(tag, member, depth + 1)?);
-    }
-    Some(match is_object {
-        true => Document::Object(names.into_iter().zip(members).collect()),
-        false => Document::Array(members),
-    })
+/// Decodes one document. Offsets can make members overlap, so that a few bytes would expand without
+/// limit. MySQL never writes that, so a document is malformed if its parts add up to more than its
+/// length.
+struct Decoder {
+    unread_bytes: usize,
 }
 
-fn put_scalar(out: &mut Vec<u8>, tag: u8, value: &[u8]) -> Option<()> {
-    let mut r = Reader::new(value);
+/// An object or array whose members are being read.
+struct Container<'a> {
+    /// All of its bytes, which offsets refer to.
+    bytes: &'a [u8],
+    is_wide: bool,
+    count: usize,
+    /// The key entries of an object.
+    keys: Option<Reader<'a>>,
+    values: Reader<'a>,
+}
+
+/// A member of a container.
+struct Member<'a> {
+    /// Empty in an array.
+    key: Cow<'a, str>,
+    tag: u8,
+    value: &'a [u8],
+}
+
+impl Decoder {
+    fn of(document: &[u8]) -> Decoder {
+        Decoder {
+            unread_bytes: document.len(),
+        }
+    }
+
+    fn put(&mut self, out: &mut Vec<u8>, tag: u8, value: &[u8], depth: usize) -> Option<()> {
+        if !is_container(tag) {
+            return self.put_scalar(out, tag, value);
+        }
+        let mut container = self.container(tag, value, depth)?;
+        let is_object = container.keys.is_some();
+        out.push(if is_object { b'{' } else { b'[' });
+        for number in 0..container.count {
+            let member = self.member(&mut container)?;
+            if number > 0 {
+                out.push(b',');
+            }
+            if is_object {
+                put_text(out, &member.key);
+                out.push(b':');
+            }
+            self.put(out, member.tag, member.value, depth + 1)?;
+        }
+        out.push(if is_object { b'}' } else { b']' });
+        Some(())
+    }
+
+    fn tree(&mut self, tag: u8, value: &[u8], depth: usize) -> Option<Document> {
+        if !is_container(tag) {
+            let mut text = Vec::new();
+            self.put_scalar(&mut text, tag, value)?;
+            return Some(Document::Scalar(text));
+        }
+        let mut container = self.container(tag, value, depth)?;
+        let (count, is_object) = (container.count, container.keys.is_some());
+        let members = (0..count).map(|_| {
+            let Member { key, tag, value } = self.member(&mut container)?;
+            Some((key.into_owned(), self.tree(tag, value, depth + 1)?))
+        });
+        match is_object {
+            true => members.collect::<Option<_>>().map(Document::Object),
+            false => {
+                let values = members.map(|member| Some(member?.1));
+                values.collect::<Option<_>>().map(Document::Array)
+            }
+        }
+    }
+
+    fn consume(&mut self, bytes: usize) -> Option<()> {
+        self.unread_bytes = self.unread_bytes.checked_sub(bytes)?;
+        Some(())
+    }
+
+    fn container<'a>(&mut self, tag: u8, value: &'a [u8], depth: usize) -> Option<Container<'a>> {
+        if depth > DEPTH_MAX {
+            return None;
+        }
+        let is_wide = matches!(tag, tag::LARGE_OBJECT | tag::LARGE_ARRAY);
+        let offset_len = if is_wide { 4 } else { 2 };
+        let mut r = Reader::new(value);
+        let (count, size) = (offset(&mut r, is_wide)?, offset(&mut r, is_wide)?);
+        let keys = match tag {
+            tag::SMALL_OBJECT | tag::LARGE_OBJECT => {
+                Some(Reader::new(r.bytes(count.checked_mul(offset_len + 2)?)?))
+            }
+            _ => None,
+        };
+        let values = Reader::new(r.bytes(count.checked_mul(1 + offset_len)?)?);
+        self.consume(value.len() - r.len())?;
+        Some(Container {
+            bytes: value.get(..size)?,
+            is_wide,
+            count,
+            keys,
+            values,
+        })
+    }
+
+    fn member<'a>(&mut self, of: &mut Container<'a>) -> Option<Member<'a>> {
+        let mut key = Cow::default();
+        if let Some(keys) = &mut of.keys {
+            let (from, len) = (offset(keys, of.is_wide)?, usize::from(keys.u16()?));
+            self.consume(len)?;
+            key = String::from_utf8_lossy(of.bytes.get(from..)?.get(..len)?);
+        }
+        let tag = of.values.u8()?;
+        let entry = of.values.rest();
+        let at = offset(&mut of.values, of.is_wide)?;
+        let is_inlined = match tag {
+            tag::LITERAL | tag::INT16 | tag::UINT16 => true,
+            tag::INT32 | tag::UINT32 => of.is_wide,
+            _ => false,
+        };
+        let value = match is_inlined {
+            true => entry,
+            false => of.bytes.get(at..)?,
+        };
+        Some(Member { key, tag, value })
+    }
+
+    fn put_scalar(&mut self, out: &mut Vec<u8>, tag: u8, value: &[u8]) -> Option<()> {
+        let mut r = Reader::new(value);
+        put_scalar(out, tag, &mut r)?;
+        // The other types have a fixed length, and their entry has been counted.
+        match tag {
+            tag::STRING | tag::OPAQUE => self.consume(value.len() - r.len()),
+            _ => Some(()),
+        }
+    }
+}
+
+fn is_container(tag: u8) -> bool {
+    matches!(
+        tag,
+        tag::SMALL_OBJECT | tag::LARGE_OBJECT | tag::SMALL_ARRAY | tag::LARGE_ARRAY
+    )
+}
+
+fn offset(r: &mut Reader<'_>, is_wide: bool) -> Option<usize> {
+    match is_wide {
+        true => r.u32().map(|offset| offset as usize),
+        false => r.u16().map(usize::from),
+    }
+}
+
+fn put_scalar(out: &mut Vec<u8>, tag: u8, r: &mut Reader<'_>) -> Option<()> {
     match tag {
         tag::LITERAL => out.extend_from_slice(match r.u8()? {
             0 => b"null",
@@ -160,12 +270,12 @@ fn put_scalar(out: &mut Vec<u8>, tag: u8, value: &[u8]) -> Option<()> {
         tag::UINT64 => put_unsigned(out, r.u64()?),
         tag::DOUBLE => put_double(out, f64::from_bits(r.u64()?)),
         tag::STRING => {
-            let text = long_bytes(&mut r)?;
+            let text = long_bytes(r)?;
             put_text(out, &String::from_utf8_lossy(text));
         }
         tag::OPAQUE => {
             let of = r.u8()?;
-            put_opaque(out, of, long_bytes(&mut r)?)?;
+            put_opaque(out, of, long_bytes(r)?)?;
         }
         _ => return None,
     }
@@ -233,9 +343,25 @@ mod tests {
     use super::*;
 
     fn text(bytes: &[u8]) -> Option<String> {
-        let mut out = Vec::new();
-        Document::parse(bytes)?.put(&mut out);
+        let (mut direct, mut out) = (Vec::new(), Vec::new());
+        let (is_put, tree) = (put_json(&mut direct, bytes), Document::parse(bytes));
+        assert_eq!(is_put.is_some(), tree.is_some());
+        tree?.put(&mut out);
+        assert_eq!(direct, out);
         Some(String::from_utf8(out).expect("text"))
+    }
+
+    #[test]
+    fn overlapping_members_are_malformed() {
+        // Each array has the previous one as both of its members.
+        let mut array = vec![0, 0, 4, 0];
+        for _ in 0..40 {
+            let [low, high] = (10 + array.len() as u16).to_le_bytes();
+            array.splice(..0, [2, 0, low, high, 2, 10, 0, 2, 10, 0]);
+        }
+        assert_eq!(text(&[&[2], &array[..]].concat()), None);
+        let strings = [&[2, 2, 0, 31, 0, 12, 10, 0, 12, 10, 0, 20], &[b'x'; 20][..]];
+        assert_eq!(text(&strings.concat()), None);
     }
 
     #[test]
@@ -263,7 +389,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_bytes_end(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = Document::parse(&bytes);
+            text(&bytes);
         }
     }
 }

@@ -107,10 +107,14 @@ impl Lines {
             row.put(out, op)
         };
         let put = row.operations().iter().try_for_each(|op| put(op));
-        put.inspect_err(|_| {
-            out.truncate(len);
-            self.count = count;
-        })
+        put.inspect_err(|_| self.undo(out, (len, count)))
+    }
+
+    /// Removes the lines that were written since `out` had this length and the transaction this
+    /// many lines.
+    pub(super) fn undo(&mut self, out: &mut Vec<u8>, (len, count): (usize, u64)) {
+        out.truncate(len);
+        self.count = count;
     }
 
     /// Writes a line of the transaction that is not a row change.

@@ -3,7 +3,7 @@
 
 use kingbus_base::reader::Reader;
 
-use super::json::Document;
+use super::json::{DEPTH_MAX, Document, put_json};
 use super::text::put_text;
 
 const REPLACE: u8 = 0;
@@ -43,7 +43,7 @@ impl Patches<'_> {
             put_text(out, std::str::from_utf8(r.lenenc_bytes()?).ok()?);
             if has_value {
                 out.extend_from_slice(b",\"value\":");
-                Document::parse(r.lenenc_bytes()?)?.put(out);
+                put_json(out, r.lenenc_bytes()?)?;
             }
             out.push(b'}');
         }
@@ -56,7 +56,8 @@ impl Patches<'_> {
         let mut r = Reader::new(self.0);
         while !r.is_empty() {
             let operation = r.u8()?;
-            let path = path(r.lenenc_bytes()?)?;
+            // Longer paths could nest the document without limit.
+            let path = path(r.lenenc_bytes()?).filter(|path| path.len() <= DEPTH_MAX)?;
             let value = match operation {
                 REMOVE => None,
                 REPLACE | INSERT => Some(Document::parse(r.lenenc_bytes()?)?),

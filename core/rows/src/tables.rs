@@ -4,12 +4,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kingbus_base::budget::{Reservation, Share};
+
 use super::filter::Filter;
-use super::table::{self, Table};
+use super::table::{self, Column, Table};
 use crate::schema::{History, Statement};
 
 /// Maximum number of table maps cached between statements.
 const TABLES_MAX: usize = 1_024;
+
+/// Memory for cached table maps that does not count against the budget.
+const CACHE_ALLOWANCE_BYTES: usize = 64 << 10;
+
+/// A consumer applies DDL to its own copy of a history with up to this many databases and tables.
+/// With more, it asks for the node's updated history instead, which all consumers share.
+const OWN_HISTORY_OBJECTS_MAX: usize = 64;
 
 /// A consumer's table metadata.
 #[derive(Debug)]
@@ -17,6 +26,11 @@ pub(super) struct Tables {
     filter: Filter,
     rights: Filter,
     described: BTreeMap<u64, Described>,
+    /// Estimated memory of the table maps that were added since the cache was last emptied.
+    described_bytes: usize,
+    memory: Reservation,
+    /// DDL that the history is missing, and its transaction.
+    deferred: Option<(u64, Statement<'static>)>,
     /// Shared with other consumers until DDL changes it (copy on write).
     history: Option<Arc<History>>,
     /// The last transaction applied to the history.
@@ -36,7 +50,12 @@ struct Described {
 }
 
 impl Tables {
-    pub(super) fn new(filter: Filter, rights: Filter, history: Option<Arc<History>>) -> Tables {
+    pub(super) fn new(
+        filter: Filter,
+        rights: Filter,
+        history: Option<Arc<History>>,
+        share: &Share,
+    ) -> Tables {
         let mut known = history.iter().flat_map(|history| history.tables());
         let is_wanted = |(database, table): &(String, String)| {
             filter.wants(database, table) && rights.wants(database, table)
@@ -49,6 +68,9 @@ impl Tables {
             filter,
             rights,
             described: BTreeMap::new(),
+            described_bytes: 0,
+            memory: share.reservation(CACHE_ALLOWANCE_BYTES),
+            deferred: None,
             history,
         }
     }
@@ -99,15 +121,29 @@ impl Tables {
                 definition.inspect(|definition| table.complete(definition));
             }
         }
+        let columns = described.table.iter().flat_map(|table| &table.columns);
+        let column_bytes = |column: &Column| {
+            let values = column.values.iter();
+            let values: usize = values.map(|value| size_of::<String>() + value.len()).sum();
+            size_of::<Column>() + column.name.len() + column.label.len() + values
+        };
+        self.described_bytes += size_of::<(Described, Table)>() + body.len();
+        self.described_bytes += columns.map(column_bytes).sum::<usize>();
         self.described.insert(id, described);
         Ok(())
     }
 
     /// Evicts the cache if it is too large. The next statement sends its table maps again.
     pub(super) fn statement_ended(&mut self) {
-        if self.described.len() > TABLES_MAX {
-            self.described.clear();
+        if self.described.len() > TABLES_MAX || !self.memory.resize_optional(self.described_bytes) {
+            self.clear_cache();
         }
+    }
+
+    fn clear_cache(&mut self) {
+        self.described.clear();
+        self.described_bytes = 0;
+        self.memory.shrink_to(0);
     }
 
     /// Records that transaction `number` has been read.
@@ -117,26 +153,64 @@ impl Tables {
 
     /// Records that the stream skipped ahead to after transaction `number`, so DDL may have been
     /// missed.
-    pub(super) fn skipped_to(&mut self, number: u64) {
+    pub(super) fn skipped_to(&mut self, number: u64, keeps_past: bool) {
         let first = self.followed + 1;
-        self.change(number, |history| history.forget_all(first));
+        self.change(number, |history| match keeps_past {
+            true => history.forget_all(first),
+            false => *history = history.emptied(),
+        });
         self.transaction_ended(number);
     }
 
-    /// Applies DDL to the history. Earlier definitions are kept only with `keeps_past`.
-    pub(super) fn define(&mut self, number: u64, statement: &Statement<'_>, keeps_past: bool) {
-        self.change(number, |history| {
-            history.follow(number, statement);
-            if !keeps_past {
-                history.forget_before(number);
+    /// Applies DDL to the history, and keeps the earlier definitions.
+    pub(super) fn record(&mut self, number: u64, statement: &Statement<'_>) {
+        self.change(number, |history| history.follow(number, statement));
+    }
+
+    /// Takes note of DDL that a consumer has read. [`resolve`](Self::resolve) must be called before
+    /// the next event if the DDL [is deferred](Self::has_deferred).
+    pub(super) fn define(&mut self, number: u64, statement: &Statement<'_>) {
+        let Some(history) = self.history.as_ref().filter(|_| number > self.followed) else {
+            return;
+        };
+        match history.objects() > OWN_HISTORY_OBJECTS_MAX {
+            true => self.deferred = Some((number, statement.to_static())),
+            false => self.apply(number, statement),
+        }
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        self.deferred.is_some()
+    }
+
+    /// Adopts the node's history if it includes the deferred DDL, and otherwise applies that DDL to a
+    /// private copy.
+    pub(super) fn resolve(&mut self, shared: Option<Arc<History>>) {
+        let Some((number, statement)) = self.deferred.take() else {
+            return;
+        };
+        match shared.filter(|shared| shared.until >= number) {
+            Some(shared) => {
+                self.followed = self.followed.max(shared.until);
+                self.history = Some(shared);
+                self.clear_cache();
             }
-        });
+            None => self.apply(number, &statement),
+        }
+    }
+
+    fn apply(&mut self, number: u64, statement: &Statement<'_>) {
+        if let Some(history) = self.history.as_mut().map(Arc::make_mut) {
+            history.follow(number, statement);
+            history.forget_before(number);
+            self.clear_cache();
+        }
     }
 
     fn change(&mut self, number: u64, change: impl FnOnce(&mut History)) {
         if let Some(history) = self.history.as_mut().filter(|_| number > self.followed) {
             change(Arc::make_mut(history));
-            self.described.clear();
+            self.clear_cache();
         }
     }
 

@@ -17,7 +17,7 @@ use kingbus_base::reader::Reader;
 
 use super::charset::Charset;
 use super::decimal::put_decimal;
-use super::json::Document;
+use super::json::put_json;
 use super::table::{Column, Kind};
 use super::text::{put_base64, put_escaped, put_real, put_signed, put_text, put_unsigned};
 use super::time;
@@ -85,7 +85,7 @@ pub(super) fn put_value(
             put_base64(out, bytes);
             return Some(Some(Charset::Binary.name()));
         }
-        Kind::Json(_) => Document::parse(bytes)?.put(out),
+        Kind::Json(_) => put_json(out, bytes)?,
         Kind::Vector(_) => {
             out.push(b'[');
             while !r.is_empty() {

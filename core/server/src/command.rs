@@ -1,5 +1,6 @@
 //! Parses client command packets.
 
+use kingbus_api::dump_errors::NO_SUCH_FILE;
 use kingbus_base::reader::Reader;
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::GtidSet;
@@ -25,6 +26,9 @@ pub(super) const STATEMENT_BYTES_MAX: usize = 1 << 20;
 const DUMP_BYTES_MAX: usize = 16 << 20;
 /// Longest command of any kind.
 pub(super) const COMMAND_BYTES_MAX: usize = DUMP_BYTES_MAX;
+
+/// Longest file name in a dump command: MySQL's `FN_REFLEN`.
+const FILE_NAME_BYTES_MAX: usize = 512;
 
 /// `BINLOG_DUMP_NON_BLOCK`.
 const DUMP_NON_BLOCK: u16 = 0x0001;
@@ -262,6 +266,12 @@ fn place(name: &[u8], position: u64) -> Result<Coordinate, BadCommand> {
         });
     }
     let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
+    if name.len() > FILE_NAME_BYTES_MAX {
+        return Err(BadCommand {
+            error: SqlError::new(1236, "HY000", NO_SUCH_FILE),
+            fatal: true,
+        });
+    }
     Ok(Coordinate {
         file: String::from_utf8_lossy(name).into_owned(),
         position,

@@ -1,6 +1,7 @@
 //! Compresses and decompresses a client's traffic, starting after the OK of the login.
 
 use bytes::BytesMut;
+use kingbus_base::budget::{Reservation, Share};
 use kingbus_protocol::compression::{
     BLOCK_BYTES_MAX, DecompressError, Method, pack, pack_long, unpack,
 };
@@ -11,6 +12,9 @@ use super::command::COMMAND_BYTES_MAX;
 /// MySQL's client copies the partial event again for each packet.
 const LONG_PACKETS: usize = 32;
 const LONG_BYTES_MAX: usize = 8 << 20;
+
+/// After a longer packet, the input buffer is replaced so that its memory is freed.
+const INPUT_BYTES_KEPT: usize = 16 << 10;
 
 /// The compressed packets of a client, in both directions.
 #[derive(Debug)]
@@ -23,15 +27,18 @@ pub(super) struct CompressedStream {
     input: BytesMut,
     /// The buffered part of a long event.
     long: Vec<u8>,
+    /// Covers `long` and the packet that is made of it.
+    long_memory: Reservation,
 }
 
 impl CompressedStream {
-    pub(super) fn new(method: Method) -> CompressedStream {
+    pub(super) fn new(method: Method, share: &Share) -> CompressedStream {
         CompressedStream {
             method,
             seq: 0,
             input: BytesMut::new(),
             long: Vec::new(),
+            long_memory: share.reservation(0),
         }
     }
 
@@ -53,10 +60,26 @@ impl CompressedStream {
         self.input.extend_from_slice(bytes);
     }
 
+    /// Returns the received bytes that are not decompressed yet.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.input.len()
+    }
+
+    /// Returns the decompressed length of the next packet, once its header has arrived.
+    pub(super) fn next_bytes(&self) -> Option<usize> {
+        let &[len0, len1, len2, _, plain0, plain1, plain2] = self.input.first_chunk()?;
+        let len = u32::from_le_bytes([len0, len1, len2, 0]);
+        Some(len.max(u32::from_le_bytes([plain0, plain1, plain2, 0])) as usize)
+    }
+
     /// Decompresses the next packet into `plain`; None if it is incomplete.
     pub(super) fn unpack(&mut self, plain: &mut BytesMut) -> Option<Result<(), DecompressError>> {
         let &[_, _, _, seq] = self.input.first_chunk()?;
+        let buffered = self.input.len();
         let unpacked = unpack(self.method, COMMAND_BYTES_MAX, &mut self.input, plain)?;
+        if buffered - self.input.len() > INPUT_BYTES_KEPT {
+            self.input = BytesMut::from(&self.input[..]);
+        }
         self.seq = seq.wrapping_add(1);
         Some(unpacked)
     }
@@ -65,7 +88,11 @@ impl CompressedStream {
     /// bytes; if that event is long, some may be buffered until the next call.
     pub(super) fn pack(&mut self, packets: &[u8], open_len: usize, out: &mut Vec<u8>) {
         let wanted = LONG_BYTES_MAX.min(open_len / LONG_PACKETS);
-        if wanted <= BLOCK_BYTES_MAX {
+        let memory_bytes = 2 * (wanted + BLOCK_BYTES_MAX);
+        if wanted <= BLOCK_BYTES_MAX || !self.long_memory.resize_optional(memory_bytes) {
+            if self.long.is_empty() {
+                self.long_memory.shrink_to(0);
+            }
             self.pack_gathered(out);
             return pack(self.method, &mut self.seq, packets, out);
         }

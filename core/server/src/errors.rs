@@ -1,6 +1,17 @@
 //! Builds the errors for rejected connections and commands.
 
+use kingbus_base::budget::Exhausted;
+
 use super::result::SqlError;
+
+/// `ER_USER_LIMIT_REACHED`, for memory that the budget denies. A replica reconnects after it, whereas
+/// `ER_OUT_OF_RESOURCES` would stop replication.
+pub const USER_LIMIT_REACHED: u16 = 1226;
+
+/// The memory budget denies what the command needs.
+pub(super) fn out_of_memory(exhausted: &Exhausted) -> SqlError {
+    SqlError::new(USER_LIMIT_REACHED, "42000", exhausted.to_string())
+}
 
 /// The connection limit is reached.
 pub(super) fn too_many_connections() -> SqlError {

@@ -11,6 +11,8 @@ use super::sql::Events;
 const ROWS_BYTES_MAX: usize = 16 << 20;
 /// Overhead of a row besides its text.
 const ROW_BYTES: usize = 80;
+/// The rows take up to this many times their size while they are converted to a result set.
+const RESULT_EXPANSION: usize = 6;
 /// Position of the first event in a binlog file.
 const FIRST_POSITION: u64 = 4;
 
@@ -80,6 +82,11 @@ impl EventRows {
         !self.is_over
     }
 
+    /// Returns the memory that the result needs so far.
+    pub fn memory_bytes(&self) -> usize {
+        self.event.capacity() + RESULT_EXPANSION * self.bytes
+    }
+
     /// Returns the rows, or an error if they exceed the size limit.
     pub fn rows(self) -> Result<Vec<EventRow>, String> {
         match self.too_many {
@@ -94,10 +101,12 @@ impl EventRows {
     /// Handles a fully received event, of which only a prefix may have been kept.
     fn whole(&mut self, event: &[u8]) {
         let head = Header::parse(event).expect("an event begins with its header");
-        if head.flags & flags::ARTIFICIAL != 0 && head.kind == kind::ROTATE {
+        if head.flags & flags::ARTIFICIAL != 0
+            && head.kind == kind::ROTATE
+            && let Ok(to) = Rotate::parse(event, Checksum::Crc32)
+        {
             // Stop at the next file.
             self.is_over = self.at.is_some();
-            let to = Rotate::parse(event, Checksum::Crc32).expect("made by the node");
             self.at.get_or_insert(Coordinate {
                 file: to.file,
                 position: to.position,
@@ -115,12 +124,13 @@ impl EventRows {
         let place = (at.file.clone(), position, end);
         self.add(place.clone(), row);
         // Events inside a compressed transaction get its end position.
-        let inside: Vec<ListingRow> = match head.kind {
-            kind::TRANSACTION_PAYLOAD if !self.is_over => self.listing.inside(event).collect(),
-            _ => Vec::new(),
-        };
-        for row in inside {
-            self.add((place.0.clone(), end, end), row);
+        if head.kind == kind::TRANSACTION_PAYLOAD {
+            let mut inside = self.listing.inside(event);
+            while !self.is_over
+                && let Some(row) = inside.next()
+            {
+                self.add((place.0.clone(), end, end), row);
+            }
         }
     }
 

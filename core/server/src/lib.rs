@@ -30,6 +30,7 @@ mod variables;
 
 pub use accounts::StoredAccounts;
 pub use command::Registration;
+pub use errors::USER_LIMIT_REACHED;
 pub use event_rows::EventRows;
 pub use frame::{DIRECT_BYTES_MIN, Framed, PACKETS_BUFFER_MIN};
 pub use handshake::{Greeting, Tls};
@@ -39,6 +40,6 @@ pub use node_request::{
     Client, ClientDump, Clients, EventRow, FileSize, NewSource, NodeReply, NodeRequest, Secret,
 };
 pub use packets::{Extent, Packets};
-pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, Session};
+pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, RESPONSES_BYTES_MAX, Session};
 pub use sql::Events;
 pub use time::text as time_text;

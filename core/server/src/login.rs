@@ -201,6 +201,7 @@ impl Login {
         match &self.who {
             Principal::Configured(verifier, _) => verifier.check_password(password),
             Principal::Stored(account) => self.account.stored.verify_password(account, password),
+            Principal::Nobody if password.as_bytes().len() > crypt::PASSWORD_BYTES_MAX => false,
             Principal::Nobody => {
                 // Take as long as for an existing user.
                 hint::black_box(crypt::make(password.as_bytes(), [0; crypt::SALT_LEN]));

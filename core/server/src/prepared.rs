@@ -12,6 +12,9 @@ use super::sql::{self, Assignment, Expression, Statement};
 const PREPARED_MAX: usize = 256;
 const PREPARED_BYTES_MAX: usize = 1 << 20;
 
+/// Maximum number of query attributes besides the parameters. The `mysql` client allows 32.
+const ATTRIBUTES_MAX: usize = 64;
+
 /// The client sends the parameter count (`PARAMETER_COUNT_AVAILABLE`).
 const HAS_COUNT: u8 = 0x08;
 
@@ -42,8 +45,7 @@ impl Prepared {
     /// Stores a statement and returns its ID and parameter count.
     pub(super) fn add(&mut self, sql: &str) -> Result<(u32, usize), SqlError> {
         sql::parse(sql)?;
-        let bytes: usize = self.all.values().map(|entry| entry.sql.len()).sum();
-        if self.all.len() == PREPARED_MAX || bytes + sql.len() > PREPARED_BYTES_MAX {
+        if self.all.len() == PREPARED_MAX || self.bytes() + sql.len() > PREPARED_BYTES_MAX {
             let text = format!(
                 "Can't create more than max_prepared_stmt_count statements (current value: {PREPARED_MAX})"
             );
@@ -60,6 +62,11 @@ impl Prepared {
             },
         );
         Ok((self.last, parameters))
+    }
+
+    /// Returns the total length of the statements.
+    pub(super) fn bytes(&self) -> usize {
+        self.all.values().map(|entry| entry.sql.len()).sum()
     }
 
     pub(super) fn remove(&mut self, number: u32) {
@@ -103,7 +110,10 @@ impl Entry {
         if count == 0 {
             return (self.parameters == 0).then(Vec::new);
         }
-        let nulls = reader.bytes(count.checked_add(7)? / 8)?;
+        if count > self.parameters + ATTRIBUTES_MAX {
+            return None;
+        }
+        let nulls = reader.bytes(count.div_ceil(8))?;
         if reader.u8()? == 1 {
             self.types.clear();
             for _ in 0..count {

@@ -430,3 +430,24 @@ fn printed_statements_recreate_the_account() {
         assert_eq!(copy.all(), original.all());
     }
 }
+
+#[test]
+fn password_of_more_than_256_bytes_is_refused_before_it_is_hashed() {
+    let (stored, longest) = (Arc::default(), "x".repeat(256));
+    let made = operate(
+        &stored,
+        &[
+            &format!("CREATE USER dba IDENTIFIED BY '{longest}'"),
+            &format!("CREATE USER other IDENTIFIED BY '{longest}x'"),
+            &format!("ALTER USER dba IDENTIFIED BY '{longest}x'"),
+        ],
+    );
+    assert!(is_ok(&made[0]), "{made:?}");
+    assert!(made[1..].iter().all(|said| said.contains("at most 256")));
+    assert!(is_ok(&log_in(&stored, true, "dba", &longest).1));
+    // Hashing this password would take gigabytes and minutes.
+    for user in ["dba", "nobody"] {
+        let (_, said) = log_in(&stored, true, user, &"x".repeat(65_000));
+        assert!(said.contains("Access denied"), "{said}");
+    }
+}

@@ -239,3 +239,10 @@ fn large_set_is_taken_and_too_large_a_command_is_not() {
     assert!(answers(&client.take_packets()).contains("ERR 1153 #08S01"));
     assert!(client.closed.is_some());
 }
+
+#[test]
+fn mariadb_replica_gets_the_first_heartbeat_version() {
+    assert!(dump_after("SET @master_binlog_checksum = 'CRC32'").heartbeat_v2);
+    let mariadb = "SET @master_binlog_checksum = 'CRC32', @mariadb_slave_capability = 4";
+    assert!(!dump_after(mariadb).heartbeat_v2);
+}

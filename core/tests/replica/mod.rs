@@ -9,6 +9,7 @@ mod dumps;
 mod encryption;
 mod framing;
 mod logins;
+mod memory;
 mod node;
 mod recordings;
 mod semi_sync;

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use kingbus_core::archive::{FORMAT, Inventory, Manifest};
+use kingbus_core::archive::{Inventory, Manifest};
 use kingbus_core::source::number;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
@@ -157,13 +157,8 @@ impl Bucket {
             .last_commit
             .as_deref()
             .and_then(|text| timestamp::parse(text).ok());
-        match file.format {
-            FORMAT if file.name == name => Ok(file),
-            FORMAT => Err(lost(&format!("it is the manifest of {}", file.name))),
-            other => Err(lost(&format!(
-                "it has format {other}, which a newer kingbus wrote: use that one"
-            ))),
-        }
+        file.check(name).map_err(|text| lost(&text))?;
+        Ok(file)
     }
 
     /// Writes the manifest, which marks the file as archived. Another node may already have written

@@ -88,7 +88,11 @@ pub(super) fn open(
             .map_err(|error| error.to_string())?;
         return Ok((Arc::new(store.with_fsync(true)), Path::default()));
     };
-    let of_environment = std::env::vars().map(|(name, value)| (name.to_ascii_lowercase(), value));
+    // Unrelated variables may be in any encoding.
+    let of_environment = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.to_str()?.to_ascii_lowercase();
+        Some((name, value.into_string().ok()?))
+    });
     let mut settings = vec![(format!("{prefix}timeout"), REQUEST_TIMEOUT.to_owned())];
     settings.extend(of_environment.filter(|(name, _)| name.starts_with(prefix)));
     let has = |name: &str| settings.iter().any(|(known, _)| known == name);

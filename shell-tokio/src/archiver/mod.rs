@@ -39,8 +39,15 @@ pub async fn run(dumps: LocalDumps, node: Arc<NodeHandle>, cluster: Uuid) {
     });
     shared.archive().wake_on_listing(shared.rounds.clone());
     shared.archive().wake_on_listing(shared.reporter.clone());
-    os::spawn("archive", Rounds::new(shared.clone(), cluster).run());
+    let thread = os::spawn("archive", Rounds::new(shared.clone(), cluster).run());
+    let report_exit = async {
+        thread.ended().await;
+        let text =
+            "The archiver has stopped. See the server log for the cause, and restart this node.";
+        shared.set_error(Some(text.to_owned()));
+    };
     tokio::join!(
+        report_exit,
         monitor::refresh_listing(&shared),
         monitor::report_backlog(&shared)
     );

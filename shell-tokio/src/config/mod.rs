@@ -47,6 +47,8 @@ pub struct Config {
     pub data: PathBuf,
     /// Size of a new segment file, in bytes.
     pub segment_bytes: u64,
+    /// The memory budget that all clients share.
+    pub client_memory_bytes: usize,
     /// Binlog retention, unless cluster-wide limits are set.
     pub limits: Limits,
     /// Per-node options.

@@ -39,6 +39,11 @@ pub(crate) struct File {
     /// Default: `"100MiB"`
     #[cfg_attr(test, schemars(with = "Option<String>", extend("format" = "size")))]
     pub(super) join_bytes_per_second: Option<toml::Value>,
+    /// Memory that all clients of this node share, beyond a small allowance for each connection: at
+    /// least 16MiB. One account or token may use two thirds of it.
+    /// Default: `"384MiB"`
+    #[cfg_attr(test, schemars(with = "Option<String>", extend("format" = "size")))]
+    pub(super) client_memory: Option<toml::Value>,
     /// Time within which this node detects any corruption on its disk. It scrubs its log three
     /// times in this period.
     /// Default: `"2 weeks"`

@@ -46,6 +46,7 @@ fn one_node_alone_needs_a_directory_and_a_replica_account() {
         }
     );
     assert_eq!((config.node(), config.segment_bytes), (1, 256 << 20));
+    assert_eq!(config.client_memory_bytes, 384 << 20);
     assert_eq!((config.source, config.cluster), (None, None));
 }
 

@@ -43,6 +43,11 @@ pub struct AccessPolicy {
 }
 
 impl AccessPolicy {
+    /// Whether `admin.readers` defines any tokens.
+    pub(super) fn has_readers(&self) -> bool {
+        !self.readers.is_empty()
+    }
+
     /// Builds the policy from the configuration. `authority` issues a certificate if none is
     /// configured.
     pub fn new(config: &Config, authority: &Authority) -> AccessPolicy {
@@ -178,6 +183,8 @@ async fn admitted(
         Ok(Holder::Monitor) => {}
         Ok(Holder::Reader(reader)) => {
             request.extensions_mut().insert(reader.tables.clone());
+            let name = super::limits::ReaderName(reader.name.clone());
+            request.extensions_mut().insert(name);
         }
         Err(denial) => {
             admission.denials.record(&denial, arrival.from, &request);

@@ -1,12 +1,5 @@
 //! Serves `GET /v1/changes`, which streams row changes as JSON lines until the client disconnects.
-//!
-//! ```text
-//! Node ──events──> own_dump ──> rows::Changes ──lines──> two buffers ──> HTTP
-//! ```
-//!
-//! A slow reader stalls only its own dump.
 
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use axum::Extension;
@@ -15,43 +8,29 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::resume::{self, HEARTBEAT_MS, ResumeError};
+use kingbus_core::rows::resume::{self, ResumeError};
 use kingbus_core::rows::{Changes, Filter, StreamOptions};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::connections::ConnectionSlot;
+use super::change_stream::Stream;
+use super::limits::{Caller, READERS_MAX};
 use super::signature::JsonLines;
 use super::streaming::StreamingBody;
 use super::{Port, error, refused};
 use crate::archive::Archive;
-use crate::metrics::gauge::CountGuard;
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::os::timestamp;
-use crate::replicas::local_dump::{LocalDump, Piece};
-
-/// Maximum number of concurrent readers.
-const READERS_MAX: usize = 256;
-
-/// Current number of readers.
-static READERS: AtomicUsize = AtomicUsize::new(0);
-
-/// Lines are flushed at this size, or when no more are pending.
-const LINES_BYTES: usize = 64 << 10;
 
 /// Maximum number of line buffers in flight to one reader.
 const BUFFERS_MAX: usize = 2;
-
-/// Slightly shorter than the node's heartbeat interval, so that every node heartbeat produces a
-/// heartbeat line.
-const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
 
 /// How long to wait for this node to catch up when a reader arrives from a node that was further
 /// ahead.
@@ -88,7 +67,7 @@ type Rejection = (StatusCode, Refusal);
 
 pub(super) async fn changes(
     State(port): State<Port>,
-    Extension(stay): Extension<ConnectionSlot>,
+    Extension(caller): Extension<Caller>,
     rights: Option<Extension<Filter>>,
     headers: HeaderMap,
     asked: Result<Query<WantedChanges>, QueryRejection>,
@@ -103,14 +82,14 @@ pub(super) async fn changes(
     let wanted = StreamOptions {
         rights: rights.map(|rights| rights.0).unwrap_or_default(),
         is_event_stream,
+        share: caller.share.clone(),
         ..asked.wanted().map_err(wrong)?
     };
-    stay.remove_deadline();
-    let stream = begin(&port, &asked, wanted)
+    let (to, lines) = mpsc::channel(BUFFERS_MAX);
+    let stream = begin(&port, &asked, wanted, caller, to)
         .await
         .map_err(|(status, refusal)| refused(status, refusal))?;
-    let (to, lines) = mpsc::channel(BUFFERS_MAX);
-    tokio::spawn(stream.run(to));
+    tokio::spawn(stream.run());
     let kind = if is_event_stream {
         EVENT_STREAM
     } else {
@@ -121,15 +100,6 @@ pub(super) async fn changes(
         (header::CACHE_CONTROL, "no-store"),
     ];
     Ok(JsonLines::new((head, Body::new(StreamingBody(lines)))))
-}
-
-/// One reader's change stream.
-struct Stream {
-    changes: Changes,
-    dump: LocalDump,
-    /// Lines not yet sent.
-    out: Vec<u8>,
-    _counted: CountGuard<'static>,
 }
 
 fn unavailable(text: impl Into<String>) -> Rejection {
@@ -144,6 +114,8 @@ async fn begin(
     port: &Port,
     asked: &WantedChanges,
     mut wanted: StreamOptions,
+    caller: Caller,
+    to: mpsc::Sender<Option<Bytes>>,
 ) -> Result<Stream, Rejection> {
     if let Some(name) = wanted.filter.outside_of(&wanted.rights) {
         let text =
@@ -153,11 +125,20 @@ async fn begin(
             Refusal::new(ErrorCode::Forbidden, text),
         ));
     }
-    let counted = CountGuard::new(&READERS);
-    if READERS.load(std::sync::atomic::Ordering::Relaxed) > READERS_MAX {
-        let text = format!("{READERS_MAX} programs read changes already: ask another node");
-        return Err(node_refused(Refusal::new(ErrorCode::TooManyRequests, text)));
-    }
+    let Caller {
+        account,
+        connection,
+        ..
+    } = caller;
+    let is_shared = port.admission.terms.borrow().has_readers();
+    let slot = port.limits.readers.take(&account, is_shared);
+    connection.stream(slot.map_err(|held| {
+        let text = format!(
+            "Too many change streams: the {account} has {held} of this node's {READERS_MAX}, and the rest \
+             are in use or kept for other tokens. Close some, or use another node."
+        );
+        node_refused(Refusal::new(ErrorCode::TooManyRequests, text))
+    })?);
     let requests = port.node().await.map_err(unavailable)?;
     let began = Instant::now();
     let executed = loop {
@@ -170,14 +151,19 @@ async fn begin(
     };
     wanted.history = port.tracker.current(&requests).await.map_err(unavailable)?;
     let ends = asked.until.as_deref().map(str::trim) == Some("latest");
-    let dump = port
-        .dumps
-        .begin(resume::request("GET /v1/changes", executed, ends));
+    let request = resume::request("GET /v1/changes", executed, ends);
+    let dump = port.dumps.begin_for(request, wanted.share.clone());
     Ok(Stream {
         changes: Changes::new(wanted),
         dump: dump.ok_or_else(|| unavailable(NODE_UNRESPONSIVE))?,
+        to,
+        connection,
+        budget: port.limits.budget.clone(),
+        turns: port.limits.turns.clone(),
+        tracker: port.tracker.clone(),
+        node: requests,
         out: Vec::new(),
-        _counted: counted,
+        flushed: Instant::now(),
     })
 }
 
@@ -310,81 +296,6 @@ async fn executed(
         Err(refusal) if refusal.code == ErrorCode::NotReceived => Ok(status.executed.clone()),
         Err(refusal) => Err(node_refused(refusal)),
     }
-}
-
-impl Stream {
-    /// Sends lines until the requested end is reached or the client disconnects.
-    async fn run(mut self, to: mpsc::Sender<Option<Bytes>>) {
-        let ended = tokio::select! {
-            ended = self.lines(&to) => ended,
-            () = to.closed() => return,
-        };
-        match &ended {
-            Ok(()) => self.changes.put_heartbeat(&mut self.out),
-            Err(text) => self.changes.put_error(&mut self.out, text),
-        }
-        if send(&mut self.out, &to).await.is_ok() && ended.is_err() {
-            // Aborting the response signals an error to every HTTP client. Anything still unsent by
-            // then is dropped.
-            sleep(HEARTBEAT / 4).await;
-            let _ = to.send(None).await;
-        }
-    }
-
-    async fn lines(&mut self, to: &mpsc::Sender<Option<Bytes>>) -> Result<(), String> {
-        let Stream {
-            changes, dump, out, ..
-        } = self;
-        let mut said = Instant::now();
-        while let Piece::Events { head, body, is_all } =
-            dump.next().await.map_err(|ended| ended.to_string())?
-        {
-            // A stalled reader holds its own copy, so that it does not pin the shared read windows.
-            let body = body.map_or_else(Bytes::new, |body| body.into_events());
-            for mut events in [head, body] {
-                let mut is_own = false;
-                while !events.is_empty() || changes.has_more() {
-                    events.advance(
-                        changes
-                            .take(&events, out)
-                            .map_err(|unreadable| unreadable.to_string())?,
-                    );
-                    if changes.is_done() {
-                        return Ok(());
-                    }
-                    if out.len() >= LINES_BYTES {
-                        if !is_own && to.capacity() == 0 {
-                            (events, is_own) = (Bytes::copy_from_slice(&events), true);
-                        }
-                        said = Instant::now();
-                        send(out, to).await?;
-                        out.reserve(LINES_BYTES + LINES_BYTES / 2);
-                    }
-                }
-            }
-            let is_due = said.elapsed() >= HEARTBEAT;
-            if is_due && out.is_empty() {
-                changes.put_heartbeat(out);
-            }
-            if (is_all || is_due) && !out.is_empty() {
-                said = Instant::now();
-                send(out, to).await?;
-            }
-            tokio::task::yield_now().await;
-        }
-        Ok(())
-    }
-}
-
-/// Flushes `out`. Fails if the client has disconnected.
-async fn send(out: &mut Vec<u8>, to: &mpsc::Sender<Option<Bytes>>) -> Result<(), String> {
-    let lines = Bytes::from(std::mem::take(out));
-    if lines.is_empty() {
-        return Ok(());
-    }
-    to.send(Some(lines))
-        .await
-        .map_err(|_| "nobody reads".to_owned())
 }
 
 /// Returns the GTID set up to and including the transaction `scn`.

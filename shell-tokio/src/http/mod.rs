@@ -3,6 +3,7 @@
 
 pub mod auth;
 pub mod binlogs;
+mod change_stream;
 mod changes;
 pub mod connections;
 pub mod consumers;
@@ -12,6 +13,8 @@ pub mod errors;
 pub mod failover;
 pub mod files;
 pub mod legacy;
+pub mod limits;
+mod lobby;
 pub mod members;
 mod metrics;
 mod operations;
@@ -46,6 +49,7 @@ use tokio::time::timeout;
 use self::auth::{Admission, admit};
 use self::connections::Connections;
 use self::errors::{bad_request, error, node_refusal, refused};
+use self::limits::Limits;
 use self::operations::Operations;
 use crate::metrics::alert_labels::AlertLabels;
 use crate::node::handle::NodeHandle;
@@ -85,6 +89,8 @@ pub struct Port {
     pub clustered: bool,
     /// Long-running operations.
     pub operations: Arc<Operations>,
+    /// The resources that requests share.
+    pub limits: Limits,
     /// Starts in-process binlog dumps.
     pub dumps: LocalDumps,
     /// The alert texts of the previous scrape.
@@ -124,6 +130,10 @@ impl Port {
         let admission = self.admission.clone();
         let routes = routes::router()
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+            .layer(middleware::from_fn_with_state(
+                self.limits.clone(),
+                limits::enforce,
+            ))
             .layer(middleware::from_fn_with_state(admission, admit))
             .with_state(self);
         connections.serve(listener, routes).await;

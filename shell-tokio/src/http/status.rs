@@ -80,7 +80,8 @@ pub(super) async fn metrics(State(port): State<Port>) -> Result<Text, Response> 
     };
     let form = [(header::CONTENT_TYPE, metrics::CONTENT_TYPE)];
     let alerts = port.alert_labels.steady(&status.alerts, Instant::now());
-    Ok(Text::new((form, metrics::text(&status, &alerts))))
+    let text = metrics::text(&status, &alerts) + &port.limits.metrics();
+    Ok(Text::new((form, text)))
 }
 
 pub(super) async fn alerts(State(port): State<Port>) -> Result<Json<Vec<AlertStatus>>, Response> {

@@ -221,6 +221,7 @@ fn altered(
 }
 
 fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, String> {
+    kingbus_core::protocol::auth::crypt::check_length(password.as_bytes())?;
     match password.is_empty() {
         true => Err("password: an empty one lets anybody read the binlog".to_owned()),
         false => Ok(PasswordHash::of(

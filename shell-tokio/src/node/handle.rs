@@ -120,6 +120,7 @@ impl NodeHandle {
             if is_reached(&status) || Instant::now() >= deadline {
                 return Some(status);
             }
+            drop(status);
             progress.wait_until(deadline).await;
         }
     }

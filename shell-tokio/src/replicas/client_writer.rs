@@ -20,7 +20,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{Mutex, MutexGuard, oneshot};
 use tokio::time::timeout;
 
-use super::outbox::Outbox;
+use super::outbox::{HOLD_MAX, Outbox};
 use super::split_stream::ToClient;
 use crate::disk::Cache;
 
@@ -146,6 +146,13 @@ impl ClientWriter {
     pub(super) async fn write(&mut self) -> io::Result<()> {
         self.pack();
         while !self.out.is_empty() {
+            let writing = self.out.write_some(&mut self.stream, &[]);
+            if let Ok(written) = timeout(HOLD_MAX, writing).await {
+                written?;
+                continue;
+            }
+            // Stalled clients must not accumulate the pool's large buffers.
+            self.out.shrink();
             let writing = self.out.write_some(&mut self.stream, &[]);
             let written = timeout(WRITE_TIMEOUT, writing).await;
             written.map_err(|_| silent())??;

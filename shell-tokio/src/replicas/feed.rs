@@ -3,8 +3,10 @@
 
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG};
+use kingbus_core::base::budget::{Reservation, Share};
 use kingbus_core::base::types::{Coordinate, ReplicaId};
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 use kingbus_core::node::io::{ReplicaEffect, ReplicaInput};
@@ -46,15 +48,30 @@ pub struct ArchiveSink {
     registry: Registry,
     /// Bytes from the archive that the client has not consumed yet.
     undrained: watch::Sender<u64>,
+    /// The client's share of the memory budget.
+    pub(super) share: Share,
+}
+
+/// Events from the archive, which keep their dump's memory reserved until they have been sent.
+struct Queued {
+    events: Box<[u8]>,
+    _memory: Arc<Reservation>,
+}
+
+impl AsRef<[u8]> for Queued {
+    fn as_ref(&self) -> &[u8] {
+        &self.events
+    }
 }
 
 impl Feeds {
     /// Starts the dump of a client that is in the registry.
-    pub(super) fn begin(&self, replica: ReplicaId, request: DumpRequest) -> Feed {
+    pub(super) fn begin(&self, replica: ReplicaId, request: DumpRequest, share: Share) -> Feed {
         let outlet = ArchiveSink {
             replica,
             registry: self.registry.clone(),
             undrained: watch::Sender::new(0),
+            share,
         };
         let (alive, dropped) = oneshot::channel();
         let (all, to) = (self.clone(), outlet.clone());
@@ -126,7 +143,7 @@ impl Feeds {
 
 impl ArchiveSink {
     /// Sends events as soon as the client has credit.
-    pub async fn send(&self, events: Vec<u8>) {
+    pub async fn send(&self, events: Vec<u8>, memory: &Arc<Reservation>) {
         if events.is_empty() {
             return;
         }
@@ -139,7 +156,10 @@ impl ArchiveSink {
         self.undrained
             .send_modify(|bytes| *bytes += events.len() as u64);
         // Credit counts only the length, so release any spare capacity.
-        let head = events.into_boxed_slice().into();
+        let head = Bytes::from_owner(Queued {
+            events: events.into_boxed_slice(),
+            _memory: memory.clone(),
+        });
         self.registry.carry_out(ReplicaEffect::Send {
             replica: self.replica,
             head,

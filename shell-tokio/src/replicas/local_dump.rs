@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
+use kingbus_core::base::budget::Share;
 use kingbus_core::base::types::{ReplicaId, Slice, Span};
 use kingbus_core::binlog::event::FileExtractor;
 use kingbus_core::node::io::ReplicaEffect;
@@ -66,6 +67,11 @@ impl Body {
         self.stored.part(self.slice)
     }
 
+    /// Returns where the events are stored.
+    pub fn slice(&self) -> Slice {
+        self.slice
+    }
+
     /// Returns the events as an owned buffer.
     pub fn into_events(self) -> Bytes {
         self.stored.bytes.slice_ref(self.events())
@@ -119,14 +125,19 @@ impl LocalDumps {
         Some(self.reader.get()?.read(span).await.ok()?.bytes)
     }
 
-    /// Starts a dump. Returns `None` if the node is not running.
+    /// Starts a dump outside the memory budget. Returns `None` if the node is not running.
     pub fn begin(&self, request: DumpRequest) -> Option<LocalDump> {
+        self.begin_for(request, Share::default())
+    }
+
+    /// Like [`begin`](Self::begin), for a client with this share of the budget.
+    pub fn begin_for(&self, request: DumpRequest, share: Share) -> Option<LocalDump> {
         let replica = ReplicaId(self.last.fetch_add(1, Ordering::Relaxed));
         let reader = self.reader.get()?.of_client(replica.0);
         let (way, effects) = client_writer::way(None);
         self.feeds.registry.dumps().insert(replica, way);
         Some(LocalDump {
-            feed: self.feeds.begin(replica, request),
+            feed: self.feeds.begin(replica, request, share),
             effects,
             reader,
             taken: 0,
@@ -135,6 +146,13 @@ impl LocalDumps {
 }
 
 impl LocalDump {
+    /// Reads stored events of the last piece, which may have been read before.
+    pub async fn read(&mut self, slice: Slice) -> Result<Body, Ended> {
+        let stored = self.reader.read(slice.span).await;
+        let stored = stored.map_err(|_| Ended::Unreadable)?;
+        Ok(Body { stored, slice })
+    }
+
     /// Waits for the next piece. Not cancel safe: do not call it again after dropping the future.
     pub async fn next(&mut self) -> Result<Piece, Ended> {
         let drained = self.feed.drained(std::mem::take(&mut self.taken)).await;
@@ -150,9 +168,7 @@ impl LocalDump {
                     None => None,
                     Some(slice) => {
                         self.taken += u64::from(slice.len());
-                        let stored = self.reader.read(slice.span).await;
-                        let stored = stored.map_err(|_| Ended::Unreadable)?;
-                        Some(Body { stored, slice })
+                        Some(self.read(slice).await?)
                     }
                 };
                 Ok(Piece::Events { head, body, is_all })

@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use kingbus_core::base::budget::Budget;
 use kingbus_core::base::types::ReplicaId;
 use kingbus_core::node::io::{ReplicaEffect, Serving};
 use kingbus_core::server::{Greeting, Identity, ServerKey};
@@ -48,6 +49,9 @@ use crate::node::inbox::Inbox;
 use crate::node::serving::ServingState;
 use crate::os::{self, TcpListener, TcpStream};
 use crate::secret::Keys;
+
+/// Maximum number of SHOW BINARY LOGS statements that run at once.
+const LISTINGS_MAX: usize = 4;
 
 /// Clients with a running dump, by the ID that the node knows them by.
 #[derive(Clone, Debug, Default)]
@@ -107,6 +111,10 @@ pub struct Port {
     access: watch::Receiver<Arc<Access>>,
     /// Connection slots for authenticated clients.
     places: Arc<Semaphore>,
+    /// The node's memory budget for clients.
+    budget: Budget,
+    /// Limits concurrent listings of the binlog files, each of which can take many megabytes.
+    listings: Semaphore,
     /// Connections that have not logged in yet.
     strangers: PendingLogins,
     /// Throttles and logs failed logins.
@@ -136,7 +144,7 @@ impl Port {
     pub fn new(
         identity: Identity,
         access: watch::Receiver<Arc<Access>>,
-        connections_max: usize,
+        (connections_max, budget): (usize, Budget),
         inbox: Inbox,
         keys: Keys,
         port: u16,
@@ -155,6 +163,8 @@ impl Port {
             identity,
             access,
             places: Arc::new(Semaphore::new(connections_max)),
+            budget,
+            listings: Semaphore::new(LISTINGS_MAX),
             strangers: PendingLogins::default(),
             denials: LoginThrottle::default(),
             serving: ServingState::not("it begins"),
@@ -327,7 +337,7 @@ mod tests {
         let port = Port::new(
             identity,
             access,
-            connections_max,
+            (connections_max, Budget::new(64 << 20)),
             inbox,
             keys,
             3307,

@@ -43,10 +43,12 @@ thread_local! {
     static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Limits the kernel's send queue for the newest of `clients` clients, if there are many.
+/// Sizes the send queues of the kernel and of TLS for the newest of `clients` clients.
 pub(super) fn bound_queue(stream: &ToClient, clients: usize) -> io::Result<()> {
     if clients > QUEUES_UNBOUND {
         stream.limit_send_queue(QUEUE_BYTES_MAX)?;
+    } else {
+        stream.enlarge_tls_buffer();
     }
     Ok(())
 }
@@ -121,6 +123,15 @@ impl Outbox {
                 spare.push(bytes);
             }
         });
+    }
+
+    /// Frees the excess of a pooled buffer that is larger than this outbox needs.
+    pub(super) fn shrink(&mut self) {
+        let needed = self.room.max(self.filled);
+        if self.bytes.capacity() > needed {
+            self.bytes.truncate(needed);
+            self.bytes.shrink_to_fit();
+        }
     }
 
     /// Appends all of `bytes`.

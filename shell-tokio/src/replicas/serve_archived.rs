@@ -7,12 +7,16 @@ use std::time::Duration;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::archive::{Manifest, Next, Replay, RetainedStart};
+use kingbus_core::base::budget::Reservation;
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
 use crate::archive::{Archive, ArchiveError, Bucket, Download};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::replicas::feed::ArchiveSink;
+
+/// Memory of a dump from the archive: the client's credit, and a block in each stage before that.
+const DUMP_BYTES: usize = 7 << 20;
 
 /// Sends a client the requested transactions that only the archive has. Returns the request for the
 /// remainder, or `None` if the archive is not involved.
@@ -39,6 +43,7 @@ pub async fn serve_archived(
     };
     // A rejection stops a replica permanently, so it must be based on a fresh listing.
     let mut doubts = false;
+    let mut reserved = None;
     loop {
         let seen = match doubts {
             true => archive.list(&status).await,
@@ -52,6 +57,14 @@ pub async fn serve_archived(
             Next::Refuse(reason, text) if doubts => return Err((reason, text)),
             Next::Refuse(..) => doubts = true,
             Next::File(file) => {
+                let memory = match reserved.take() {
+                    Some(memory) => memory,
+                    None => match to.share.reserve(DUMP_BYTES) {
+                        Ok(memory) => Arc::new(memory),
+                        Err(denied) => return Err(unavailable(denied.to_string())),
+                    },
+                };
+                let to = (to, &*reserved.insert(memory));
                 info!("{client} reads {} from the archive", file.name);
                 let sent = send(&mut replay, (&seen.bucket, &file), heartbeat, to).await;
                 sent.map_err(|error| match error {
@@ -68,7 +81,7 @@ async fn send(
     replay: &mut Replay,
     (bucket, file): (&Bucket, &Arc<Manifest>),
     heartbeat: Duration,
-    to: &ArchiveSink,
+    (to, memory): (&ArchiveSink, &Arc<Reservation>),
 ) -> Result<(), ArchiveError> {
     let mut download = Download::new(bucket, file)?;
     let mut due = Instant::now() + heartbeat;
@@ -83,7 +96,7 @@ async fn send(
             }
             let mut beat = Vec::new();
             replay.heartbeat(&mut beat);
-            to.send(beat).await;
+            to.send(beat, memory).await;
             due = Instant::now() + heartbeat;
         };
         let block = block.map_err(|error| match error {
@@ -98,7 +111,7 @@ async fn send(
             None => replay.end(&mut out),
         };
         if !out.is_empty() {
-            to.send(out).await;
+            to.send(out, memory).await;
             due = Instant::now() + heartbeat;
         }
         if taken.is_err() || block.is_none() {

@@ -50,6 +50,9 @@ pub(super) struct Negotiated {
 /// readers of large events get a quarter less throughput and need 50% more time.
 const ENCRYPTED_BYTES_MAX: usize = 512 << 10;
 
+/// The limit before a dump, and for dumps that start when there are many already.
+const ENCRYPTED_BYTES_MIN: usize = 64 << 10;
+
 /// Upgrades both halves to TLS. `begun` holds the handshake bytes already received.
 pub(super) async fn encrypt(
     from: &mut FromClient,
@@ -67,7 +70,7 @@ pub(super) async fn encrypt(
     let below = join(Cursor::new(begun).chain(reads), writes);
     let stream = acceptor
         .accept_with(below, |connection| {
-            connection.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
+            connection.set_buffer_limit(Some(ENCRYPTED_BYTES_MIN));
         })
         .await?;
     let (_, agreed) = stream.get_ref();
@@ -105,6 +108,14 @@ impl ToClient {
     /// Whether the connection uses TLS.
     pub(super) fn is_encrypted(&self) -> bool {
         matches!(self, ToClient::Encrypted(_))
+    }
+
+    /// Lets TLS buffer more data for the socket.
+    pub(super) fn enlarge_tls_buffer(&self) {
+        if let ToClient::Encrypted(shared) = self {
+            let limit = Some(ENCRYPTED_BYTES_MAX);
+            lock(shared).get_mut().1.set_buffer_limit(limit);
+        }
     }
 
     /// Limits the unsent data that the kernel queues to about `bytes`.

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
+use kingbus_core::base::budget::Share;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::ListedFile;
 use kingbus_core::protocol::encryption::SslMode;
-use kingbus_core::server::{EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest};
+use kingbus_core::server::{
+    EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest, USER_LIMIT_REACHED,
+};
 use kingbus_core::source::number;
 use tokio::time::Instant;
 use tracing::info;
@@ -26,12 +29,20 @@ const NOT_EXECUTED: u16 = 1220;
 /// `ER_CANNOT_USER`.
 const CANNOT_USER: u16 = 1396;
 
+/// Memory for SHOW BINLOG EVENTS that does not count against the budget: about a hundred rows.
+const EVENTS_ALLOWANCE_BYTES: usize = 128 << 10;
+
 /// A MySQL error number (0 if there is no specific one) and the message.
 type SqlError = (u16, String);
 
 impl Port {
     /// Answers a client's request.
-    pub(super) async fn answer(&self, question: NodeRequest, user: &str) -> NodeReply {
+    pub(super) async fn answer(
+        &self,
+        question: NodeRequest,
+        user: &str,
+        share: &Share,
+    ) -> NodeReply {
         let Some(requests) = self.requests.get().cloned() else {
             return NodeReply::Refused(0, GONE.to_owned());
         };
@@ -60,7 +71,7 @@ impl Port {
                     Err(refusal) => Err((NOT_EXECUTED, refusal.text)),
                 }
             }
-            NodeRequest::Events(events) => self.events(events).await,
+            NodeRequest::Events(events) => self.events(events, share).await,
             NodeRequest::Kill { id, any_user } => done(self.clients.kill(id, user, any_user)),
             NodeRequest::PurgeTo(file) => {
                 info!("{user} purges what is before {file}");
@@ -102,6 +113,7 @@ impl Port {
 
     /// Lists the older files known to be in the archive, followed by those on the nodes.
     async fn files(&self, requests: &NodeHandle) -> Result<NodeReply, SqlError> {
+        let _turn = self.listings.acquire().await;
         let own = list(requests).await?;
         let mut all = self.archived(requests).await?;
         all.retain(|file| {
@@ -205,19 +217,22 @@ impl Port {
     }
 
     /// Runs SHOW BINLOG EVENTS by dumping the events and describing each one.
-    async fn events(&self, wanted: Events) -> Result<NodeReply, SqlError> {
+    async fn events(&self, wanted: Events, share: &Share) -> Result<NodeReply, SqlError> {
         let mut rows = EventRows::new(wanted);
         let request = DumpRequest {
             place: Some(rows.place()),
             over_holes: false,
             ..DumpRequest::from_file("SHOW BINLOG EVENTS", "")
         };
-        let dump = self.local_dumps.begin(request);
+        let mut memory = share.reservation(EVENTS_ALLOWANCE_BYTES);
+        let dump = self.local_dumps.begin_for(request, share.clone());
         let mut dump = dump.ok_or((0, GONE.to_owned()))?;
         let told = loop {
             match dump.next().await {
                 Ok(Piece::Events { head, body, .. }) => {
                     let more = rows.take(&head) && body.is_none_or(|body| rows.take(body.events()));
+                    let reserved = memory.resize(rows.memory_bytes());
+                    reserved.map_err(|denied| (USER_LIMIT_REACHED, denied.to_string()))?;
                     if !more {
                         break Ok(());
                     }

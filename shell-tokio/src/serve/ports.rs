@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kingbus_core::api::status::Status;
+use kingbus_core::base::budget::Budget;
 use kingbus_core::node::io::Serving;
 use kingbus_core::server::{self, StoredAccounts};
 use tokio::sync::watch;
@@ -67,7 +68,10 @@ impl Ports {
         let accounts = Arc::<StoredAccounts>::default();
         let stored = accounts.clone();
         let archive = Archive::new(changes.clone());
+        let budget = Budget::new(config.client_memory_bytes);
+        let reloaded_budget = budget.clone();
         let access = move |config: &Config| {
+            reloaded_budget.set_limit(config.client_memory_bytes);
             let access = Access::new(&config.replicas, &authority, stored.clone());
             let terms = AccessPolicy::new(config, &authority);
             (Arc::new(access), Arc::new(terms))
@@ -91,7 +95,7 @@ impl Ports {
         let port = replicas::Port::new(
             shown,
             access_now,
-            config.replicas.connections_max,
+            (config.replicas.connections_max, budget.clone()),
             inbox.clone(),
             keys.clone(),
             replicas_port,
@@ -107,6 +111,7 @@ impl Ports {
             accounts: accounts.clone(),
             clustered: config.cluster.is_some(),
             operations: Arc::default(),
+            limits: http::limits::Limits::new(budget),
             dumps: port.local_dumps(),
             alert_labels: Arc::default(),
             tracker: Arc::new(SchemaTracker::new(

@@ -40,6 +40,23 @@ impl GtidSet {
         counts.fold(0, u64::saturating_add)
     }
 
+    /// Returns the number of GTIDs that are not in `subset`. Unlike a difference of two
+    /// [`count`](Self::count)s, it is exact even if both of those saturate.
+    pub fn count_without(&self, subset: &GtidSet) -> u128 {
+        let count = |set: &GtidSet| -> u128 {
+            let counts = set.axes.values().map(|i| u128::from(i.count()));
+            counts.sum()
+        };
+        count(self) - count(subset)
+    }
+
+    /// Estimates the memory that the set takes.
+    pub fn memory_bytes(&self) -> usize {
+        // The nodes of the map are about half full, and a list has space for at least four intervals.
+        const TSID_BYTES: usize = 2 * size_of::<(Tsid, Intervals)>() + 4 * size_of::<Interval>();
+        self.axes.len() * TSID_BYTES + self.intervals() * size_of::<Interval>()
+    }
+
     /// Returns the number of intervals, which determines the size in memory and on the wire.
     pub fn intervals(&self) -> usize {
         self.axes.values().map(|i| i.as_slice().len()).sum()

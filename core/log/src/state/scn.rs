@@ -1,20 +1,31 @@
 //! Derives sequence change numbers from the applied state.
 
 use kingbus_base::injected::{Bug, injected};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 
 use super::applied::Applied;
+
+/// Counts saturate here, which leaves room to add to them. Only a `gtid_purged` that lists numbers
+/// which were never used gets that far.
+const TRANSACTIONS_MAX: u64 = 1 << 62;
 
 impl Applied {
     /// Returns the number of transactions received. Skipped GTIDs are in the executed set, but were
     /// never received.
     pub fn transactions(&self) -> u64 {
-        self.executed.count() - self.skipped.count()
+        self.count_received(&self.executed)
     }
 
     /// Returns how many of the received transactions have been purged.
     pub fn purged_transactions(&self) -> u64 {
-        self.purged.count() - self.skipped.count()
+        self.count_received(&self.purged)
+    }
+
+    fn count_received(&self, gtids: &GtidSet) -> u64 {
+        gtids
+            .count_without(&self.skipped)
+            .min(TRANSACTIONS_MAX.into()) as u64
     }
 
     /// Returns the number of sources before the one that this binlog file came from.
@@ -42,5 +53,27 @@ impl Applied {
             .and_then(|base| base.applied.file.as_ref());
         let file = before.map_or(1, |file| file.ordinal + 1);
         Scn::new(self.generation(file), self.purged_transactions() + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_binlog::gtid::{GNO_MAX, Tsid, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn gtid_sets_with_more_than_64_bits_of_numbers_are_counted() {
+        let mut applied = Applied::default();
+        for server in 1..=3 {
+            let tsid = Tsid::untagged(Uuid([server; 16]));
+            applied.purged.add_range(tsid, 1, GNO_MAX);
+        }
+        applied.executed = applied.purged.clone();
+        let tsid = Tsid::untagged(Uuid([4; 16]));
+        applied.executed.add_range(tsid, 1, 5);
+        assert_eq!(applied.first_scn(), Scn::new(0, u64::MAX));
+        applied.skipped = applied.purged.clone();
+        assert_eq!((applied.first_scn(), applied.scn()), (Scn(1), Scn(5)));
     }
 }

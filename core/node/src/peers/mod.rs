@@ -19,6 +19,9 @@ use crate::consensus::Consensus;
 use crate::consensus::envelope::Envelope;
 use crate::state::NodeState;
 
+/// How long the alert for a malformed message lasts.
+const MALFORMED_SHOWN_MS: u64 = 600_000;
+
 /// What this node knows about its peers, and what it reports to them.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Peers {
@@ -29,6 +32,8 @@ pub(crate) struct Peers {
     cluster_mismatch: Option<ClusterMismatch>,
     /// The most recent identity mismatch, and when it occurred.
     identity_mismatch: Option<(String, Tick)>,
+    /// The most recent malformed message, and when it arrived.
+    malformed: Option<(String, Tick)>,
     /// On the leader, the first entry that each other node's replicas need, and when that was
     /// reported.
     needs: BTreeMap<NodeId, (Index, Tick)>,
@@ -76,8 +81,11 @@ impl Peers {
                 return Err(Rejection::Drop);
             }
             Err(what) => {
-                let text = format!("node {} sends {what}", envelope.from);
-                return Err(Rejection::Corrupt(text));
+                let (from, id) = (envelope.from, node.config.id);
+                let text =
+                    format!("Node {id} discards messages from node {from}, which sends {what}");
+                self.malformed = Some((text, node.now));
+                return Err(Rejection::Drop);
             }
             Ok(()) => {}
         }
@@ -85,6 +93,12 @@ impl Peers {
             return Err(Rejection::Drop);
         }
         self.check_receiver_disk(node, consensus, envelope)
+    }
+
+    /// Describes a malformed message that arrived recently.
+    pub(crate) fn malformed_message(&self, node: &NodeState) -> Option<String> {
+        let (text, at) = self.malformed.as_ref()?;
+        (at.after_ms(MALFORMED_SHOWN_MS) >= node.now).then(|| text.clone())
     }
 
     /// Drops the state of nodes that are no longer members.

@@ -64,6 +64,9 @@ impl Reporter<'_> {
         if let Some(text) = self.peers.identity_mismatch(self.node) {
             add(Kind::IdentityMismatch, text);
         }
+        if let Some(text) = self.peers.malformed_message(self.node) {
+            add(Kind::MalformedMessage, text);
+        }
         if corrupt.is_none() && self.consensus.leads_with_all_applied() {
             for (kind, text) in self.source_alerts() {
                 add(kind, text);

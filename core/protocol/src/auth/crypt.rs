@@ -8,6 +8,8 @@ use sha2::{Digest, Sha256};
 
 /// Salt length in characters.
 pub const SALT_LEN: usize = 20;
+/// Longest password, as in MySQL. The work of hashing grows with the square of the length.
+pub const PASSWORD_BYTES_MAX: usize = 256;
 /// Rounds of new hashes, in thousands: MySQL's default.
 const ROUNDS: u32 = 5;
 /// Limits a login to some tens of milliseconds.
@@ -15,8 +17,18 @@ const ROUNDS_MAX: u32 = 100;
 const DIGEST_CHARACTERS: usize = 43;
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
+/// Checks that a password is short enough to be hashed.
+pub fn check_length(password: &[u8]) -> Result<(), String> {
+    match password.len() {
+        ..=PASSWORD_BYTES_MAX => Ok(()),
+        len => Err(format!(
+            "The password has {len} bytes. Use at most {PASSWORD_BYTES_MAX}."
+        )),
+    }
+}
+
 /// Computes the hash that MySQL would store. The salt is mapped to seven-bit characters other than
-/// `$` and NUL.
+/// `$` and NUL. The password must have passed [`check_length`].
 pub fn make(password: &[u8], salt: [u8; SALT_LEN]) -> String {
     let salt = salt.map(|byte| ALPHABET[usize::from(byte) % ALPHABET.len()]);
     text(password, &salt, ROUNDS)
@@ -41,7 +53,7 @@ pub fn check(kept: &str) -> Result<(), String> {
 
 /// Whether the password matches the hash.
 pub fn is(kept: &str, password: &[u8]) -> bool {
-    let Some((rounds, salt)) = parts(kept) else {
+    let (Some((rounds, salt)), Ok(())) = (parts(kept), check_length(password)) else {
         return false;
     };
     super::same(text(password, salt, rounds).as_bytes(), kept.as_bytes())

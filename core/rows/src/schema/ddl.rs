@@ -26,6 +26,14 @@ pub struct Statement<'a> {
 }
 
 impl Statement<'_> {
+    pub(crate) fn to_static(&self) -> Statement<'static> {
+        Statement {
+            database: self.database.to_string().into(),
+            text: self.text.to_string().into(),
+            ..*self
+        }
+    }
+
     pub(crate) fn tokens(&self) -> Vec<Token<'_>> {
         tokens(&self.text, self.sql_mode).take(TOKENS_MAX).collect()
     }

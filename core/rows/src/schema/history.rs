@@ -23,7 +23,8 @@ const TABLES_MAX: usize = 100_000;
 /// Maximum versions per table; the oldest are dropped first.
 const VERSIONS_MAX: usize = 1_000;
 
-/// The table definitions from the time the source's schema was read up to `until`.
+/// The table definitions from the time the source's schema was read up to `until`. Clones share
+/// their contents until one of them is changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The last applied transaction.
@@ -34,9 +35,9 @@ pub struct History {
     /// effect.
     is_complete: bool,
     /// Databases and their character sets, as of `until`.
-    databases: BTreeMap<String, Option<String>>,
+    databases: Arc<BTreeMap<String, Option<String>>>,
     /// Each table's states in ascending order, with the transaction from which each applies.
-    tables: BTreeMap<Name, Vec<(u64, State)>>,
+    tables: Arc<BTreeMap<Name, Vec<(u64, State)>>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +88,7 @@ impl History {
         let databases = databases
             .iter()
             .map(|(name, charset)| (self.fold(name), Some(charset.clone())));
-        self.databases = databases.collect();
+        self.databases = Arc::new(databases.collect());
         for (name, text) in tables {
             let statement = Statement {
                 text: text.into(),
@@ -115,10 +116,10 @@ impl History {
             Ddl::Other | Ddl::Keep(_) => {}
             Ddl::Unreadable => self.forget_all(number),
             Ddl::Database { name, .. } if statement.is_uncertain => {
-                self.databases.insert(self.fold(name), None);
+                self.set_database(self.fold(name), None);
             }
             Ddl::DropDatabase(name) if statement.is_uncertain => {
-                self.databases.insert(self.fold(name), None);
+                self.set_database(self.fold(name), None);
                 self.set_all(number, Some(name), &State::Unknown);
             }
             _ if statement.is_uncertain => {
@@ -136,12 +137,12 @@ impl History {
                 let may_exist = self.databases.contains_key(&name) || !self.is_complete;
                 if *is_new && !(*if_missing && may_exist) || !is_new && charset.is_some() {
                     let named = charset.as_deref().filter(|charset| *charset != "default");
-                    self.databases
-                        .insert(name, named.or(statement.server_charset).map(str::to_owned));
+                    self.set_database(name, named.or(statement.server_charset).map(str::to_owned));
                 }
             }
             Ddl::DropDatabase(name) => {
-                self.databases.remove(&self.fold(name));
+                let key = self.fold(name);
+                Arc::make_mut(&mut self.databases).remove(&key);
                 self.set_all(number, Some(name), &State::Absent);
             }
             Ddl::Create {
@@ -197,13 +198,33 @@ impl History {
     /// Marks all tables unknown, because statements before this transaction may have been missed.
     pub(crate) fn forget_all(&mut self, number: u64) {
         self.is_complete = false;
-        self.databases.clear();
+        self.databases = Arc::default();
         self.set_all(number, None, &State::Unknown);
+    }
+
+    /// Returns a history of the same source in which all tables are unknown.
+    pub(crate) fn emptied(&self) -> History {
+        History {
+            folds_case: self.folds_case,
+            ..History::default()
+        }
+    }
+
+    /// Returns the number of tracked databases and tables.
+    pub(crate) fn objects(&self) -> usize {
+        self.databases.len() + self.tables.len()
     }
 
     /// Drops the versions that only earlier transactions need.
     pub fn forget_before(&mut self, number: u64) {
-        self.tables.retain(|_, states| {
+        let is_stale = |states: &Vec<(u64, State)>| match states[..] {
+            [_, (from, _), ..] => from <= number,
+            _ => matches!(states[..], [(_, State::Absent)]),
+        };
+        if !self.tables.values().any(is_stale) {
+            return;
+        }
+        Arc::make_mut(&mut self.tables).retain(|_, states| {
             let begun = states.partition_point(|(from, _)| *from <= number);
             states.drain(..begun.saturating_sub(1));
             !matches!(states[..], [(_, State::Absent)])
@@ -286,13 +307,18 @@ impl History {
             self.is_complete = false;
             return;
         }
-        push(self.tables.entry(key).or_default(), number, state);
+        let tables = Arc::make_mut(&mut self.tables);
+        push(tables.entry(key).or_default(), number, state);
+    }
+
+    fn set_database(&mut self, key: String, charset: Option<String>) {
+        Arc::make_mut(&mut self.databases).insert(key, charset);
     }
 
     /// Sets the state of all tables, or of those in one database.
     fn set_all(&mut self, number: u64, database: Option<&str>, state: &State) {
         let database = database.map(|name| self.fold(name));
-        for ((of, _), states) in &mut self.tables {
+        for ((of, _), states) in Arc::make_mut(&mut self.tables) {
             if database.as_ref().is_none_or(|name| name == of) {
                 push(states, number, state.clone());
             }

@@ -5,7 +5,7 @@ use kingbus_protocol::account_name;
 use kingbus_protocol::accounts::{
     Account, AccountChange, AccountOperation, PasswordHash, Privileges, Requires,
 };
-use kingbus_protocol::auth::crypt::SALT_LEN;
+use kingbus_protocol::auth::crypt::{SALT_LEN, check_length};
 use kingbus_protocol::auth::{Password, Plugin};
 use sha2::{Digest, Sha256};
 
@@ -111,6 +111,7 @@ impl SessionState {
             let text = "an empty password lets anybody read the binlog: give the account one";
             return Err(SqlError::new(1819, "HY000", text));
         }
+        check_length(given.as_bytes()).map_err(|text| SqlError::new(1819, "HY000", text))?;
         let is_seen = self.encryption.is_none() && !self.is_local();
         if is_seen {
             let text = "this connection is not encrypted, and tells the password to the network: connect \

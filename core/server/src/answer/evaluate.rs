@@ -16,6 +16,9 @@ use crate::variables::{Kind, Origin, Value, Variable};
 /// Longest text of a system variable.
 const VARIABLE_CHARACTERS: u32 = 21_845;
 
+/// Longest row of a SELECT. A short statement can name a long GTID set hundreds of times.
+const ROW_BYTES_MAX: usize = 16 << 20;
+
 /// Whether evaluating the expression requires the node's status.
 pub(super) fn needs_status(expression: &Expression) -> bool {
     match expression {
@@ -57,11 +60,18 @@ impl SessionState {
         known: StatementContext<'_>,
     ) -> Result<ResultSet, SqlError> {
         let mut columns = Vec::new();
-        let mut row = Vec::new();
+        let (mut row, mut bytes) = (Vec::new(), 0);
         for Item { name, value } in items {
             let (value, shape) = self.evaluate(value, known)?;
             columns.push(self.column(name.clone(), shape));
-            row.push(value.text());
+            let value = value.text();
+            bytes += value.as_ref().map_or(0, String::len);
+            if bytes > ROW_BYTES_MAX {
+                let mib = ROW_BYTES_MAX >> 20;
+                let text = format!("The result is larger than {mib} MiB. Select fewer values.");
+                return Err(SqlError::new(1301, "HY000", text));
+            }
+            row.push(value);
         }
         Ok(ResultSet {
             columns,

@@ -145,6 +145,12 @@ impl SessionState {
         autocommit | in_transaction
     }
 
+    /// Returns the memory of the variables that the client has set.
+    pub(super) fn variables_bytes(&self) -> usize {
+        let database = self.database.as_ref().map_or(0, String::len);
+        self.user_variables.bytes() + self.session.bytes() + database
+    }
+
     /// Resets everything that was set since the login.
     pub(super) fn reset(&mut self) {
         self.user_variables.clear();

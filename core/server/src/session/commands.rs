@@ -16,9 +16,26 @@ use super::{AwaitingReply, Output, Phase, Session, printable};
 const HEARTBEAT_MS_MIN: u64 = 1;
 const NS_PER_MS: u64 = 1_000_000;
 
+/// A parsed command takes at most this many times its length. The worst case is a GTID set.
+const COMMAND_EXPANSION: usize = 10;
+
+/// Copies of its GTID set that a dump keeps: two in its cursor, and one in case it needs the archive.
+const DUMP_SET_COPIES: usize = 3;
+
 impl Session {
-    /// Executes one command.
+    /// Executes one command, if the memory budget allows it.
     pub(super) fn command(&mut self, payload: &[u8], unix_time: u64) {
+        self.command_bytes = COMMAND_EXPANSION * payload.len();
+        match self.reserve(0) {
+            Ok(()) => self.dispatch(payload, unix_time),
+            Err(exhausted) => self.fail(errors::out_of_memory(&exhausted)),
+        }
+        if !matches!(self.phase, Phase::AwaitingReply(_) | Phase::Dumping) {
+            self.command_bytes = 0;
+        }
+    }
+
+    fn dispatch(&mut self, payload: &[u8], unix_time: u64) {
         let query_attributes = self.agreed & capability::QUERY_ATTRIBUTES != 0;
         match command::parse(payload, query_attributes) {
             Ok(Command::Quit) => self.close("client quit".to_owned()),
@@ -116,6 +133,7 @@ impl Session {
                 return;
             }
         };
+        self.command_bytes = 0;
         match (asking, told) {
             (AwaitingReply::Statement(statement, binary), told) => {
                 let told = Some(told);
@@ -130,23 +148,33 @@ impl Session {
                 self.write(|writer| writer.error(&error));
             }
         }
-        self.read(unix_time);
+        self.read_all(unix_time);
     }
 
     fn answer(&mut self, statement: &Statement, known: StatementContext<'_>, binary: bool) {
         let answer = self.conversation.answer(statement, known);
-        self.write(|writer| match &answer {
+        let encoded = self.encode(|writer| match &answer {
             Ok(Answer::Ok) => writer.ok(),
             Ok(Answer::Rows(set)) => writer.result_set(set, binary),
             Err(error) => writer.error(error),
         });
+        match self.reserve(encoded.0.len()) {
+            Ok(()) => self.send(encoded),
+            Err(exhausted) => self.write(|writer| writer.error(&errors::out_of_memory(&exhausted))),
+        }
     }
 
     fn dump(&mut self, dump: Dump) {
         if !self.conversation.rights.replicate {
             return self.fail(errors::missing_privilege("REPLICATION SLAVE"));
         }
+        self.command_bytes = DUMP_SET_COPIES * dump.executed.memory_bytes();
+        if let Err(exhausted) = self.reserve(0) {
+            return self.fail(errors::out_of_memory(&exhausted));
+        }
         let variables = &self.conversation.user_variables;
+        // MariaDB uses the same flag to request ANNOTATE_ROWS events, and knows only the first version.
+        let is_mariadb = variables.number(["mariadb_slave_capability"]) != 0;
         let checksum = variables.text(["source_binlog_checksum", "master_binlog_checksum"]);
         if checksum.is_none() && self.conversation.has_checksums() {
             return self.fail(errors::checksums_not_understood());
@@ -167,7 +195,7 @@ impl Session {
             client: format!("{}@{}", self.user, self.peer),
             non_block: dump.non_block,
             heartbeat_ms,
-            heartbeat_v2: dump.heartbeat_v2,
+            heartbeat_v2: dump.heartbeat_v2 && !is_mariadb,
             checksum: checksum.is_some_and(|name| name.eq_ignore_ascii_case("CRC32")),
             clock: false,
             over_holes: false,

@@ -1,6 +1,7 @@
 //! Implements the state machine of one client connection: greeting, login, commands and dump.
 
 mod commands;
+mod input;
 mod packets;
 
 use std::collections::VecDeque;
@@ -8,13 +9,15 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kingbus_api::dump::DumpRequest;
+use kingbus_base::budget::{Budget, Reservation};
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_protocol::accounts::Requires;
 use kingbus_protocol::auth;
 use kingbus_protocol::compression::Method;
-use kingbus_protocol::packet::{self, Inbound, PacketError};
+use kingbus_protocol::packet::Inbound;
 
+pub use self::input::RESPONSES_BYTES_MAX;
 use super::ServerKey;
 use super::answer::SessionState;
 use super::command::Registration;
@@ -146,7 +149,17 @@ pub struct Session {
     input: BytesMut,
     /// Size limit and state of the payload being received.
     inbound: Option<Inbound>,
+    /// Bytes taken from `input` since it was last replaced.
+    consumed_bytes: usize,
     outputs: VecDeque<Output>,
+    /// Bytes of the responses since `outputs` was last found empty.
+    response_bytes: usize,
+    /// Memory of the command that is running or waiting for the node, or of the dump's request.
+    command_bytes: usize,
+    budget: Option<Budget>,
+    memory: Reservation,
+    /// The time of the last input, for commands that are executed later.
+    unix_time: u64,
 }
 
 #[derive(Debug)]
@@ -211,7 +224,13 @@ impl Session {
             packed: None,
             input: BytesMut::new(),
             inbound: None,
+            consumed_bytes: 0,
             outputs: VecDeque::new(),
+            response_bytes: 0,
+            command_bytes: 0,
+            budget: None,
+            memory: Reservation::default(),
+            unix_time: 0,
         };
         match (&session.greeting, refusal) {
             (Some(greeting), _) => {
@@ -298,80 +317,6 @@ impl Session {
     /// Returns the number of statements since the last call.
     pub fn take_questions(&mut self) -> u64 {
         std::mem::take(&mut self.questions)
-    }
-
-    /// Returns the next output; None until the next input if there is none.
-    pub fn poll(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
-    }
-
-    /// Processes all complete payloads, including those in pending compressed packets.
-    fn read_all(&mut self, unix_time: u64) {
-        self.read(unix_time);
-        while self.unpack() {
-            self.read(unix_time);
-        }
-    }
-
-    /// Processes the complete payloads in the input buffer.
-    fn read(&mut self, unix_time: u64) {
-        while !matches!(
-            self.phase,
-            Phase::Closed | Phase::AwaitingReply(_) | Phase::Admitting { .. }
-        ) {
-            if self.inbound.is_none() {
-                let Some(limit) = self.payload_bytes_max() else {
-                    return;
-                };
-                self.inbound = Some(Inbound::new(limit));
-            }
-            let inbound = self.inbound.as_mut().expect("made above");
-            match inbound.feed(&mut self.input) {
-                None => return,
-                Some(Ok(payload)) => {
-                    self.inbound = None;
-                    self.payload(payload.seq, &payload.bytes, unix_time);
-                }
-                Some(Err(error)) => self.bad_packet(error),
-            }
-        }
-    }
-
-    /// Returns the size limit of the next payload; None until enough has arrived to determine it.
-    fn payload_bytes_max(&self) -> Option<usize> {
-        match self.phase {
-            Phase::Greeted | Phase::Login(_) => Some(command::LOGIN_BYTES_MAX),
-            Phase::Admitting { .. }
-            | Phase::Commands
-            | Phase::AwaitingReply(_)
-            | Phase::Dumping
-            | Phase::Closed => {
-                let (len, _) = packet::parse_header(&self.input)?;
-                if len == 0 {
-                    return Some(0);
-                }
-                match self.input.get(packet::HEADER_LEN)? {
-                    &semi_sync::MAGIC if self.framer.is_semi_sync() => {
-                        Some(semi_sync::REPLY_BYTES_MAX)
-                    }
-                    first => Some(command::bytes_max(*first)),
-                }
-            }
-        }
-    }
-
-    fn bad_packet(&mut self, error: PacketError) {
-        let sql_error = match error {
-            PacketError::TooLong { .. } => errors::packet_too_long(),
-            PacketError::Sequence => errors::out_of_order(),
-        };
-        if !matches!(self.phase, Phase::Dumping) {
-            // The response's sequence number follows that of the last header read.
-            let seq = packet::parse_header(&self.input).map_or(self.seq, |(_, seq)| seq);
-            self.seq = seq.wrapping_add(1);
-            self.write(|writer| writer.error(&sql_error));
-        }
-        self.close(error.to_string());
     }
 
     /// Handles a complete payload.
@@ -510,7 +455,9 @@ impl Session {
         if !has_slot {
             return self.close(full.text);
         }
-        self.packed = self.compression.map(CompressedStream::new);
+        self.join_share();
+        let packed = |method| CompressedStream::new(method, self.memory.share());
+        self.packed = self.compression.map(packed);
         if let Some(packed) = &mut self.packed {
             packed.received(&self.input.split());
         }
@@ -537,6 +484,12 @@ impl Session {
 
     /// Writes packets, after those that are waiting to be polled.
     fn write(&mut self, packets: impl FnOnce(&mut Writer<'_>)) {
+        let encoded = self.encode(packets);
+        self.send(encoded);
+    }
+
+    /// Returns the encoded packets and the sequence number that follows them.
+    fn encode(&self, packets: impl FnOnce(&mut Writer<'_>)) -> (Vec<u8>, u8) {
         let mut out = Vec::new();
         let mut writer = Writer {
             out: &mut out,
@@ -545,18 +498,24 @@ impl Session {
             deprecate_eof: self.agreed & capability::DEPRECATE_EOF != 0,
         };
         packets(&mut writer);
-        self.seq = writer.seq;
+        let seq = writer.seq;
+        (out, seq)
+    }
+
+    fn send(&mut self, (mut out, seq): (Vec<u8>, u8)) {
+        self.seq = seq;
         if let Some(packed) = &mut self.packed {
             let packets = std::mem::take(&mut out);
             packed.pack(&packets, 0, &mut out);
             self.seq = packed.seq();
         }
+        self.response_bytes += out.len();
         self.outputs.push_back(Output::Send(out.into()));
     }
 
     fn close(&mut self, reason: String) {
         self.phase = Phase::Closed;
-        self.input = BytesMut::new();
+        (self.input, self.inbound) = (BytesMut::new(), None);
         self.outputs.push_back(Output::Close(reason));
     }
 }

@@ -75,8 +75,9 @@ impl Session {
 
     /// Decompresses the client's next packet into the input buffer; false if it is incomplete.
     pub(super) fn unpack(&mut self) -> bool {
-        if matches!(self.phase, Phase::Closed) {
-            // The input buffer would never be drained.
+        let next = self.packed.as_ref().and_then(CompressedStream::next_bytes);
+        if let Err(exhausted) = self.reserve(next.unwrap_or(0)) {
+            self.out_of_memory(&exhausted);
             return false;
         }
         let dumps = matches!(self.phase, Phase::Dumping);

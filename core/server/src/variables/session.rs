@@ -139,6 +139,11 @@ impl SessionVariables {
         Ok(())
     }
 
+    /// Returns the total size of the values.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.values().map(String::len).sum()
+    }
+
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }

@@ -61,6 +61,15 @@ impl UserVariables {
         Ok(())
     }
 
+    /// Returns the total size of the names and strings.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = |(name, value): (&String, &Value)| match value {
+            Value::Text(text) => name.len() + text.len(),
+            Value::Integer(_) | Value::Null => name.len(),
+        };
+        self.0.iter().map(bytes).sum()
+    }
+
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
@@ -75,7 +84,7 @@ impl UserVariables {
 
     /// Returns the first of these variables that is set as a number, or 0. Strings are parsed, and
     /// yield 0 if invalid.
-    pub(crate) fn number(&self, names: [&str; 2]) -> u64 {
+    pub(crate) fn number<const N: usize>(&self, names: [&str; N]) -> u64 {
         let number = names.into_iter().find_map(|name| match self.get(name) {
             Value::Integer(number) => Some(u64::try_from(*number).unwrap_or(0)),
             Value::Text(text) => Some(text.parse().unwrap_or(0)),

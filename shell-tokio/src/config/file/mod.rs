@@ -1,5 +1,6 @@
 //! Builds a [`Config`] from the TOML file: resolves secrets, validates values and suggests fixes.
 
+mod client_memory;
 mod cluster;
 mod monitoring;
 mod readers;
@@ -86,6 +87,7 @@ pub(super) fn parse(
         file: path.to_owned(),
         data: at.path("data", &file.data)?,
         segment_bytes: segment_mib << 20,
+        client_memory_bytes: at.client_memory(file.client_memory)?,
         limits: Limits {
             bytes: at.size("retain_bytes", file.retain_bytes)?,
             seconds: match file.retain_for.as_deref().map(user_input::span) {

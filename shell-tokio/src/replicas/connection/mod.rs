@@ -3,6 +3,7 @@
 
 mod compressed;
 mod login;
+mod requests;
 mod sending;
 
 use std::io;
@@ -15,11 +16,13 @@ use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::base::types::{Coordinate, ReplicaId};
 use kingbus_core::node::config::REPLICA_DRAINED_BYTES;
 use kingbus_core::node::io::ReplicaEffect;
-use kingbus_core::server::{ClientDump, IDLE_SECONDS_MAX, Input, Output, ServerKey, Session};
+use kingbus_core::server::{
+    ClientDump, IDLE_SECONDS_MAX, Input, Output, RESPONSES_BYTES_MAX, ServerKey, Session,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-use tracing::{Instrument as _, debug, info, info_span};
+use tracing::{debug, info};
 
 use self::login::ConnectionSlot;
 use super::access::Access;
@@ -121,13 +124,14 @@ impl<'a> Connection<'a> {
     ) -> Self {
         let access = port.access.borrow().clone();
         let greeting = port.greeting(place.number(), &access);
-        let session = Session::new(
+        let mut session = Session::new(
             port.identity,
             access.account.clone(),
             key,
             address.to_string(),
             greeting,
         );
+        session.set_budget(port.budget.clone());
         let (stream, to_client) = stream.into_split();
         let line = ClientWriter {
             stream: ToClient::Plain(to_client),
@@ -247,7 +251,13 @@ impl<'a> Connection<'a> {
     async fn outputs(&mut self, line: &mut ClientWriter) -> Result<(), CloseReason> {
         while let Some(output) = line.session.poll() {
             match output {
-                Output::Send(bytes) => line.out.push(&bytes),
+                Output::Send(bytes) => {
+                    line.out.push(&bytes);
+                    drop(bytes);
+                    if line.out.len() >= RESPONSES_BYTES_MAX {
+                        self.flush(line).await?;
+                    }
+                }
                 Output::Encrypt(begun) => {
                     self.flush(line).await?;
                     self.encrypt(line, begun).await?;
@@ -267,14 +277,7 @@ impl<'a> Connection<'a> {
                 }
                 Output::Ask(question) => {
                     self.flush(line).await?;
-                    let user = line.session.user().to_owned();
-                    let asked = self.port.answer(question, &user);
-                    // Include the client address in log lines about the query.
-                    let told = asked
-                        .instrument(info_span!("client", at = %self.address))
-                        .await;
-                    let unix_time = os::unix_time();
-                    line.session.step(Input::NodeReply { told, unix_time });
+                    self.ask(line, question).await?;
                 }
                 Output::Acknowledged(at) => self.acknowledged(at).await?,
                 Output::Close(text) => {
@@ -325,7 +328,10 @@ impl<'a> Connection<'a> {
             request.server_id
         );
         self.dump = Some(Dump {
-            feed: self.port.feeds.begin(id, request),
+            feed: self
+                .port
+                .feeds
+                .begin(id, request, line.session.share().clone()),
             client,
             effects,
             reader: reader.of_client(id.0),

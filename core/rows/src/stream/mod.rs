@@ -1,24 +1,24 @@
 //! Converts a binlog stream into JSON lines, reassembling events and tracking transactions.
 
+mod input;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
+use kingbus_base::budget::{Exhausted, Reservation, Share};
 use kingbus_binlog::event::{
-    Checksum, FormatDescription, GtidEvent, HEADER_LEN, Header, Query, clock, event_len, kind,
+    Checksum, FormatDescription, GtidEvent, HEADER_LEN, Header, Query, clock, kind,
 };
 use kingbus_binlog::scn::Scn;
 
+use self::input::{ALLOWANCE_BYTES, PendingRows};
 use super::compressed::CompressedTransaction;
 use super::filter::Filter;
-use super::image::{Rows, ends_statement, table_id};
 use super::line::{Format, Lines, Transaction};
 use super::statement::{StatementKind, classify, statement};
 use super::tables::Tables;
 use crate::schema::{Ddl, History, Statement};
-
-/// Target size of one batch of output. The rows of one event are never split across batches.
-const OUT_BYTES: usize = 64 << 10;
 
 /// Longest event that is decoded. Long events hold a single large row or a compressed transaction.
 pub(super) const EVENT_BYTES_MAX: usize = 64 << 20;
@@ -42,6 +42,8 @@ pub struct StreamOptions {
     pub until: Option<Scn>,
     /// Supplies column metadata that the binlog omits.
     pub history: Option<Arc<History>>,
+    /// The consumer's share of the memory budget.
+    pub share: Share,
 }
 
 /// The error for a change that cannot be decoded.
@@ -81,6 +83,11 @@ pub struct Changes {
     unwanted: usize,
     /// The rest of a compressed transaction.
     packed: Option<CompressedTransaction>,
+    /// Its memory, while one of its events is being decoded.
+    unpacking_bytes: usize,
+    pending: Option<PendingRows>,
+    memory: Reservation,
+    shortage: Option<Exhausted>,
     tables: Tables,
     lines: Lines,
     /// Whether a transaction is open.
@@ -102,7 +109,11 @@ impl Changes {
             begun: Vec::new(),
             unwanted: 0,
             packed: None,
-            tables: Tables::new(wanted.filter, wanted.rights, wanted.history),
+            unpacking_bytes: 0,
+            pending: None,
+            memory: wanted.share.reservation(ALLOWANCE_BYTES),
+            shortage: None,
+            tables: Tables::new(wanted.filter, wanted.rights, wanted.history, &wanted.share),
             lines: Lines::new(wanted.format, wanted.is_event_stream),
             is_inside: false,
             is_block: false,
@@ -142,9 +153,15 @@ impl Changes {
             .is_some_and(|until| Scn(self.told()).number() >= until.number())
     }
 
-    /// Whether [`take`](Self::take) can produce more output without more input.
-    pub fn has_more(&self) -> bool {
-        self.packed.is_some()
+    /// Whether the last [`take`](Self::take) stopped after DDL that the history is missing. Unless it
+    /// is given a [newer history](Self::share_history), the stream continues with a private copy.
+    pub fn wants_history(&self) -> bool {
+        self.tables.has_deferred()
+    }
+
+    /// Continues with the node's current history, which all consumers share.
+    pub fn share_history(&mut self, history: Option<Arc<History>>) {
+        self.tables.resolve(history);
     }
 
     /// Writes a heartbeat with the last delivered SCN. Does nothing inside a transaction.
@@ -159,83 +176,6 @@ impl Changes {
     /// Writes the error that ends the stream.
     pub fn put_error(&mut self, out: &mut Vec<u8>, text: &str) {
         self.lines.note(out, self.told(), "error", Some(text));
-    }
-
-    /// Decodes input and appends lines until `out` reaches 64 KiB. Returns the number of bytes
-    /// consumed. The input may end inside an event, but not inside its header; the next call
-    /// continues it.
-    pub fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, Unreadable> {
-        let mut at = self.unwanted.min(bytes.len());
-        self.unwanted -= at;
-        if !self.begun.is_empty() {
-            let missing = event_len(&self.begun) - self.begun.len();
-            let more = &bytes[..missing.min(bytes.len())];
-            self.begun.extend_from_slice(more);
-            at = more.len();
-            if at < missing {
-                return Ok(at);
-            }
-            let event = std::mem::take(&mut self.begun);
-            self.event(&event, self.checksum, out)?;
-        }
-        while out.len() < OUT_BYTES && !self.is_done() {
-            let rest = &bytes[at..];
-            if let Some(packed) = self.packed.take() {
-                self.unpack(packed, out)?;
-            } else if rest.is_empty() {
-                break;
-            } else if let Some(event) = rest.get(..event_len(rest)) {
-                self.event(event, self.checksum, out)?;
-                at += event.len();
-            } else {
-                self.begin_long(rest, out)?;
-                return Ok(bytes.len());
-            }
-        }
-        Ok(at)
-    }
-
-    /// Starts buffering or skipping an incomplete event.
-    fn begin_long(&mut self, part: &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
-        let head = Header::parse(part).expect("a header is never cut");
-        let len = head.len as usize;
-        let of = table_id(&part[HEADER_LEN..]).and_then(|id| self.tables.get(id));
-        let is_unwanted =
-            is_rows(head.kind) && matches!(of, Some(None)) || head.kind == kind::ROWS_QUERY;
-        if !is_unwanted && len <= EVENT_BYTES_MAX {
-            self.begun = Vec::with_capacity(len);
-            self.begun.extend_from_slice(part);
-            return Ok(());
-        }
-        self.unwanted = len - part.len();
-        if is_unwanted {
-            return Ok(());
-        }
-        let (mib, most) = (len >> 20, EVENT_BYTES_MAX >> 20);
-        self.report_unreadable(
-            format!("an event of {mib} MiB, and {most} MiB are the most that is read"),
-            out,
-        )
-    }
-
-    /// Reads the next event of a compressed transaction.
-    fn unpack(
-        &mut self,
-        mut packed: CompressedTransaction,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Unreadable> {
-        match packed.next_event() {
-            Ok(None) => Ok(()),
-            Ok(Some(event)) => {
-                self.event(event, Checksum::None, out)?;
-                self.packed = Some(packed);
-                Ok(())
-            }
-            Err(text) => {
-                self.is_block = false;
-                self.report_unreadable(text.to_owned(), out)
-            }
-        }
     }
 
     fn event(
@@ -257,7 +197,8 @@ impl Changes {
                 if let Some(scn) = clock(event) {
                     self.end(out);
                     self.lines.transaction.scn = scn;
-                    self.tables.skipped_to(self.number());
+                    let keeps_past = self.purpose != Purpose::Reader;
+                    self.tables.skipped_to(self.number(), keeps_past);
                 }
             }
             kind::FORMAT_DESCRIPTION => {
@@ -277,7 +218,7 @@ impl Changes {
                 );
             }
             kind::TABLE_MAP => read = self.tables.describe(body, self.number()),
-            _ if is_rows(head.kind) => read = self.rows(&head, body, out),
+            _ if is_rows(head.kind) => read = self.rows(head.kind, body, out),
             kind::QUERY => match Query::parse(event, checksum) {
                 Ok(query) if query.statement == b"BEGIN" => self.is_block = true,
                 Ok(query) => read = self.query(&statement(&query), out),
@@ -318,7 +259,7 @@ impl Changes {
         self.end(out);
         self.is_inside = true;
         self.lines.transaction = Transaction {
-            scn: self.lines.transaction.scn + 1,
+            scn: self.lines.transaction.scn.saturating_add(1),
             gtid: said.gtid,
             committed_us: match said.commit_timestamp {
                 0 => u64::from(head.timestamp) * 1_000_000,
@@ -340,31 +281,6 @@ impl Changes {
         if !self.is_block {
             self.end(out);
         }
-    }
-
-    fn rows(&mut self, head: &Header, body: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        let id = table_id(body).ok_or("a malformed event of rows")?;
-        match self.tables.get(id) {
-            Some(Some(table)) => {
-                let malformed = || format!("malformed rows of {}.{}", table.database, table.name);
-                let mut rows = Rows::parse(head.kind, body, table).ok_or_else(malformed)?;
-                let (mut before, mut after) = (Vec::new(), Vec::new());
-                while !rows.is_empty() {
-                    rows.next(table, &mut before, &mut after)
-                        .ok_or_else(malformed)?;
-                    self.lines.row(out, table, &before, &after)?;
-                    self.lines.place.1 += 1;
-                }
-            }
-            Some(None) => {}
-            // The dummy event that ends a statement has no table and no rows.
-            None if id == 0xff_ffff => {}
-            None => return Err("rows of a table that the binlog does not describe".to_owned()),
-        }
-        if ends_statement(body) {
-            self.tables.statement_ended();
-        }
-        Ok(())
     }
 
     fn query(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) -> Result<(), String> {
@@ -424,12 +340,12 @@ impl Changes {
                 is_uncertain,
                 ..statement.clone()
             };
-            return self.tables.define(self.number(), &statement, true);
+            return self.tables.record(self.number(), &statement);
         }
         let (database, tokens) = (&*statement.database, statement.tokens());
         let ddl = Ddl::parse(&tokens, database);
         if !matches!(ddl, Ddl::Other | Ddl::Keep(_)) {
-            self.tables.define(self.number(), statement, false);
+            self.tables.define(self.number(), statement);
         }
         let (mut named, rights) = (ddl.tables(), self.tables.rights());
         let may_see = match ddl {
