@@ -300,51 +300,37 @@ fn a_node_without_a_log_joins_any() {
 
 #[test]
 fn what_cannot_be_read_is_not_taken_and_the_node_says_why() {
-    // A command of version 200, and a truncated one.
-    for (body, why) in [
-        (&[2u8, 200][..], "too old for its cluster"),
-        (&[2, 1], "node 1 sends"),
-    ] {
-        let mut two = two();
-        let entry = Entry {
-            index: 1,
-            term: 1,
-            data: body.to_vec().into(),
-            ..Entry::default()
-        };
-        let append = Message {
-            msg_type: MessageType::MsgAppend,
-            entries: vec![entry].into(),
-            ..heartbeat(0)
-        };
-        two.told(says(1, 1, 0, append));
-        let status = two.status();
-        assert!(
-            status.last == 0
-                && status
-                    .not_serving_because
-                    .as_ref()
-                    .is_some_and(|text| text.contains(why)),
-            "{status:?}"
-        );
+    let mut two = two();
+    // A command of version 200.
+    two.told(says(1, 1, 0, append(&[2, 200])));
+    let status = two.status();
+    let because = status.not_serving_because.expect("a reason");
+    assert!(
+        status.last == 0 && because.contains("too old for its cluster"),
+        "{because}"
+    );
+}
+
+/// Builds a message that appends one entry to an empty log.
+fn append(body: &[u8]) -> Message {
+    let entry = Entry {
+        index: 1,
+        term: 1,
+        data: body.to_vec().into(),
+        ..Entry::default()
+    };
+    Message {
+        msg_type: MessageType::MsgAppend,
+        entries: vec![entry].into(),
+        ..heartbeat(0)
     }
 }
 
 #[test]
 fn malformed_entry_is_blamed_on_its_sender() {
     let mut two = two();
-    let entry = Entry {
-        term: 1,
-        index: 1,
-        data: vec![1].into(),
-        ..Entry::default()
-    };
-    let append = Message {
-        msg_type: MessageType::MsgAppend,
-        entries: vec![entry].into(),
-        ..heartbeat(0)
-    };
-    assert!(two.told(says(1, 1, 0, append)).is_empty());
+    // A truncated command.
+    assert!(two.told(says(1, 1, 0, append(&[2, 1]))).is_empty());
     for _ in 0..1_000 {
         two.told(Input::Tick);
     }
