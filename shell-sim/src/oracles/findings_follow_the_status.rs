@@ -29,7 +29,7 @@ pub struct HealthChecks {
     second: u64,
     /// For each alert kind, the number of consecutive failed checks and the number of checks since
     /// the last one that passed.
-    counts: [(u32, u32); Kind::ALL.len()],
+    counts: Vec<(u32, u32)>,
 }
 
 impl HealthChecks {
@@ -45,6 +45,7 @@ impl HealthChecks {
         status: &Status,
         is_unarchived: bool,
     ) -> Result<(), Violation> {
+        self.counts.resize(Kind::ALL.len(), (0, 0));
         if std::mem::replace(&mut self.second, second) + 1 != second {
             self.counts.fill((0, CONSECUTIVE_CHECKS));
         }
