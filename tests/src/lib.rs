@@ -31,6 +31,7 @@ pub mod replica_set;
 pub mod s3;
 pub mod scratch;
 pub mod side_by_side;
+pub mod terminal;
 pub mod topology;
 pub mod tree;
 pub mod wait;

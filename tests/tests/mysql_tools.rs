@@ -164,8 +164,7 @@ fn mysqlbinlog_prints_the_same_by_file_and_position() {
 
 #[test]
 fn mysqlbinlog_prints_the_same_error_for_a_position_past_the_end() {
-    // A node always says "source" in this error, where 5.7 says "master".
-    let both = start("past-the-end", Versions::all(V8_0).source_min(V8_0));
+    let both = start("past-the-end", Versions::all(V5_7));
     let past_the_end = [BY_POSITION, "binlog.000002", "--start-position=999999"];
     both.assert_same_output("mysqlbinlog", &[&past_the_end]);
 }
@@ -185,12 +184,35 @@ fn mysql_shows_what_the_source_shows() {
             &["--execute=SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged"],
         ],
     );
+    assert_same_character_sets(&both);
+
+    // The index has no commit times for 5.7.
+    let node = &both.cluster.nodes[0];
+    let (listing, _) = node.command(&["binlogs", "--json"], None);
+    let listing: serde_json::Value = serde_json::from_str(&listing).expect("JSON");
+    assert!(listing[0]["last_commit"].is_string(), "{listing}");
+    if both.client == V5_7 {
+        let (advice, _) = node.command(&["restore-point", "3"], None);
+        assert!(advice.contains("START SLAVE UNTIL"), "{advice}");
+        // With its default options, this build offers TLS 1.1 at most.
+        let refused = output_of(
+            V5_7,
+            both.node(),
+            "mysql",
+            &["--ssl-mode=PREFERRED", "--execute=SELECT 1"],
+        );
+        wait::until(&format!("the log explains {refused}"), seconds(10), || {
+            node.log().contains("--ssl-mode=DISABLED").then_some(())
+        });
+    }
 }
 
 #[test]
 fn mysql_shows_the_same_character_sets_and_collations() {
-    // A node always lists those of 8.0 and later.
-    let both = start("collations", Versions::all(V9_7).source_min(V8_0));
+    assert_same_character_sets(&start("collations", Versions::all(V9_7)));
+}
+
+fn assert_same_character_sets(both: &SideBySide) {
     both.assert_same_output(
         "mysql",
         &[

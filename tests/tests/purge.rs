@@ -11,6 +11,7 @@ use kingbus_tests::matrix::Versions;
 use kingbus_tests::mysqld::Server;
 use kingbus_tests::mysqld::Version::{V5_7, V8_0, V8_4};
 use kingbus_tests::scratch::Scratch;
+use kingbus_tests::terminal::Terminal;
 use kingbus_tests::topology::Topology;
 use kingbus_tests::wait::{self, seconds};
 use kingbus_tests::{alerts, binaries};
@@ -54,6 +55,25 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
         !done && text.contains("no binlog file nosuch.000001"),
         "{text}"
     );
+    let node = &stage.cluster.nodes[leader];
+    let dry_run = |arguments: &[&str], expected: &str| {
+        let (text, done) = node.command(&[arguments, &["--dry-run"]].concat(), None);
+        assert!(done && text.contains(expected), "{arguments:?}: {text}");
+    };
+    dry_run(&["purge", "--to", &newest], &format!("GTIDs {purged}\n"));
+    dry_run(&["purge", "--before", "now"], "Deletes 20 files");
+    dry_run(&["retention", "set", "--size", "1B"], "Deletes 20 files");
+    dry_run(&["retention", "set", "--age", "7d"], "Deletes no binlog");
+    dry_run(&["retention", "unset"], "unlimited");
+    dry_run(
+        &["members", "remove", &(away + 1).to_string()],
+        "with 2 of 2 up",
+    );
+    let status = node.status().expect("a status");
+    assert_eq!(status["purged"], "");
+    assert_eq!(status["retention_agreed"], false);
+    assert_eq!(status["members"].as_array().map(Vec::len), Some(3));
+
     wait::until("it is purged", seconds(30), || {
         let purge = ["purge", "--to", &newest];
         let (text, done) = stage.cluster.nodes[leader].command(&purge, None);
@@ -155,6 +175,8 @@ fn alert_names_the_reader_that_pins_old_binlog() {
         stage.source.run(&[&insert, "FLUSH BINARY LOGS"]);
     }
     wait_same_executed(&stage.source, &stage.replica, seconds(30));
+    let (text, done) = node.command(&["purge", "--to", "now"], None);
+    assert!(!done && text.contains("(the replica repl@"), "{text}");
     let set = ["retention", "set", "--age", "1s", "--held-age", "1h"];
     let (text, done) = node.command(&set, None);
     assert!(done, "{text}");
@@ -205,4 +227,60 @@ fn old_binlog_is_purged_only_while_free_space_is_low() {
     wait::until("old files are purged", seconds(60), || {
         (node.text("/first_file")? == newest).then_some(())
     });
+}
+
+#[test]
+fn retention_changes_only_as_requested_and_confirmed() {
+    let scratch = Scratch::new("confirmed");
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    cluster.nodes[0].configure("retain_for = \"3M\"");
+    cluster.start_all();
+    cluster.leader();
+    let node = &cluster.nodes[0];
+    node.wait_cluster_version(3);
+    let limits = || {
+        let status = node.status().expect("a status");
+        ["bytes", "seconds"].map(|name| status["retention"][name].as_u64())
+    };
+    wait::until("the value is reported", seconds(10), || {
+        let alert = ("ambiguous-setting".to_owned(), Some(1));
+        node.alerts()?.contains(&alert).then_some(())
+    });
+    assert_eq!(limits(), [None, None]);
+
+    let set = |flags: &[&str]| {
+        node.command(&[&["retention", "set"], flags].concat(), None)
+            .1
+    };
+    assert!(set(&["--age", "1d"]) && set(&["--size", "1GB"]));
+    assert!(!set(&[]) && !set(&["--age", "3M"]) && !set(&["--size", "0"]));
+    assert_eq!(limits(), [Some(1_000_000_000), Some(86_400)]);
+    let patch = |body| {
+        cluster
+            .admin("PATCH", "/v1/retention", body)
+            .expect("an answer")
+            .code
+    };
+    assert_eq!(
+        [r#"{"size":"20"}"#, "{}", r#"{"size":"none"}"#].map(patch),
+        [400, 400, 200]
+    );
+    assert_eq!(limits(), [None, Some(86_400)]);
+
+    let on_terminal = |flags: &str| {
+        let program = binaries::kingbus();
+        Terminal::start(&format!(
+            "{} retention set --admin 127.0.0.1:{} {flags}",
+            program.display(),
+            node.admin()
+        ))
+    };
+    for (answer, seconds) in [("\n", 86_400), ("y\n", 7_200)] {
+        let mut terminal = on_terminal("--age 2h");
+        terminal.answer("[y/N]", answer);
+        terminal.end();
+        assert_eq!(limits(), [None, Some(seconds)]);
+    }
+    on_terminal("--age 3h --yes").end();
+    assert_eq!(limits(), [None, Some(10_800)]);
 }

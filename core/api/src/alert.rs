@@ -98,6 +98,8 @@ pub enum Kind {
     ReplicaDisconnected,
     /// Another node sent a log entry or snapshot that cannot be decoded.
     MalformedMessage,
+    /// A node ignores an ambiguous value in its configuration.
+    AmbiguousSetting,
 }
 
 impl Kind {
@@ -132,6 +134,7 @@ impl Kind {
             | Kind::NotServing
             | Kind::ErrantGtids
             | Kind::PurgeBlocked
+            | Kind::AmbiguousSetting
             | Kind::ClusterMismatch
             | Kind::IdentityMismatch
             | Kind::MalformedMessage
@@ -141,7 +144,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 33] = [
+    pub const ALL: [Kind; 34] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -175,6 +178,7 @@ impl Kind {
         Kind::EventsDisabled,
         Kind::ReplicaDisconnected,
         Kind::MalformedMessage,
+        Kind::AmbiguousSetting,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -295,6 +299,13 @@ impl Kind {
                 Warning,
                 "The disks fill. What a replica or a node still needs stays for a while; then it goes, too.",
                 "Look at the replica or the node that the text names: let it catch up, or stop it.",
+            ),
+            Kind::AmbiguousSetting => (
+                "ambiguous-setting",
+                Warning,
+                "The node deletes no binlog by this value, so its disk may fill up.",
+                "Run `kingbus check-config` on the node to see both readings. Write the one you mean, and \
+                 reload the configuration with SIGHUP.",
             ),
             Kind::ClusterMismatch => (
                 "stranger",
@@ -517,7 +528,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::MalformedMessage as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::AmbiguousSetting as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

@@ -32,6 +32,15 @@ pub const NO_SUCH_FILE: &str = "Could not find first log file name in binary log
 pub const POSITION_PAST_END: &str =
     "Client requested source to start replication from position > file size";
 
+/// Rewords the errors that MySQL 5.7 has too, but with "master" for "source".
+pub fn in_words_of_5_7(text: &str) -> String {
+    text.replace("requested source to", "requested master to")
+        .replace(
+            "max_allowed_packet on source",
+            "max_allowed_packet on master",
+        )
+}
+
 /// Formats the error for a position inside an event. The next event starts at `begins`.
 pub fn inside_of_event_text(file: &str, position: u64, begins: u64) -> String {
     format!(

@@ -8,6 +8,8 @@ pub mod dump;
 pub mod dump_errors;
 pub mod facts;
 pub mod failover;
+pub mod input;
+pub mod purge_preview;
 pub mod refusal;
 pub mod report;
 pub mod retention;

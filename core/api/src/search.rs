@@ -5,6 +5,8 @@ use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
+use crate::input::position::Position;
+
 /// The key of a transaction search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SearchKey {
@@ -19,6 +21,18 @@ pub enum SearchKey {
 impl SearchKey {
     /// The error for a search by time that reaches the end of the log.
     pub const NOTHING_SINCE: &str = "nothing that was committed then or later is in the store";
+
+    /// Returns the key for a position, if the index can look it up directly.
+    pub fn of(position: &Position) -> Option<SearchKey> {
+        match position {
+            Position::Scn(scn) => Some(SearchKey::Scn(*scn)),
+            Position::Gtid(gtid) => Some(SearchKey::Gtid(*gtid)),
+            Position::Time(us) => Some(SearchKey::Time(*us)),
+            Position::Earliest | Position::Latest | Position::Gtids(_) | Position::File { .. } => {
+                None
+            }
+        }
+    }
 }
 
 /// The result of a transaction search.

@@ -75,6 +75,33 @@ pub struct NodeOptions {
     pub rejoin_step: u64,
     /// The failover steps that hooks take over.
     pub hooks: HookOptions,
+    /// The configuration keys that are ignored because their values are ambiguous.
+    pub ambiguous: AmbiguousKeys,
+}
+
+/// For each of [`AmbiguousKeys::NAMES`], whether its value is ambiguous.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AmbiguousKeys([bool; 4]);
+
+impl AmbiguousKeys {
+    /// The keys whose ambiguous values earlier releases accepted, so that a node must start with them.
+    pub const NAMES: [&str; 4] = [
+        "retain_bytes",
+        "retain_slack_bytes",
+        "retain_for",
+        "scrub_within",
+    ];
+
+    /// Selects the keys for which `is_ambiguous` holds.
+    pub fn matching(is_ambiguous: impl Fn(&str) -> bool) -> AmbiguousKeys {
+        AmbiguousKeys(AmbiguousKeys::NAMES.map(is_ambiguous))
+    }
+
+    /// Returns the names of the selected keys.
+    pub fn names(self) -> Vec<&'static str> {
+        let all = AmbiguousKeys::NAMES.into_iter().zip(self.0);
+        all.filter_map(|(name, is)| is.then_some(name)).collect()
+    }
 }
 
 impl Default for NodeOptions {
@@ -87,6 +114,7 @@ impl Default for NodeOptions {
             rejoins: false,
             rejoin_step: REJOIN_STEP,
             hooks: HookOptions::default(),
+            ambiguous: AmbiguousKeys::default(),
         }
     }
 }

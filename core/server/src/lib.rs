@@ -25,7 +25,6 @@ mod result;
 mod semi_sync;
 mod session;
 mod sql;
-mod time;
 mod variables;
 
 pub use accounts::StoredAccounts;
@@ -42,4 +41,3 @@ pub use node_request::{
 pub use packets::{Extent, Packets};
 pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, RESPONSES_BYTES_MAX, Session};
 pub use sql::Events;
-pub use time::text as time_text;

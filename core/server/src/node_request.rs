@@ -1,6 +1,7 @@
 //! Defines the requests that a session sends to the node to execute a statement, and the shell's
 //! replies.
 
+use kingbus_api::input::position::Position;
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
@@ -21,6 +22,8 @@ pub enum NodeRequest {
     Files,
     /// Locate a transaction: [`NodeReply::Found`].
     Find(SearchKey),
+    /// Locate the transaction at a position that has no search key: [`NodeReply::Found`].
+    Locate(Position),
     /// List events: [`NodeReply::Events`].
     Events(Events),
     /// Purge all files before this one: [`NodeReply::Done`].

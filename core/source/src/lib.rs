@@ -165,7 +165,10 @@ pub enum Misconfiguration {
         account: Option<String>,
     },
     /// `gtid_mode` is not `ON`.
-    GtidsOff,
+    GtidsOff {
+        /// The source's release, which decides how it is enabled.
+        release: Release,
+    },
     /// Binary logging is disabled.
     BinlogOff,
 }

@@ -259,11 +259,12 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, Failure> {
     let owned = text("gtid_owned", owned)?;
     let gtid_mode = text("gtid_mode", gtid_mode)?;
     if gtid_mode != "ON" {
+        let release = Release::of(&text("version", version)?);
         let text = format!(
             "the source has gtid_mode={gtid_mode}, and only transactions with GTIDs can be \
              followed: set gtid_mode=ON there (with enforce_gtid_consistency=ON)"
         );
-        return Err(Failure::from(text).caused_by(Misconfiguration::GtidsOff));
+        return Err(Failure::from(text).caused_by(Misconfiguration::GtidsOff { release }));
     }
     let server_id = text("server_id", server_id)?;
     let uuid = text("server_uuid", uuid)?;

@@ -34,7 +34,9 @@ pub(crate) fn tells(question: &NodeRequest) -> NodeReply {
             id: 13,
             any_user: false,
         } => NodeReply::Refused(1095, "You are not owner of thread 13".to_owned()),
-        NodeRequest::Find(_) => NodeReply::Refused(1220, "it is not in the store".to_owned()),
+        NodeRequest::Find(_) | NodeRequest::Locate(_) => {
+            NodeReply::Refused(1220, "it is not in the store".to_owned())
+        }
         NodeRequest::Accounts => NodeReply::Accounts(Default::default()),
         NodeRequest::Kill { .. }
         | NodeRequest::ChangeAccount(_)

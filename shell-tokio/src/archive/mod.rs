@@ -9,6 +9,7 @@
 pub mod blocks;
 pub mod bucket;
 mod download;
+mod locate;
 mod location;
 mod repair_copies;
 

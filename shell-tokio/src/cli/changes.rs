@@ -10,14 +10,14 @@ use super::node_args::NodeArgs;
 pub(super) struct ChangesArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Begin behind this: the scn of a line, a GTID set, a time, earliest or latest [default: latest]
-    #[arg(long, value_name = "PLACE")]
+    /// Start after an SCN, GTID or GTID set, or at a time, FILE:OFFSET, earliest or latest [default: latest]
+    #[arg(long, value_name = "POSITION")]
     after: Option<String>,
     /// Begin where the consumer of this name is
     #[arg(long, value_name = "NAME", conflicts_with = "after")]
     consumer: Option<String>,
-    /// End behind this scn, or with `latest` behind what is there now [default: never]
-    #[arg(long, value_name = "PLACE")]
+    /// Stop after an SCN or GTID, before a time or FILE:OFFSET, or at latest [default: never]
+    #[arg(long, value_name = "POSITION")]
     until: Option<String>,
     /// Tables, such as 'shop.*,!shop.log' [default: all]
     #[arg(long, value_name = "PATTERNS")]

@@ -1,14 +1,17 @@
 //! Implements `kingbus consumers`.
 
 use clap::Subcommand;
+use kingbus_core::api::input::position::Position;
 use kingbus_core::api::status::ConsumerStatus;
 use serde_json::json;
 
 use super::client::{Method, encoded};
+use super::find::locate;
 use super::node_args::NodeArgs;
 use super::output::{pretty, say};
 use super::status_text::table;
 use crate::http::consumers::NewPlace;
+use crate::os::timestamp;
 
 const PATH: &str = "/v1/consumers";
 
@@ -29,8 +32,8 @@ pub enum ConsumersCommand {
         node: NodeArgs,
         /// What it is called
         name: String,
-        /// The scn of the last transaction that it has
-        scn: u64,
+        /// The SCN or GTID of the last transaction that it has processed
+        scn: String,
     },
     /// Keep nothing for a program any more
     Remove {
@@ -69,8 +72,17 @@ impl ConsumersCommand {
             }
             ConsumersCommand::Set { node, name, scn } => {
                 let path = format!("{PATH}/{}", encoded(&name));
-                node.client()?
-                    .ask(Method::Put(json!(NewPlace { scn })), &path)?;
+                let client = node.client()?;
+                let scn = match Position::parse(&scn, &timestamp::clock())? {
+                    Position::Scn(scn) => scn.0,
+                    last @ (Position::Gtid(_) | Position::Gtids(_) | Position::Latest) => {
+                        locate(&client, &last)?.scn.0
+                    }
+                    next @ (Position::Earliest | Position::Time(_) | Position::File { .. }) => {
+                        locate(&client, &next)?.scn.0.saturating_sub(1)
+                    }
+                };
+                client.ask(Method::Put(json!(NewPlace { scn })), &path)?;
                 say("done: all nodes know it\n")
             }
             ConsumersCommand::Remove { node, name } => {

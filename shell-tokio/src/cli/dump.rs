@@ -4,19 +4,18 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use kingbus_core::api::input::position::Position;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::archive::{Bound, Excerpt};
 use kingbus_core::base::types::Coordinate;
-use kingbus_core::source::number;
+use kingbus_core::binlog::gtid::GtidSet;
 
 use super::client::Client;
-use super::find::place_path;
+use super::find::{locate, parse_position};
 use super::node_args::NodeArgs;
 use super::output_file::NewFile;
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
-use crate::http::binlogs::Place;
-use crate::os::timestamp;
 
 /// Which binlog, and where to.
 #[derive(Debug, Args)]
@@ -26,30 +25,25 @@ pub(super) struct DumpArgs {
     /// Folder for the files; those that are there already are not fetched again
     #[arg(long, value_name = "FOLDER")]
     to: PathBuf,
-    /// Begin at a time, a FILE or FILE:POSITION, or leave out a GTID set [default: the oldest file]
-    #[arg(long, value_name = "PLACE")]
+    /// Start at a GTID, SCN, time, FILE or FILE:OFFSET, or skip a GTID set [default: earliest]
+    #[arg(long, value_name = "POSITION")]
     from: Option<String>,
-    /// End before a time or FILE:POSITION, or with a FILE or the last transaction of a GTID set
-    /// [default: now]
-    #[arg(long, value_name = "PLACE")]
+    /// Stop after a GTID, SCN, FILE or GTID set, or before a time or FILE:OFFSET [default: now]
+    #[arg(long, value_name = "POSITION")]
     until: Option<String>,
 }
 
 impl DumpArgs {
     pub(super) fn run(&self) -> Result<(), String> {
         let client = self.node.client()?;
-        let bound = |option: &str, said: &Option<String>, whole| {
-            let found = said
+        let bound = |option: &str, text: &Option<String>, side| {
+            let found = text
                 .as_ref()
-                .map(|said| bound(&client, said.trim(), whole))
-                .transpose();
+                .map_or(Ok(None), |text| bound(&client, text, side));
             found.map_err(|refusal| Refusal::new(refusal.code, format!("{option}: {refusal}")))
         };
-        let from = bound("--from", &self.from, 0)?;
-        let until = match bound("--until", &self.until, u64::MAX) {
-            Err(refusal) if refusal.code == ErrorCode::NotReceived => None,
-            found => found?.map(|(until, _)| until),
-        };
+        let from = bound("--from", &self.from, Side::From)?;
+        let until = bound("--until", &self.until, Side::Until)?.map(|(until, _)| until);
         let (from, is_first) = from.unzip();
         let mut files = RemoteFile::own(&client)?;
         if from
@@ -92,31 +86,38 @@ impl DumpArgs {
     }
 }
 
-/// Parses a bound, and also returns whether it is a time before the first transaction. `whole` is
-/// the position to use for a file name without one.
-fn bound(client: &Client, said: &str, whole: u64) -> Result<(Bound, bool), Refusal> {
-    let place = |file: &str, position| {
-        Bound::Place(Coordinate {
-            file: file.to_owned(),
-            position,
-        })
+/// An end of the range to dump.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    From,
+    Until,
+}
+
+/// Parses a bound, and also returns whether it is a time before the first transaction. Returns `None`
+/// if the range is open on this side.
+fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)>, Refusal> {
+    let position = parse_position(client, text);
+    let position = position.map_err(|text| Refusal::new(ErrorCode::InvalidRequest, text))?;
+    let at = |file, position| Bound::Place(Coordinate { file, position });
+    let bound = match (position, side) {
+        (Position::Earliest, Side::From) | (Position::Latest, Side::Until) => return Ok(None),
+        (Position::Gtids(gtids), _) => Bound::Gtids(gtids),
+        (Position::Gtid(gtid), Side::Until) => Bound::Gtids(GtidSet::of(gtid)),
+        (Position::File { name, offset }, Side::From) => at(name, offset.unwrap_or(0)),
+        (Position::File { name, offset }, Side::Until) => at(name, offset.unwrap_or(u64::MAX)),
+        (position @ Position::Scn(_), Side::Until) => {
+            Bound::Gtids(GtidSet::of(locate(client, &position)?.gtid))
+        }
+        (position, _) => {
+            return match locate(client, &position) {
+                Err(refusal) if side == Side::Until && refusal.code == ErrorCode::NotReceived => {
+                    Ok(None)
+                }
+                found => found.map(|found| Some((at(found.file, found.position), found.is_first))),
+            };
+        }
     };
-    let invalid = |text| Refusal::new(ErrorCode::InvalidRequest, text);
-    if let Ok(us) = timestamp::parse(said) {
-        let found: Place = client.get(&place_path(&timestamp::text(us)).map_err(invalid)?)?;
-        return Ok((place(&found.file, found.position), found.is_first));
-    }
-    let (file, position) = said
-        .rsplit_once(':')
-        .map_or((said, Ok(whole)), |(file, at)| (file, at.parse()));
-    match (said.parse(), position) {
-        (Ok(gtids), _) => Ok((Bound::Gtids(gtids), false)),
-        (_, Ok(position)) if number(file).is_some() => Ok((place(file, position), false)),
-        _ => Err(invalid(format!(
-            "`{said}` is no GTID set, no time such as 2026-12-22T10:00:00Z, and no place such as \
-             binlog.000042:157"
-        ))),
-    }
+    Ok(Some((bound, false)))
 }
 
 /// Selects the files between the bounds. Fails if there are none or there is a gap.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use kingbus_core::api::failover::{CheckCode, FailoverStatus};
+use kingbus_core::api::input::duration;
 use serde_json::{Value, json};
 
 use super::client::{Client, Method, encoded};
@@ -11,7 +12,6 @@ use super::node_args::NodeArgs;
 use super::output::{pretty, say, show};
 use super::source::SourceArgs;
 use super::{failover_text, listings};
-use crate::config::user_input;
 
 const PATH: &str = "/v1/source/candidates";
 
@@ -156,10 +156,10 @@ impl RemoveArgs {
 impl FailoverArgs {
     pub(super) fn run(&self) -> Result<(), String> {
         let after_ms = self.after.as_deref().map(|text| {
-            let ms = user_input::span(text).and_then(|span| u64::try_from(span.as_millis()).ok());
-            ms.ok_or_else(|| {
-                format!("--after: `{text}` is not a duration of at least 1s, such as 5s or 1min")
-            })
+            match duration::parse_ms(text).map_err(|error| format!("--after: {error}"))? {
+                ms @ 1_000.. => Ok(ms),
+                _ => Err(format!("--after: `{text}` must be at least 1s")),
+            }
         });
         let after_ms = after_ms.transpose()?;
         let body = json!({ "after_ms": after_ms, "promotes": self.promote });

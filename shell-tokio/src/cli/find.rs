@@ -3,7 +3,11 @@
 use std::collections::VecDeque;
 
 use clap::Args;
+use kingbus_core::api::input::position::Position;
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::archive::{Match, TextSearch};
+use kingbus_core::binlog::gtid::Gtid;
+use kingbus_core::binlog::scn::Scn;
 use serde_json::json;
 
 use super::client::{Client, encoded, note};
@@ -11,11 +15,9 @@ use super::node_args::NodeArgs;
 use super::output::{pretty, say};
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
+use super::status::fetch_status;
 use crate::http::binlogs::Place;
 use crate::os::timestamp;
-
-/// The length of a UUID. Timestamps are shorter.
-const GTID_CHARS_MIN: usize = 36;
 
 /// Statements are truncated to this length in text output.
 const STATEMENT_CHARS_MAX: usize = 200;
@@ -28,8 +30,8 @@ pub(super) struct FindArgs {
     /// As JSON
     #[arg(long)]
     json: bool,
-    /// A GTID, scn:NUMBER, or a time such as 2026-12-22T10:00:00Z: then the first transaction from there on
-    #[arg(value_name = "GTID|scn:NUMBER|TIME", required_unless_present = "text")]
+    /// A GTID or SCN; or a time or FILE:OFFSET, for the first transaction from there on
+    #[arg(value_name = "POSITION", required_unless_present = "text")]
     what: Option<String>,
     /// The newest transaction with this text in a statement, such as 'DROP TABLE orders'
     #[arg(long, conflicts_with = "what")]
@@ -45,7 +47,8 @@ impl FindArgs {
         let Some(what) = &self.what else {
             return self.search(self.text.as_deref().unwrap_or_default());
         };
-        let place: Place = self.node.client()?.get(&place_path(what)?)?;
+        let client = self.node.client()?;
+        let place = locate(&client, &parse_position(&client, what)?)?;
         if self.json {
             return say(&pretty(&json!(place)));
         }
@@ -129,7 +132,7 @@ impl FindArgs {
             {
                 let (gtid, position, file) = (transaction.gtid, transaction.position, &file.name);
                 let committed = timestamp::text(transaction.committed_us);
-                let previous = previous.or_else(|| Some(before(client, &gtid.to_string())?.gtid));
+                let previous = previous.or_else(|| Some(before(client, gtid)?.gtid));
                 if !self.json {
                     let follows =
                         previous.map_or_else(String::new, |gtid| format!("follows   {gtid}\n"));
@@ -150,19 +153,28 @@ impl FindArgs {
 }
 
 /// Returns the preceding transaction, if it is stored.
-fn before(client: &Client, gtid: &str) -> Option<Place> {
-    let find = |what: &str| client.get::<Place>(&place_path(what).ok()?).ok();
-    find(&format!("scn:{}", find(gtid)?.scn.0.checked_sub(1)?))
+fn before(client: &Client, gtid: Gtid) -> Option<Place> {
+    let scn = locate(client, &Position::Gtid(gtid)).ok()?.scn;
+    locate(client, &Position::Scn(Scn(scn.0.checked_sub(1)?))).ok()
 }
 
-/// Builds the request path that looks up a transaction by GTID, `scn:NUMBER` or time.
-pub(super) fn place_path(what: &str) -> Result<String, String> {
-    let what = what.trim();
-    let is_gtid = what.contains(':') && what.len() > GTID_CHARS_MIN;
-    let (field, wanted) = match what.strip_prefix("scn:") {
-        Some(scn) => ("scn", scn.trim().to_owned()),
-        None if is_gtid => ("gtid", what.to_owned()),
-        None => ("time", timestamp::text(timestamp::parse(what)?)),
+/// Parses a position on the command line.
+pub(super) fn parse_position(client: &Client, text: &str) -> Result<Position, String> {
+    let last_scn = || fetch_status(client).map(|node| node.status.scn);
+    Position::parse_or_unix_time(text, &timestamp::clock(), last_scn)
+}
+
+/// Looks up the transaction at a position.
+pub(super) fn locate(client: &Client, position: &Position) -> Result<Place, Refusal> {
+    // Older nodes do not know the parameter `at`.
+    let (parameter, value) = match position {
+        Position::Scn(scn) => ("scn", scn.to_string()),
+        Position::Gtid(gtid) => ("gtid", gtid.to_string()),
+        Position::Time(us) => ("time", timestamp::text(*us)),
+        Position::Earliest => ("at", "earliest".to_owned()),
+        Position::Latest => ("at", "latest".to_owned()),
+        Position::Gtids(gtids) => ("at", gtids.to_string()),
+        Position::File { name, offset } => ("at", format!("{name}:{}", offset.unwrap_or(0))),
     };
-    Ok(format!("/v1/transaction?{field}={}", encoded(&wanted)))
+    client.get(&format!("/v1/transaction?{parameter}={}", encoded(&value)))
 }

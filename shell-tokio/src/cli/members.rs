@@ -10,8 +10,11 @@ use kingbus_core::api::status::{MemberStatus, Status};
 use kingbus_core::base::version::Version;
 
 use super::client::{Client, Method, note};
+use super::confirm::ConfirmArgs;
+use super::members_preview::removal;
 use super::node_args::NodeArgs;
 use super::output::{pretty, say};
+use super::status::fetch_status;
 use super::status_text;
 use crate::http::members::Change;
 
@@ -20,6 +23,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// A running node sends a health report within this time.
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval at which a waiting command repeats that the new node is unreachable.
+const REMINDER_PAUSE: Duration = Duration::from_secs(60);
 
 /// Maximum number of retries of a change that raced with one made by the leader itself.
 const CONFLICT_RETRIES_MAX: u32 = 5;
@@ -60,6 +66,8 @@ pub enum MembersCommand {
         /// Remove this node in the same step; may be repeated
         #[arg(long, value_name = "ID")]
         remove: Vec<u64>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Make voters learners
     Demote {
@@ -76,6 +84,8 @@ pub enum MembersCommand {
         /// Their numbers
         #[arg(required = true)]
         ids: Vec<u64>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Put a new node in the place of another one: adds it, waits until it has caught up, then removes the
     /// old one
@@ -88,6 +98,8 @@ pub enum MembersCommand {
         new: u64,
         /// Where other nodes reach the new one
         address: String,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Bring back this node after its disk was replaced: it takes a new number, gets the log, and votes again
     Rejoin {
@@ -114,7 +126,8 @@ impl MembersCommand {
                 old,
                 new,
                 address,
-            } => return replace(&node.client()?, old, new, address),
+                confirm,
+            } => return replace(&node.client()?, old, new, address, &confirm),
             MembersCommand::Rejoin { node } => return rejoin(&node.client()?),
             MembersCommand::Add {
                 node,
@@ -125,7 +138,17 @@ impl MembersCommand {
             MembersCommand::Add {
                 node, id, address, ..
             } => (node, vec![add(id, address, false)]),
-            MembersCommand::Promote { node, ids, remove } => {
+            MembersCommand::Promote {
+                node,
+                ids,
+                remove,
+                confirm,
+            } => {
+                let effect = || removal(&fetch_status(&node.client()?)?.status, &remove, &ids);
+                let is_harmless = remove.is_empty() && !confirm.is_dry_run();
+                if !is_harmless && !confirm.proceed("Change the members?", effect)? {
+                    return Ok(());
+                }
                 let promoted = ids.into_iter().map(Change::Promote);
                 let removed = remove.into_iter().map(Change::Remove);
                 (node, promoted.chain(removed).collect())
@@ -133,7 +156,11 @@ impl MembersCommand {
             MembersCommand::Demote { node, ids } => {
                 (node, ids.into_iter().map(Change::Demote).collect())
             }
-            MembersCommand::Remove { node, ids } => {
+            MembersCommand::Remove { node, ids, confirm } => {
+                let effect = || removal(&fetch_status(&node.client()?)?.status, &ids, &[]);
+                if !confirm.proceed("Remove from the cluster?", effect)? {
+                    return Ok(());
+                }
                 (node, ids.into_iter().map(Change::Remove).collect())
             }
         };
@@ -180,7 +207,7 @@ fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
     if !by_itself {
         note("only this command promotes the node: if it is interrupted, run it again");
     }
-    when_caught_up(client, |members| match find(members, id) {
+    when_caught_up(client, id, |members| match find(members, id) {
         Some(member) if member.role == MemberRole::Voter => Ok(Vec::new()),
         Some(member) if by_itself && !is_to_vote(member) => Err(format!(
             "node {id} was demoted meanwhile, and stays a learner"
@@ -191,15 +218,31 @@ fn add_voter(client: &Client, id: u64, address: String) -> Result<(), String> {
 }
 
 /// Replaces node `old` with node `new`. Resumes an interrupted attempt.
-fn replace(client: &Client, old: u64, new: u64, address: String) -> Result<(), String> {
+fn replace(
+    client: &Client,
+    old: u64,
+    new: u64,
+    address: String,
+    confirm: &ConfirmArgs,
+) -> Result<(), String> {
     let before = members(client)?;
     let Some(leaves) = find(&before, old) else {
         return Err(format!(
             "node {old} is not a member: nothing is to be replaced"
         ));
     };
+    let effect = || {
+        let promoted = Vec::from_iter(is_to_vote(leaves).then_some(new));
+        let removal = removal(&fetch_status(client)?.status, &[old], &promoted)?;
+        Ok(format!(
+            "Adds node {new} ({address}), and waits until it has caught up.\n{removal}"
+        ))
+    };
+    if !confirm.proceed("Replace the node?", effect)? {
+        return Ok(());
+    }
     add_missing(client, &before, new, add(new, address, false))?;
-    when_caught_up(client, |members| {
+    when_caught_up(client, new, |members| {
         let votes = find(members, new).is_some_and(|member| member.role == MemberRole::Voter);
         let promoted = (is_to_vote(leaves) && !votes).then_some(Change::Promote(new));
         Ok(promoted.into_iter().chain([Change::Remove(old)]).collect())
@@ -242,7 +285,9 @@ fn add_missing(
         return Ok(());
     }
     change(client, vec![add])?;
-    note(&format!("node {id} is added, and gets the log"));
+    note(&format!(
+        "added node {id} as a learner; waiting for it to catch up"
+    ));
     Ok(())
 }
 
@@ -250,11 +295,26 @@ fn add_missing(
 /// the meantime.
 fn when_caught_up(
     client: &Client,
+    id: u64,
     lacking: impl Fn(&[MemberStatus]) -> Result<Vec<Change>, String>,
 ) -> Result<(), String> {
     let (begun, mut told, mut overtaken) = (Instant::now(), String::new(), 0);
+    let mut reminder = begun + FIRST_REPORT_TIMEOUT;
     loop {
-        let changes = lacking(&members(client)?)?;
+        let members = members(client)?;
+        let changes = lacking(&members)?;
+        // A node announces its version with its first message.
+        let unseen = find(&members, id).filter(|member| member.supported_version.is_none());
+        if let Some(MemberStatus { address, .. }) = unseen.filter(|_| Instant::now() >= reminder) {
+            reminder += REMINDER_PAUSE;
+            note(&format!(
+                "node {id} has not answered at {address} for {} s. Check that it is running with \
+                 cluster.id = {id}, join = true and the cluster's secret, and that the other nodes can \
+                 reach this address. If the address is wrong, press Ctrl-C and run `kingbus members \
+                 remove {id}`",
+                begun.elapsed().as_secs()
+            ));
+        }
         if changes.is_empty() {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 mod archive;
 mod changes;
 mod client;
+mod confirm;
 mod consumers;
 mod dump;
 mod failover;
@@ -14,13 +15,16 @@ mod inspect_log;
 mod listings;
 mod local_node;
 mod members;
+mod members_preview;
 mod node_args;
 mod option_files;
 mod output;
 mod output_file;
 mod progress;
+mod purge;
 mod recover;
 mod remote_files;
+mod replica_sql;
 mod replicas;
 mod restore;
 mod retention;
@@ -48,6 +52,7 @@ use self::listings::ListingArgs;
 use self::members::MembersCommand;
 use self::node_args::NodeArgs;
 use self::output::say;
+use self::purge::PurgeArgs;
 use self::recover::RecoverArgs;
 use self::restore::RestoreArgs;
 use self::source::SourceCommand;
@@ -109,14 +114,8 @@ enum Command {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Forget old binlog files, on all nodes
-    Purge {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// Everything before this binlog file goes, as with PURGE BINARY LOGS TO
-        #[arg(long, value_name = "FILE")]
-        to: String,
-    },
+    /// Delete old binlog files on all nodes
+    Purge(PurgeArgs),
     /// Show or change how much binlog is kept, on all nodes
     Retention {
         #[command(subcommand)]
@@ -204,17 +203,18 @@ impl Cli {
                 });
                 serve::run(&config)
             }
-            Command::Purge { node, to } => {
-                let body = json!({ "to": to });
-                node.client()?.ask(Method::Post(body), "/purge")?;
-                say("done: a majority of the nodes knows; each deletes its files by itself\n")
-            }
+            Command::Purge(purge) => purge.run(),
             Command::CheckConfig { file, named } => {
                 let file = file.or(named).unwrap_or_else(local_node::place);
                 logging::start(&Log::default());
                 let config = Config::load(&file).map_err(|error| error.to_string());
                 logging::flush();
                 let config = config?;
+                let mistakes: Vec<String> =
+                    config.mistakes().iter().map(ToString::to_string).collect();
+                if !mistakes.is_empty() {
+                    return Err(mistakes.join("\n"));
+                }
                 say(&format!(
                     "{} can be used by node {}\n",
                     file.display(),

@@ -7,14 +7,14 @@ use clap::Args;
 use super::client::{Client, Encryption, note};
 use super::local_node;
 use super::option_files::{secret, text_of};
-use crate::config::ADMIN_DEFAULT;
+use crate::config::{ADMIN_DEFAULT, user_input};
 use crate::http::cross_site;
 
 /// Which node to ask.
 #[derive(Debug, Args)]
 pub struct NodeArgs {
-    /// The node's admin.listen; after https:// nothing is sent there without encryption [default: that of
-    /// the configuration on this machine, or 127.0.0.1:9306]
+    /// The node's admin.listen, as HOST (port 9306), HOST:PORT or a URL; https:// requires TLS [default:
+    /// that of the configuration on this machine, or 127.0.0.1:9306]
     #[arg(long, value_name = "ADDRESS", env = "KINGBUS_ADMIN")]
     admin: Option<String>,
     /// File with the node's admin.token; or KINGBUS_ADMIN_TOKEN in the environment [default: that of the
@@ -43,7 +43,12 @@ impl NodeArgs {
             Some(None) => (None, self.admin.as_deref()),
             None => (None, None),
         };
-        let named = named.map(|named| named.trim_end_matches('/'));
+        let named = named.map(|named| match scheme {
+            // A URL without a port means that of its scheme, as behind a proxy.
+            Some(_) => named.trim_end_matches('/').to_owned(),
+            None => with_port(named.trim_end_matches('/')),
+        });
+        let named = named.as_deref();
         // With an explicit address, do not warn about ignored configuration files.
         let say = |text: &str| {
             if named.is_none() {
@@ -92,5 +97,28 @@ impl NodeArgs {
         };
         let address = named.map_or_else(|| at.clone(), str::to_owned);
         Client::new(address, at, encryption, ca.as_deref(), token, token_error)
+    }
+}
+
+/// Appends the default admin port to an address that has none.
+fn with_port(address: &str) -> String {
+    let (_, port) = ADMIN_DEFAULT.rsplit_once(':').expect("it has a port");
+    match user_input::host(address) {
+        Ok((host, None)) => format!("{host}:{port}"),
+        Ok((_, Some(_))) | Err(_) => address.trim().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_without_a_port_gets_the_admin_port() {
+        let addresses = ["db1", "db1:80", "::1", "[::1]", "[::1]:7"].map(with_port);
+        assert_eq!(
+            addresses,
+            ["db1:9306", "db1:80", "[::1]:9306", "[::1]:9306", "[::1]:7"]
+        );
     }
 }

@@ -14,6 +14,7 @@ use kingbus_core::node::io::{DiskEffect, DiskInput};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::cli::confirm::ConfirmArgs;
 use crate::cli::output::say;
 use crate::cli::status_text::table;
 use crate::config::Config;
@@ -40,6 +41,8 @@ pub struct RecoverArgs {
     /// come back
     #[arg(long)]
     begin: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// A summary of the log in a data directory.
@@ -95,6 +98,17 @@ impl RecoverArgs {
                 "{}: there is no log to go on with",
                 config.data.display()
             ));
+        }
+        let effect = format!(
+            "Makes node {} the only member of a new cluster. The other nodes can never rejoin \
+             with their data.\n",
+            config.node()
+        );
+        if !self
+            .confirm
+            .proceed("Force a new cluster?", || Ok(effect))?
+        {
+            return Ok(());
         }
         let founder = loop {
             if let Some(founder) = DiskId::new(os::random()) {

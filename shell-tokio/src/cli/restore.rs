@@ -2,34 +2,50 @@
 //! before a transaction.
 
 use clap::Args;
+use kingbus_core::api::input::position::Position;
 
-use super::find::place_path;
+use super::find::{locate, parse_position};
 use super::node_args::NodeArgs;
 use super::output::say;
+use super::replica_sql::DialectArgs;
+use super::status::fetch_status;
 use crate::http::binlogs::Place;
+use crate::os::timestamp;
 
 /// Before which transaction.
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// The first transaction that is not to come back: a GTID, scn:NUMBER, or a time such as
-    /// 2026-12-22T10:00:00Z
-    #[arg(value_name = "GTID|scn:NUMBER|TIME", required_unless_present = "time")]
+    /// The first transaction to leave out: a GTID, an SCN, a time or FILE:OFFSET
+    #[arg(value_name = "POSITION", required_unless_present = "time")]
     before: Option<String>,
     /// The same for a time
     #[arg(long, conflicts_with = "before")]
     time: Option<String>,
+    #[command(flatten)]
+    dialect: DialectArgs,
 }
 
 impl RestoreArgs {
     pub(super) fn run(&self) -> Result<(), String> {
-        let before = self
-            .before
-            .as_deref()
-            .or(self.time.as_deref())
-            .unwrap_or_default();
-        let place: Place = self.node.client()?.get(&place_path(before)?)?;
+        let client = self.node.client()?;
+        let position = match (&self.before, &self.time) {
+            (Some(before), _) => parse_position(&client, before)?,
+            (None, time) => {
+                let text = time.as_deref().unwrap_or_default();
+                timestamp::parse(text)
+                    .map(Position::Time)
+                    .or_else(|error| parse_position(&client, text).or(Err(error)))?
+            }
+        };
+        if let Position::Gtids(_) | Position::Latest = position {
+            return Err(
+                "give the first transaction to leave out: one GTID, an SCN, a time or FILE:OFFSET"
+                    .to_owned(),
+            );
+        }
+        let place = locate(&client, &position)?;
         if place.is_first {
             return Err(format!(
                 "the store has nothing from before then: its first transaction is {}, committed {}",
@@ -43,17 +59,26 @@ impl RestoreArgs {
             committed,
             ..
         } = place;
+        let dialect = self
+            .dialect
+            .or_source(fetch_status(&client)?.status.source.version.as_deref());
+        let change = dialect.change_source(("'NODE'", 3307), "'repl'", "'PASSWORD'", &[]);
+        let replica = dialect.replica();
+        let column = if dialect.is_current() {
+            "Replica_SQL_Running"
+        } else {
+            "Slave_SQL_Running"
+        };
         say(&format!(
             "-- Everything before {gtid}, which was committed {committed} ({file}:{position}).\n\
              -- Restore a backup from before then, with its GTIDs. Run this on the restored server, with\n\
-             -- the address of a node and the account of replicas:\n\
-             CHANGE REPLICATION SOURCE TO SOURCE_HOST='NODE', SOURCE_PORT=3307, SOURCE_USER='repl',\n  \
-             SOURCE_PASSWORD='PASSWORD', SOURCE_AUTO_POSITION=1, SOURCE_SSL=1;\n\
-             START REPLICA UNTIL SQL_BEFORE_GTIDS='{gtid}';\n\
-             -- It is there when this says that Replica_SQL_Running is No, without an error:\n\
-             SHOW REPLICA STATUS;\n\
+             -- the address of a node and the replication account:\n\
+             {change}\
+             START {replica} UNTIL SQL_BEFORE_GTIDS='{gtid}';\n\
+             -- It is done when this shows {column}: No, without an error:\n\
+             SHOW {replica} STATUS;\n\
              -- Then:\n\
-             STOP REPLICA; RESET REPLICA ALL;\n"
+             STOP {replica}; RESET {replica} ALL;\n"
         ))
     }
 }

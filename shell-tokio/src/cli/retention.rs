@@ -1,22 +1,28 @@
 //! Implements `kingbus retention`.
 
 use clap::{Args, Subcommand};
-use kingbus_core::api::retention::Limits;
+use kingbus_core::api::purge_preview;
+use kingbus_core::api::retention::{Limits, LimitsChange};
+use kingbus_core::api::status::Status;
 use serde_json::json;
 
-use super::client::Method;
+use super::client::{Client, Method};
+use super::confirm::ConfirmArgs;
 use super::node_args::NodeArgs;
 use super::output::{pretty, say};
-use super::{status, status_text};
-use crate::config::{units, user_input};
-use crate::http::retention::NewRetention;
+use super::status::fetch_status;
+use super::{purge, status_text};
+use crate::os;
 
 const PATH: &str = "/v1/retention";
 
-/// What is done with it.
+/// The limits in the node's configuration file.
+const CONFIGURED_PATH: &str = "/v1/retention/configured";
+
+/// Subcommands of `kingbus retention`.
 #[derive(Debug, Subcommand)]
 pub enum RetentionCommand {
-    /// Show how much binlog is kept
+    /// Show the retention limits
     Show {
         #[command(flatten)]
         node: NodeArgs,
@@ -24,47 +30,43 @@ pub enum RetentionCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Keep so much on all nodes from now on, whatever their configurations say
+    /// Change retention limits for the whole cluster. Limits that are not given keep their values
     Set {
         #[command(flatten)]
         node: NodeArgs,
         #[command(flatten)]
         limits: LimitArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
-    /// Keep as much as the configuration of the leader says
+    /// Go back to the limits in the leader's configuration file
     Unset {
         #[command(flatten)]
         node: NodeArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
 }
 
-/// What goes by itself: whole binlog files that are beyond one of these. Without any, all binlog stays.
+/// The limits to change. Whole binlog files that exceed any limit are purged.
 #[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
 pub struct LimitArgs {
-    /// Keep at least so much, such as 100GB; what is older goes
-    #[arg(long, value_name = "SIZE", value_parser = size)]
-    size: Option<u64>,
-    /// Keep files for so long after their end, such as 7d
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
-    age: Option<u64>,
-    /// Have so much stay free on the disk of each node, at the cost of the oldest files
-    #[arg(long, value_name = "SIZE", value_parser = size)]
-    free: Option<u64>,
-    /// Keep so much more for a replica or a node that is behind [default: 16GiB]
-    #[arg(long, value_name = "SIZE", value_parser = size)]
-    held_size: Option<u64>,
-    /// Keep files for so much longer for a replica or a node that is behind [default: 1d]
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
-    held_age: Option<u64>,
-}
-
-fn size(text: &str) -> Result<u64, String> {
-    user_input::size(text).ok_or_else(|| "no size such as 100GB or 500MiB".to_owned())
-}
-
-fn seconds(text: &str) -> Result<u64, String> {
-    let span = user_input::span(text).ok_or_else(|| "no time such as 7d, 12h or 30min".to_owned());
-    span.map(|span| span.as_secs())
+    /// Retain this much binlog, such as 100GB or 80%; none removes the limit
+    #[arg(long, value_name = "SIZE")]
+    size: Option<String>,
+    /// Retain a file for this long after it is closed, such as 7d; none removes the limit
+    #[arg(long, value_name = "DURATION")]
+    age: Option<String>,
+    /// Keep this much of each node's disk free, such as 50GB or 10%; none removes the limit
+    #[arg(long, value_name = "SIZE")]
+    free: Option<String>,
+    /// Retain this much more for a lagging replica or node; initially 16GiB
+    #[arg(long, alias = "held-size", value_name = "SIZE")]
+    grace_size: Option<String>,
+    /// Retain a file this much longer for a lagging replica or node; initially 1d
+    #[arg(long, alias = "held-age", value_name = "DURATION")]
+    grace_age: Option<String>,
 }
 
 impl RetentionCommand {
@@ -76,25 +78,70 @@ impl RetentionCommand {
                 if json {
                     return say(&pretty(&client.ask(Method::Get, PATH)?));
                 }
-                let status = status::fetch_status(&client)?.status;
-                say(&(status_text::retention(&status) + "\n"))
+                say(&(status_text::retention(&fetch_status(&client)?.status) + "\n"))
             }
-            RetentionCommand::Set { node, limits } => {
-                let new = NewRetention {
-                    bytes: limits.size,
-                    seconds: limits.age,
-                    free_bytes: limits.free,
-                    held_bytes: limits.held_size,
-                    held_seconds: limits.held_age,
-                };
-                node.client()?.ask(Method::Put(json!(new)), PATH)?;
-                let text = units::limits(&Limits::from(new));
-                say(&format!("done: a majority of the nodes has it\n{text}\n"))
-            }
-            RetentionCommand::Unset { node } => {
-                node.client()?.ask(Method::Delete, PATH)?;
-                say("done: each leader keeps what its configuration says\n")
-            }
+            RetentionCommand::Set {
+                node,
+                limits,
+                confirm,
+            } => set(&node.client()?, limits, &confirm),
+            RetentionCommand::Unset { node, confirm } => unset(&node.client()?, &confirm),
         }
     }
+}
+
+fn set(client: &Client, args: LimitArgs, confirm: &ConfirmArgs) -> Result<(), String> {
+    let change = LimitsChange {
+        size: args.size,
+        age: args.age,
+        free: args.free,
+        grace_size: args.grace_size,
+        grace_age: args.grace_age,
+    };
+    let status = fetch_status(client)?.status;
+    let limits = change.apply(status.retention, status.capacity_bytes());
+    let limits =
+        limits.map_err(|(field, error)| format!("--{}: {error}", field.replace('_', "-")))?;
+    if confirm.proceed("Change the retention?", || effect(client, &status, &limits))? {
+        // PUT stores exactly the limits that were shown, and older nodes have no PATCH.
+        client.ask(Method::Put(json!(limits)), PATH)?;
+        say(&format!("Retention on all nodes: {limits}\n"))?;
+    }
+    Ok(())
+}
+
+fn unset(client: &Client, confirm: &ConfirmArgs) -> Result<(), String> {
+    let effect = || {
+        let configured: Limits = client.get(CONFIGURED_PATH).map_err(|refusal| {
+            format!(
+                "cannot read the node's configured limits: {refusal}. Use --yes to skip the preview"
+            )
+        })?;
+        let status = fetch_status(client)?.status;
+        let mut text = effect(client, &status, &configured)?;
+        if status.leader != Some(status.node) {
+            text += &format!(
+                "These are the limits of node {}. The leader's will apply.\n",
+                status.node
+            );
+        }
+        Ok(text)
+    };
+    if confirm.proceed("Go back to the configured retention?", effect)? {
+        client.ask(Method::Delete, PATH)?;
+        say("Retention now follows the leader's configuration file.\n")?;
+    }
+    Ok(())
+}
+
+/// Describes the change of limits and the binlog that exceeds the new ones.
+fn effect(client: &Client, status: &Status, limits: &Limits) -> Result<String, String> {
+    let files = purge::stored_files(client)?;
+    let count = purge_preview::expired(&files, limits, status, os::unix_time());
+    let readers = "Deletion is delayed, within the grace limits, for";
+    let deleted = purge::describe(&files, count, status, readers);
+    Ok(format!(
+        "Current {}\nNew     {limits}\n{deleted}",
+        status.retention
+    ))
 }

@@ -8,7 +8,7 @@ use kingbus_core::api::states::NodeRole;
 use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
 use kingbus_core::base::text::printable;
 
-use crate::config::units::{bytes, limits, span};
+use crate::config::units::{bytes, span};
 use crate::http::source::leaders_source;
 use crate::http::status::NodeStatus;
 
@@ -243,7 +243,7 @@ pub(crate) fn retention(status: &Status) -> String {
         true => "on all nodes",
         false => "by this node's configuration",
     };
-    format!("{}, {by}", limits(&status.retention))
+    format!("{}, {by}", status.retention)
 }
 
 /// Formats a member as one line.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use kingbus_core::api::input::size;
 use kingbus_core::archive::FileScanner;
 use sha2::{Digest, Sha256};
 
@@ -15,7 +16,7 @@ use super::progress::Progress;
 use super::remote_files::RemoteFile;
 use crate::archive::Bucket;
 use crate::cli::inspect_log;
-use crate::config::{Config, user_input};
+use crate::config::Config;
 use crate::http::files::ArchiveStatus;
 use crate::secret::hex;
 
@@ -43,12 +44,13 @@ pub(super) struct VerifyArgs {
 
 impl VerifyArgs {
     pub(super) fn run(&self) -> Result<(), String> {
-        let rate = self.rate.as_ref().map(|said| {
-            let rate =
-                user_input::size(said.trim_end_matches("/s")).filter(|rate| *rate >= BYTES_S_MIN);
-            rate.ok_or(format!(
-                "--rate: `{said}` is not a size of 100kB or more, such as 200MB"
-            ))
+        let rate = self.rate.as_ref().map(|text| {
+            match size::parse_rate(text).map_err(|error| format!("--rate: {error}"))? {
+                rate @ BYTES_S_MIN.. => Ok(rate),
+                _ => Err(format!(
+                    "--rate: `{text}` must be 100kB or more, such as 200MB"
+                )),
+            }
         });
         let wrong = match (self.offline, rate.transpose()?) {
             (true, rate) => self.offline(rate)?,

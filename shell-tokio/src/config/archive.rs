@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use kingbus_core::api::input::{duration, is_unlimited};
 use serde::Deserialize;
 
 use super::archive_url;
@@ -41,16 +42,21 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
         .as_deref()
         .map(Archive::keys_in)
         .transpose();
-    let keep = section.keep_for.map(|text| {
-        let wrong = "must be a day or more, such as \"365d\"; leave it out to keep files for ever";
-        let span = user_input::span(&text).filter(|span| span.as_secs() >= KEEP_S_MIN);
-        span.ok_or(("archive.keep_for", wrong.to_owned()))
+    let keep = section.keep_for.filter(|text| !is_unlimited(text));
+    let keep = keep.map(|text| match duration::parse_limit(&text)? {
+        seconds if seconds >= KEEP_S_MIN => Ok(seconds),
+        _ => Err(
+            "must be a day or more, such as \"365d\"; leave it out to keep files forever"
+                .to_owned(),
+        ),
     });
     Ok(Archive {
         keys: keys
             .map_err(|text| ("archive.key_file", text))?
             .unwrap_or_default(),
-        keep_s: keep.transpose()?.map(|span| span.as_secs()),
+        keep_s: keep
+            .transpose()
+            .map_err(|text| ("archive.keep_for", text))?,
         url: section.url,
         endpoint: section.endpoint,
         region: section.region,

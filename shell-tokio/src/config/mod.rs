@@ -4,6 +4,7 @@
 mod admin_endpoint;
 mod archive;
 pub(crate) mod archive_url;
+mod check;
 mod file;
 mod hooks;
 mod log;
@@ -17,8 +18,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use kingbus_core::api::input::position::{Position, parse_gtids};
 use kingbus_core::api::retention::Limits;
-use kingbus_core::binlog::gtid::Uuid;
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::state::catalog::Start;
 use kingbus_core::node::config::NodeOptions;
 use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
@@ -28,6 +30,7 @@ pub use self::archive::Archive;
 pub use self::file::is_address;
 pub use self::hooks::Hooks;
 pub use self::log::Log;
+use crate::os::timestamp;
 use crate::secret::Secret;
 pub use crate::secret::archive_key::Key;
 use crate::tls;
@@ -51,6 +54,8 @@ pub struct Config {
     pub client_memory_bytes: usize,
     /// Binlog retention, unless cluster-wide limits are set.
     pub limits: Limits,
+    /// The values that are ignored because they are ambiguous.
+    pub ambiguous: Vec<ConfigError>,
     /// Per-node options.
     pub options: NodeOptions,
     /// The MySQL port.
@@ -254,15 +259,23 @@ impl Config {
     }
 }
 
-/// Parses `earliest`, `now` or a GTID set. Accepts the escaped newlines that `mysql --batch`
-/// prints.
+/// Parses where an empty store starts: `earliest`, `now` or after a GTID set.
 pub fn parse_start(text: &str) -> Result<Start, String> {
-    match text.replace("\\n", "").trim() {
-        "earliest" | "" => Ok(Start::Earliest),
-        "now" => Ok(Start::Now),
-        set => set.parse().map(Start::After).map_err(|error| {
-            format!("`{set}` is neither `earliest` nor `now` nor a GTID set: {error}")
-        }),
+    let wrong = "is neither `earliest` nor `now` nor a GTID set";
+    match Position::parse(text, &timestamp::clock()) {
+        Ok(Position::Earliest) => Ok(Start::Earliest),
+        Ok(Position::Latest) => Ok(Start::Now),
+        Ok(Position::Gtids(gtids)) if gtids.is_empty() => Ok(Start::Earliest),
+        Ok(Position::Gtids(gtids)) => Ok(Start::After(gtids)),
+        Ok(Position::Gtid(gtid)) => Ok(Start::After(GtidSet::of(gtid))),
+        Ok(Position::Scn(_) | Position::Time(_) | Position::File { .. }) | Err(_) => {
+            let why = parse_gtids(text).err().map(|error| format!(": {error}"));
+            Err(format!(
+                "`{}` {wrong}{}",
+                text.trim(),
+                why.unwrap_or_default()
+            ))
+        }
     }
 }
 

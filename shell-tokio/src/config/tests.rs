@@ -127,7 +127,7 @@ fn errors_name_the_key_and_the_remedy() {
     );
     refused(
         &format!("scrub_within = \"0d\"\n{ALONE}"),
-        &["scrub_within", "not a time"],
+        &["scrub_within", "at least 1s"],
     );
     refused(
         &format!("join_bytes_per_second = 1000\n{ALONE}"),
@@ -348,6 +348,44 @@ fn values_are_taken_as_people_write_them() {
     refused(
         &format!("segment_mib = \"8\"\n{ALONE}"),
         &["segment_mib", "line 1"],
+    );
+}
+
+#[test]
+fn ambiguous_retention_is_ignored_and_reported() {
+    for (keys, key, reading) in [
+        ("retain_for = '3M'", "retain_for", "3 months"),
+        ("retain_bytes = 20", "retain_bytes", "20 gigabytes"),
+        ("retain_bytes = '0'", "retain_bytes", "keep everything"),
+        (
+            "retain_bytes = '1GB'\nretain_slack_bytes = 50",
+            "retain_slack_bytes",
+            "50 gigabytes",
+        ),
+    ] {
+        let config = read(&format!("{keys}\n{ALONE}")).expect("the node starts");
+        assert_eq!(config.limits, Limits::default(), "{keys}");
+        assert_eq!(config.options.ambiguous.names(), [key]);
+        let [mistake] = &config.mistakes()[..] else {
+            panic!("{keys}")
+        };
+        assert!(
+            mistake.key == key && mistake.text.contains(reading),
+            "{mistake}"
+        );
+    }
+}
+
+#[test]
+fn type_errors_name_no_rust_types() {
+    let with = |more: &str| ALONE.replace("user =", &format!("{more}\nuser ="));
+    refused(
+        &with("connections_max = 'many'"),
+        &["connections_max", "a whole number"],
+    );
+    refused(
+        &with("operator = 'admin'"),
+        &["operator", "a table of keys"],
     );
 }
 

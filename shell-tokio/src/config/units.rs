@@ -1,6 +1,4 @@
-//! Formats sizes, durations and retention limits for people.
-
-use kingbus_core::api::retention::Limits;
+//! Formats sizes and durations for people, rounded to a few digits.
 
 /// Formats a byte count with a decimal unit.
 pub fn bytes(count: u64) -> String {
@@ -23,28 +21,6 @@ pub fn span(seconds: u64) -> String {
     }
 }
 
-/// Formats the retention limits.
-pub fn limits(limits: &Limits) -> String {
-    let kept = [
-        limits.bytes.map(bytes),
-        limits
-            .seconds
-            .map(|seconds| format!("{} long", span(seconds))),
-        limits
-            .free_bytes
-            .map(|free| format!("as long as {} are free", bytes(free))),
-    ];
-    let kept: Vec<String> = kept.into_iter().flatten().collect();
-    if kept.is_empty() {
-        return "all binlog is kept".to_owned();
-    }
-    let (held, longer) = (bytes(limits.held_bytes), span(limits.held_seconds));
-    format!(
-        "binlog is kept: {}; for who is behind up to {held} more and {longer} longer",
-        kept.join(", ")
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,5 +29,16 @@ mod tests {
     fn sizes_have_two_or_three_digits() {
         let said = [999, 1_500, 25_000_000_000, 3_000_000_000_000].map(bytes);
         assert_eq!(said, ["999 B", "1.5 kB", "25 GB", "3.0 TB"]);
+    }
+
+    #[test]
+    fn what_is_printed_is_accepted_as_input() {
+        use kingbus_core::api::input::{duration, size};
+        for count in [999, 1_500, 25_000_000_000, 3_000_000_000_000] {
+            assert_eq!(size::parse_limit(&bytes(count)), Ok(count));
+        }
+        for seconds in [90, 600, 7_200, 604_800] {
+            assert_eq!(duration::parse_limit(&span(seconds)), Ok(seconds));
+        }
     }
 }

@@ -3,20 +3,6 @@
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
-use std::time::Duration;
-
-/// Decimal and binary size units.
-const UNITS: [(&str, u64); 9] = [
-    ("", 1),
-    ("KB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("TB", 1_000_000_000_000),
-    ("KIB", 1 << 10),
-    ("MIB", 1 << 20),
-    ("GIB", 1 << 30),
-    ("TIB", 1 << 40),
-];
 
 const MYSQL_PORT: u16 = 3306;
 
@@ -63,12 +49,33 @@ fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
 
 /// Removes the offending value from an error message, since it may be a password of the wrong type.
 pub fn without_value(message: &str) -> String {
+    let message = plain_types(message);
     match (message.split_once(": "), message.rsplit_once(", expected ")) {
         (Some((what @ ("invalid type" | "invalid value"), _)), Some((_, expected))) => {
             format!("{what}, expected {expected}")
         }
-        _ => message.to_owned(),
+        _ => message,
     }
+}
+
+/// Replaces the Rust type that a deserialization error expects with a description.
+pub fn plain_types(message: &str) -> String {
+    let Some((front, expected)) = message.rsplit_once(", expected ") else {
+        return message.to_owned();
+    };
+    let (name, place) = expected.split_at(expected.find(" at line ").unwrap_or(expected.len()));
+    let name = match name {
+        "u8" => "a whole number from 0 to 255",
+        "u16" => "a whole number from 0 to 65535",
+        "u32" => "a whole number from 0 to 4294967295",
+        "u64" | "usize" => "a whole number, 0 or greater",
+        "a boolean" => "true or false",
+        "a sequence" => "a list in square brackets",
+        "path string" => "a path in quotes",
+        _ if name.starts_with("struct ") => "a table of keys and values",
+        _ => name,
+    };
+    format!("{front}, expected {name}{place}")
 }
 
 /// Strips a leading byte order mark and trailing newlines from a secret read from a file or
@@ -150,33 +157,6 @@ pub fn name_servers(texts: &[String]) -> Result<Vec<std::net::SocketAddr>, Strin
     texts.iter().map(read).collect()
 }
 
-/// Parses a size with an optional unit: `500000`, `100GB`, `100 GiB`.
-pub fn size(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let unit = unit.trim().to_ascii_uppercase();
-    let (_, bytes) = UNITS.iter().find(|(name, _)| *name == unit)?;
-    number.parse::<u64>().ok()?.checked_mul(*bytes)
-}
-
-/// Parses a duration with a unit: `90s`, `30 min`, `12h`, `7d`, `2 weeks`.
-pub fn span(text: &str) -> Option<Duration> {
-    let text = text.trim();
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let seconds = match unit.trim().to_ascii_lowercase().as_str() {
-        "s" | "sec" | "second" | "seconds" => 1,
-        "m" | "min" | "minute" | "minutes" => 60,
-        "h" | "hour" | "hours" => 3_600,
-        "d" | "day" | "days" => 86_400,
-        "w" | "week" | "weeks" => 604_800,
-        _ => return None,
-    };
-    let number = number.parse::<u64>().ok().filter(|number| *number > 0)?;
-    number.checked_mul(seconds).map(Duration::from_secs)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -253,38 +233,6 @@ mod tests {
             "a b",
         ] {
             assert!(server(text, 3307).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn sizes_have_units() {
-        for (text, expected) in [
-            ("500000", Some(500_000)),
-            ("100GB", Some(100_000_000_000)),
-            ("100 GiB", Some(100 << 30)),
-            ("1kb", Some(1_000)),
-            ("GB", None),
-            ("1.5GB", None),
-            ("-1", None),
-            ("99999999999TB", None),
-        ] {
-            assert_eq!(size(text), expected, "{text}");
-        }
-    }
-
-    #[test]
-    fn times_have_a_unit() {
-        let seconds = |text| span(text).map(|span| span.as_secs());
-        for (text, expected) in [
-            ("90s", 90),
-            ("30 min", 1_800),
-            (" 12H ", 43_200),
-            ("2 weeks", 1_209_600),
-        ] {
-            assert_eq!(seconds(text), Some(expected), "{text}");
-        }
-        for wrong in ["7", "d", "0d", "-1d", "7 months", "1.5h", ""] {
-            assert_eq!(seconds(wrong), None, "{wrong}");
         }
     }
 }

@@ -1,18 +1,56 @@
 //! Serves the list of binlog files and the search for a transaction.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
-use kingbus_core::api::search::SearchKey;
+use kingbus_core::api::input::position::Position;
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::node::io::ListedFile;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use super::connections::ConnectionSlot;
 use super::{Port, bad_request, node_refusal, refused};
+use crate::archive::Archive;
+use crate::node::handle::NodeHandle;
 use crate::os::timestamp;
+
+/// Maximum time that one listing spends on looking up commit times. The next one continues.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The last commit times of files from before MySQL 8.0, by ordinal and size. The index has none for
+/// them, so they are read from the events.
+#[derive(Debug, Default)]
+pub struct LastCommits(Mutex<BTreeMap<(u64, u64), u64>>);
+
+impl LastCommits {
+    async fn fill_in(&self, files: &mut [ListedFile], archive: &Archive, node: &NodeHandle) {
+        let key = |listed: &ListedFile| (listed.file.ordinal, listed.bytes);
+        let mut known = self.0.lock().await;
+        known.retain(|known, _| files.binary_search_by_key(known, key).is_ok());
+        let mut missing: Vec<_> = files.iter_mut().collect();
+        missing.retain(|listed| listed.last_commit_us.is_none() && !listed.gtids.is_empty());
+        let lookups = async {
+            for listed in missing.iter().rev() {
+                if !known.contains_key(&key(listed))
+                    && let Ok(found) = archive.last_of(node, &listed.gtids).await
+                {
+                    known.insert(key(listed), found.committed_us);
+                }
+            }
+        };
+        let _ = timeout(LOOKUP_TIMEOUT, lookups).await;
+        for listed in missing {
+            listed.last_commit_us = known.get(&key(listed)).copied();
+        }
+    }
+}
 
 /// A stored binlog file.
 #[derive(Deserialize, Serialize)]
@@ -50,6 +88,8 @@ pub struct Wanted {
     time: Option<String>,
     /// The transaction with this sequence change number.
     scn: Option<u64>,
+    /// The transaction at this position: a GTID, an SCN, a time, `FILE:OFFSET`, `earliest` or `latest`.
+    at: Option<String>,
 }
 
 /// The location of a transaction.
@@ -75,7 +115,10 @@ pub struct Place {
 
 pub(super) async fn binlogs(State(port): State<Port>) -> Result<Json<Vec<Binlog>>, Response> {
     let node = port.node().await.map_err(node_refusal)?;
-    let all = node.files().await.map_err(node_refusal)?;
+    let mut all = node.files().await.map_err(node_refusal)?;
+    port.last_commits
+        .fill_in(&mut all, port.dumps.archive(), &node)
+        .await;
     Ok(Json(all.into_iter().map(Binlog::from).collect()))
 }
 
@@ -85,11 +128,11 @@ pub(super) async fn transaction(
     wanted: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Json<Place>, Response> {
     let Query(wanted) = wanted.map_err(|rejection| bad_request(rejection.body_text()))?;
-    let search_key = wanted.search_key().map_err(bad_request)?;
+    let position = wanted.position().map_err(bad_request)?;
     let requests = port.node().await.map_err(node_refusal)?;
     // Archived files have no index and are scanned from the start.
     stay.remove_deadline();
-    let found = port.dumps.archive().find(&requests, search_key).await;
+    let found = port.dumps.archive().locate(&requests, &position).await;
     let found = found.map_err(|refusal| refused(StatusCode::NOT_FOUND, refusal))?;
     Ok(Json(Place {
         scn: found.scn,
@@ -103,14 +146,19 @@ pub(super) async fn transaction(
 }
 
 impl Wanted {
-    fn search_key(&self) -> Result<SearchKey, String> {
-        match (&self.gtid, &self.time, self.scn) {
-            (Some(gtid), None, None) => gtid.trim().parse().map(SearchKey::Gtid).map_err(|_| {
-                format!("`{gtid}` is no GTID, such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:23")
-            }),
-            (None, Some(time), None) => timestamp::parse(time).map(SearchKey::Time),
-            (None, None, Some(scn)) => Ok(SearchKey::Scn(Scn(scn))),
-            _ => Err("give one of gtid=..., time=... and scn=...".to_owned()),
+    fn position(&self) -> Result<Position, String> {
+        let parse = |text| Position::parse(text, &timestamp::clock());
+        match (&self.gtid, &self.time, self.scn, &self.at) {
+            (Some(text), None, None, None) => match parse(text) {
+                Ok(gtid @ Position::Gtid(_)) => Ok(gtid),
+                Ok(_) | Err(_) => Err(format!(
+                    "`{text:.80}` is not a GTID, such as 3e11fa47-71ca-11e1-9e33-c80aa9429562:23"
+                )),
+            },
+            (None, Some(time), None, None) => timestamp::parse(time).map(Position::Time),
+            (None, None, Some(scn), None) => Ok(Position::Scn(Scn(scn))),
+            (None, None, None, Some(text)) => Ok(parse(text)?),
+            _ => Err("give one of at=..., gtid=..., time=... and scn=...".to_owned()),
         }
     }
 }

@@ -9,17 +9,17 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
+use kingbus_core::api::input::position::Position;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
-use kingbus_core::api::search::SearchKey;
 use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::GtidSet;
-use kingbus_core::binlog::scn::Scn;
-use kingbus_core::rows::resume::{self, ResumeError};
+use kingbus_core::rows::resume;
 use kingbus_core::rows::{Changes, Filter, StreamOptions};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
+use super::change_range::{self, Rejection};
 use super::change_stream::Stream;
 use super::limits::{Caller, READERS_MAX};
 use super::signature::JsonLines;
@@ -27,7 +27,6 @@ use super::streaming::StreamingBody;
 use super::{Port, error, refused};
 use crate::archive::Archive;
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
-use crate::os::timestamp;
 
 /// Maximum number of line buffers in flight to one reader.
 const BUFFERS_MAX: usize = 2;
@@ -43,12 +42,14 @@ const EVENT_STREAM: &str = "text/event-stream";
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedChanges {
-    /// Start after this position: the `scn` of a line, a GTID set, a time, `earliest` or `latest`.
+    /// Start after this position: the `scn` of a line, a GTID, a GTID set, a time, `FILE:OFFSET`,
+    /// `earliest` or `latest`.
     /// Default: `latest`
     after: Option<String>,
     /// Start at the stored position of this consumer, instead of `after`.
     consumer: Option<String>,
-    /// Stop after this `scn`, or with `latest` at the current end of the binlog.
+    /// Stop after this `scn` or GTID, before this time or `FILE:OFFSET`, or with `latest` at the
+    /// current end of the binlog.
     /// Default: never
     until: Option<String>,
     /// Table patterns, such as `shop.*,!shop.log`.
@@ -61,9 +62,6 @@ pub struct WantedChanges {
     /// Default: `kingbus`
     format: Option<String>,
 }
-
-/// The HTTP status and error of a rejected stream request.
-type Rejection = (StatusCode, Refusal);
 
 pub(super) async fn changes(
     State(port): State<Port>,
@@ -150,7 +148,11 @@ async fn begin(
         }
     };
     wanted.history = port.tracker.current(&requests).await.map_err(unavailable)?;
-    let ends = asked.until.as_deref().map(str::trim) == Some("latest");
+    if let Some(until) = &asked.until {
+        let until = change_range::parse("until", until)?;
+        wanted.until = change_range::last_scn(port.dumps.archive(), &requests, &until).await?;
+    }
+    let ends = asked.until.is_some() && wanted.until.is_none();
     let request = resume::request("GET /v1/changes", executed, ends);
     let dump = port.dumps.begin_for(request, wanted.share.clone());
     Ok(Stream {
@@ -190,11 +192,12 @@ async fn start(
             Refusal::new(ErrorCode::InvalidRequest, text),
         )
     })?;
+    let after = change_range::parse("after", &after)?;
     // Try the node first, so that a reader that needs no archived binlog does not depend on the
     // archive.
     match served(archive, requests, &status, &after).await {
         Err((StatusCode::GONE, _)) => {}
-        Ok(_) if after == "earliest" && !status.purged.is_empty() => {}
+        Ok(_) if after == Position::Earliest && !status.purged.is_empty() => {}
         here => return here,
     }
     archive.current(&status).await.map_err(unavailable)?;
@@ -207,9 +210,9 @@ async fn served(
     archive: &Archive,
     requests: &NodeHandle,
     status: &Status,
-    after: &str,
+    after: &Position,
 ) -> Result<GtidSet, Rejection> {
-    let executed = executed(archive, requests, status, after).await?;
+    let executed = change_range::executed(archive, requests, status, after).await?;
     let missing = status.purged.minus(&executed);
     if missing.is_empty() {
         return Ok(executed);
@@ -248,12 +251,6 @@ impl WantedChanges {
         Ok(StreamOptions {
             filter: tables.parse().map_err(|error| format!("tables: {error}"))?,
             format: format.parse().map_err(|error| format!("format: {error}"))?,
-            until: match self.until.as_deref().map(str::trim) {
-                None | Some("latest") => None,
-                Some(scn) => Some(scn.parse().map(Scn).map_err(|_| {
-                    format!("until: `{scn}` is neither `latest` nor the scn of a transaction")
-                })?),
-            },
             tolerant: match self.errors.as_deref() {
                 None => false,
                 Some("skip") => true,
@@ -262,60 +259,4 @@ impl WantedChanges {
             ..StreamOptions::default()
         })
     }
-}
-
-/// Resolves the `after` parameter to the GTID set that the reader already has.
-async fn executed(
-    archive: &Archive,
-    requests: &NodeHandle,
-    status: &Status,
-    after: &str,
-) -> Result<GtidSet, Rejection> {
-    match after {
-        "earliest" => return Ok(status.purged.clone()),
-        "latest" => return Ok(status.executed.clone()),
-        _ => {}
-    }
-    if let Ok(scn) = after.parse::<u64>() {
-        return after_scn(archive, requests, status, Scn(scn)).await;
-    }
-    if let Ok(gtids) = after.parse::<GtidSet>() {
-        return Ok(gtids);
-    }
-    let us = timestamp::parse(after).map_err(|error| {
-        let text =
-            format!("after: neither an scn, `earliest`, `latest`, nor a GTID set; and {error}");
-        (
-            StatusCode::BAD_REQUEST,
-            Refusal::new(ErrorCode::InvalidRequest, text),
-        )
-    })?;
-    match archive.find(requests, SearchKey::Time(us)).await {
-        Ok(found) if found.is_first => Ok(GtidSet::new()),
-        Ok(found) => Ok(found.before),
-        Err(refusal) if refusal.code == ErrorCode::NotReceived => Ok(status.executed.clone()),
-        Err(refusal) => Err(node_refused(refusal)),
-    }
-}
-
-/// Returns the GTID set up to and including the transaction `scn`.
-async fn after_scn(
-    archive: &Archive,
-    requests: &NodeHandle,
-    status: &Status,
-    scn: Scn,
-) -> Result<GtidSet, Rejection> {
-    let refusal = |why| match why {
-        ResumeError::Ahead(text) => (
-            StatusCode::CONFLICT,
-            Refusal::new(ErrorCode::NotReceived, text),
-        ),
-        ResumeError::Diverged(text) => (
-            StatusCode::CONFLICT,
-            Refusal::new(ErrorCode::Diverged, text),
-        ),
-        ResumeError::Purged(text) => (StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)),
-    };
-    let executed = archive.executed_through(requests, status, scn).await;
-    executed.map_err(node_refused)?.map_err(refusal)
 }

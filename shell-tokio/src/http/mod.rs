@@ -3,6 +3,7 @@
 
 pub mod auth;
 pub mod binlogs;
+mod change_range;
 mod change_stream;
 mod changes;
 pub mod connections;
@@ -43,7 +44,7 @@ use kingbus_core::api::status::Status;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::server::StoredAccounts;
 use serde::Serialize;
-use tokio::sync::SetOnce;
+use tokio::sync::{SetOnce, watch};
 use tokio::time::timeout;
 
 use self::auth::{Admission, admit};
@@ -51,6 +52,7 @@ use self::connections::Connections;
 use self::errors::{bad_request, error, node_refusal, refused};
 use self::limits::Limits;
 use self::operations::Operations;
+use crate::config::Config;
 use crate::metrics::alert_labels::AlertLabels;
 use crate::node::handle::NodeHandle;
 use crate::node::serving::OPENING;
@@ -79,6 +81,8 @@ pub enum Backend {
 pub struct Port {
     /// Unset until the Raft log is open.
     pub backend: Arc<SetOnce<Backend>>,
+    /// The node's current configuration.
+    pub config: watch::Receiver<Arc<Config>>,
     /// Keys for encrypting passwords.
     pub keys: Keys,
     /// Authenticates requests.
@@ -91,6 +95,8 @@ pub struct Port {
     pub operations: Arc<Operations>,
     /// The resources that requests share.
     pub limits: Limits,
+    /// Commit times that the index does not have.
+    pub last_commits: Arc<binlogs::LastCommits>,
     /// Starts in-process binlog dumps.
     pub dumps: LocalDumps,
     /// The alert texts of the previous scrape.

@@ -3,14 +3,15 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits};
+use kingbus_core::api::retention::{
+    GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits, LimitsChange,
+};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use super::operations::Started;
 use super::signature::JsonBody;
 use super::{Done, Port, bad_request};
-use crate::config::units;
 
 /// Body of `PUT /v1/retention`.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -45,15 +46,36 @@ pub(super) async fn get(State(port): State<Port>) -> Result<Json<Limits>, Respon
     Ok(Json(port.status().await?.retention))
 }
 
+pub(super) async fn configured(State(port): State<Port>) -> Json<Limits> {
+    Json(port.config.borrow().limits)
+}
+
 pub(super) async fn put(
     State(port): State<Port>,
     body: JsonBody<NewRetention>,
 ) -> Result<Json<Done>, Response> {
     let new = body.parse().map_err(bad_request)?;
     let limits = Limits::from(new);
-    info!("an operator sets what is kept: {}", units::limits(&limits));
+    info!("an operator sets the retention: {limits}");
     port.done(|requests| async move { requests.set_limits(Some(limits)).await })
         .await
+}
+
+pub(super) async fn patch(
+    State(port): State<Port>,
+    body: JsonBody<LimitsChange>,
+) -> Result<Json<Limits>, Response> {
+    let change = body.parse().map_err(bad_request)?;
+    if change == LimitsChange::default() {
+        let text = "give at least one of size, age, free, grace_size and grace_age";
+        return Err(bad_request(text.to_owned()));
+    }
+    let status = port.status().await?;
+    let limits = change.apply(status.retention, status.capacity_bytes());
+    let limits = limits.map_err(|(field, error)| bad_request(format!("{field}: {error}")))?;
+    info!("an operator sets the retention: {limits}");
+    let done = port.done(|requests| async move { requests.set_limits(Some(limits)).await });
+    done.await.map(|_| Json(limits))
 }
 
 pub(super) async fn delete(State(port): State<Port>) -> Result<Json<Done>, Response> {

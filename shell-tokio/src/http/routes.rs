@@ -217,7 +217,7 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/transaction",
             binlogs::transaction,
-            "Where a transaction is: with `?gtid=GTID` or `?scn=SCN`, or the first one since `?time=TIME`",
+            "Locates a transaction by `?at=POSITION`, `?gtid=GTID`, `?scn=SCN` or `?time=TIME`",
         ),
         route(
             "POST /v1/purge",
@@ -265,9 +265,19 @@ fn v1_routes() -> Vec<Route> {
             "How much binlog is kept",
         ),
         route(
+            "GET /v1/retention/configured",
+            retention::configured,
+            "The retention limits in this node's configuration file",
+        ),
+        route(
             "PUT /v1/retention",
             retention::put,
-            "Has all nodes keep so much from now on",
+            "Replaces all retention limits of the cluster. Omitted limits are removed",
+        ),
+        route(
+            "PATCH /v1/retention",
+            retention::patch,
+            "Changes the given retention limits, keeps the others, and returns all of them",
         ),
         route(
             "DELETE /v1/retention",

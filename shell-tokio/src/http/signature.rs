@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::config::new_source::without_values;
+use crate::config::user_input::plain_types;
 
 /// Stands in for `schemars::JsonSchema` outside the test build.
 #[cfg(not(test))]
@@ -103,7 +104,7 @@ impl<T: DeserializeOwned> JsonBody<T> {
     }
 
     pub(super) fn parse(&self) -> Result<T, String> {
-        serde_json::from_slice(&self.0).map_err(|error| error.to_string())
+        serde_json::from_slice(&self.0).map_err(|error| plain_types(&error.to_string()))
     }
 
     /// Parses a body that may contain a password. The error quotes no values.

@@ -39,7 +39,7 @@ const LINES_MAX: u32 = 20;
 pub(super) enum Refused {
     /// A wrong user name or password.
     Login,
-    /// An invalid certificate.
+    /// An invalid certificate, or an outdated TLS version.
     Certificate,
     /// Too many connections.
     Connection,

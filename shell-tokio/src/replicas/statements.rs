@@ -71,6 +71,12 @@ impl Port {
                     Err(refusal) => Err((NOT_EXECUTED, refusal.text)),
                 }
             }
+            NodeRequest::Locate(position) => {
+                match self.feeds.archive.locate(&requests, &position).await {
+                    Ok(found) => Ok(NodeReply::Found(Box::new(found))),
+                    Err(refusal) => Err((NOT_EXECUTED, refusal.text)),
+                }
+            }
             NodeRequest::Events(events) => self.events(events, share).await,
             NodeRequest::Kill { id, any_user } => done(self.clients.kill(id, user, any_user)),
             NodeRequest::PurgeTo(file) => {

@@ -70,6 +70,7 @@ impl Ports {
         let archive = Archive::new(changes.clone());
         let budget = Budget::new(config.client_memory_bytes);
         let reloaded_budget = budget.clone();
+        let current = changes.clone();
         let access = move |config: &Config| {
             reloaded_budget.set_limit(config.client_memory_bytes);
             let access = Access::new(&config.replicas, &authority, stored.clone());
@@ -106,6 +107,8 @@ impl Ports {
         });
         let operators = http::Port {
             backend: Arc::default(),
+            config: current,
+            last_commits: Arc::default(),
             keys: keys.clone(),
             admission: Admission::new(terms),
             accounts: accounts.clone(),

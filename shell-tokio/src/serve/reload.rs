@@ -27,6 +27,11 @@ pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
     };
     loop {
         warn_of_certificates(&config.borrow());
+        config
+            .borrow()
+            .ambiguous
+            .iter()
+            .for_each(|value| warn!("{value}"));
         tokio::select! {
             () = sleep(DAY) => {}
             _ = asked.recv() => {

@@ -4,14 +4,10 @@
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::source::{Failure, Misconfiguration};
+use kingbus_core::source::{Failure, Misconfiguration, Release};
 
 use crate::secret::Keys;
 use crate::{os, source};
-
-/// Statements that enable `gtid_mode` without a restart, since MySQL 5.7.6.
-const GTIDS_ON: &str = "SET PERSIST enforce_gtid_consistency = ON; SET PERSIST gtid_mode = OFF_PERMISSIVE; \
-                        SET PERSIST gtid_mode = ON_PERMISSIVE; SET PERSIST gtid_mode = ON;";
 
 /// Connects as a node would and describes the source. The error names the problem and the statement
 /// that fixes it.
@@ -64,9 +60,28 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
 /// Whether the semi-sync plugin uses "source" rather than "master" in its names, as it does since
 /// 8.0.26.
 fn has_new_names(version: &str) -> bool {
-    let numbers = version.split(|c: char| !c.is_ascii_digit());
-    let numbers: Vec<u32> = numbers.take(3).flat_map(str::parse).collect();
-    numbers >= vec![8, 0, 26]
+    Release::of(version) >= Release([8, 0, 26])
+}
+
+/// Says how to enable GTIDs on a server of this release.
+fn enable_gtids(release: Release) -> String {
+    let statements = |scope: &str| {
+        format!(
+            "SET {scope} enforce_gtid_consistency = ON; SET {scope} gtid_mode = OFF_PERMISSIVE; \
+             SET {scope} gtid_mode = ON_PERMISSIVE; SET {scope} gtid_mode = ON;"
+        )
+    };
+    let settings = "gtid_mode=ON and enforce_gtid_consistency=ON";
+    match release {
+        Release([major, ..]) if major >= 8 => statements("PERSIST"),
+        _ if release >= Release([5, 7, 6]) => {
+            format!(
+                "{}\n  Then add {settings} to its my.cnf, or a restart turns them off",
+                statements("GLOBAL")
+            )
+        }
+        _ => format!("add log_slave_updates, {settings} to its my.cnf, and restart it"),
+    }
 }
 
 /// Appends the statement that fixes a connection error, if one is known.
@@ -78,9 +93,10 @@ fn with_remedy(failure: Failure, user: &str) -> String {
         Some(Misconfiguration::RegistrationRefused { account }) => {
             grant(&account.unwrap_or(any_host))
         }
-        Some(Misconfiguration::GtidsOff) => GTIDS_ON.to_owned(),
+        Some(Misconfiguration::GtidsOff { release }) => enable_gtids(release),
         Some(Misconfiguration::BinlogOff) => {
-            "remove skip-log-bin from its my.cnf, or add log_bin, and restart it".to_owned()
+            "remove skip-log-bin from its my.cnf, or add log_bin and server_id, and restart it"
+                .to_owned()
         }
         Some(Misconfiguration::LoginRefused) => format!(
             "if the account is missing: CREATE USER {any_host} IDENTIFIED BY '...'; {}",
@@ -94,6 +110,17 @@ fn with_remedy(failure: Failure, user: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gtids_are_enabled_in_the_syntax_of_the_source() {
+        let remedy = |version| enable_gtids(Release::of(version));
+        assert!(remedy("8.0.11").starts_with("SET PERSIST"));
+        let old = remedy("5.7.20-log");
+        assert!(
+            old.starts_with("SET GLOBAL") && old.contains("my.cnf") && !old.contains("PERSIST")
+        );
+        assert!(!remedy("5.6.51").contains("SET "));
+    }
 
     #[test]
     fn names_of_semi_sync_changed_with_8_0_26() {

@@ -191,7 +191,8 @@ async fn write(
     replaces: Option<Index>,
 ) -> Result<(), String> {
     let history = history.encode().ok_or(
-        "the tables take more than 1 MiB when they are compressed: set binlog_row_metadata = FULL on the \
+        "the tables take more than 1 MiB when they are compressed: with MySQL 8.0 or later, set \
+         binlog_row_metadata = FULL on the \
          source, and run `kingbus schema forget`",
     )?;
     let needs = Index(status.applied);

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use kingbus_core::server::time_text;
 use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::prelude::FromDer;
 
 use super::certificates;
+use crate::os::timestamp::seconds_text;
 
 const DAY_S: u64 = 86_400;
 
@@ -44,7 +44,11 @@ impl Validity {
 
     /// Returns a warning if the certificate is not yet valid, expires soon or has expired.
     pub fn warning(&self, unix_time: u64) -> Option<String> {
-        let (name, from, until) = (&self.name, time_text(self.from_s), time_text(self.until_s));
+        let (name, from, until) = (
+            &self.name,
+            seconds_text(self.from_s),
+            seconds_text(self.until_s),
+        );
         if unix_time < self.from_s {
             Some(format!(
                 "{name} is good from {from} UTC on: look at the clock of this machine"

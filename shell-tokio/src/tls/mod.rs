@@ -10,7 +10,6 @@ mod stream;
 use std::io;
 use std::sync::Arc;
 
-use kingbus_core::server::time_text;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -22,6 +21,7 @@ pub use self::client::{Given, encrypt};
 pub use self::peer_certificates::PeerCertificates;
 pub use self::server::{acceptor, acceptor_of, check_authorities};
 pub use self::stream::Stream;
+use crate::os::timestamp::seconds_text;
 use crate::secret::Secret;
 
 /// The first byte of a connection that starts with TLS: a handshake record (RFC 8446, 5.1).
@@ -88,16 +88,36 @@ pub fn wrong_certificate(error: &io::Error) -> Option<String> {
     }
 }
 
+/// Describes how to connect, if a client's handshake failed because its TLS is too old.
+pub fn outdated_client(error: &io::Error) -> Option<&'static str> {
+    use rustls::PeerIncompatible as Missing;
+    // Clients from before TLS 1.2 send no signature algorithms, which rustls may notice first.
+    match error.get_ref()?.downcast_ref()? {
+        rustls::Error::PeerIncompatible(
+            Missing::Tls12NotOffered
+            | Missing::Tls12NotOfferedOrEnabled
+            | Missing::SignatureAlgorithmsExtensionRequired
+            | Missing::NoCipherSuitesInCommon
+            | Missing::NoKxGroupsInCommon,
+        ) => Some(
+            "its TLS is too old: kingbus requires TLS 1.2 or later with ECDHE, which MySQL 5.6 and yaSSL \
+             builds of 5.7 do not have. Upgrade it to 5.7.28 or later, or connect without TLS: \
+             --ssl-mode=DISABLED for mysql and mysqlbinlog, MASTER_SSL=0 for a replica",
+        ),
+        _ => None,
+    }
+}
+
 /// Describes a certificate error and how to fix it.
 pub fn certificate_reason(wrong: &CertificateError) -> String {
     match wrong {
         CertificateError::ExpiredContext { not_after, .. } => format!(
             "its certificate was good until {} UTC: renew it there",
-            time_text(not_after.as_secs())
+            seconds_text(not_after.as_secs())
         ),
         CertificateError::NotValidYetContext { not_before, .. } => format!(
             "its certificate is good from {} UTC on: look at the clocks",
-            time_text(not_before.as_secs())
+            seconds_text(not_before.as_secs())
         ),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "its certificate is of another authority than ssl_ca says".to_owned()

@@ -72,6 +72,39 @@ fn files_are_dumped_imported_and_verified() {
         assert_eq!(numbers(&to), [5, 6, 7, 8, 9, 10], "{from}");
         refused(node, &["dump", "--to", text(&to)], "another file is there");
     }
+    // Every command accepts each name that `find` prints for a transaction.
+    let [_, time, place] = found(5);
+    let (gtid, fifth) = (format!("{uuid}:5"), done(node, &["find", "scn:5"]));
+    for name in ["5", &gtid, &time, &place] {
+        assert_eq!(done(node, &["find", name]), fifth, "{name}");
+    }
+    let changes = |after: &str, until: &str| {
+        let lines = done(node, &["changes", "--after", after, "--until", until]);
+        let lines = lines
+            .lines()
+            .map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        let last = lines.filter(|line| line["last"] == true);
+        last.map(|line| line["scn"].as_u64().expect("an SCN"))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(changes(&gtid, "scn:7"), [6, 7]);
+    assert_eq!(changes(&place, &format!("{uuid}:6")), [5, 6]);
+    assert_eq!(changes("scn:5", &found(8)[2]), [6, 7]);
+    let to = scratch.directory("by-name");
+    done(
+        node,
+        &[
+            "dump",
+            "--from",
+            &gtid,
+            "--until",
+            "scn:7",
+            "--to",
+            text(&to),
+        ],
+    );
+    assert_eq!(numbers(&to), [5, 6, 7]);
+
     done(
         node,
         &["dump", "--until", &found(11)[0], "--to", text(&all)],
@@ -85,7 +118,7 @@ fn files_are_dumped_imported_and_verified() {
     refused(
         node,
         &["dump", "--from", "yesterday", "--to", text(&all)],
-        "no GTID set",
+        "not a position",
     );
 
     // Import the files into the first of three nodes. One file is missing at first, then truncated.

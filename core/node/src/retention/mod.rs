@@ -341,10 +341,11 @@ impl RetentionHandler<'_> {
     /// Purges everything before this file for an admin request, unless it is pinned.
     fn purge_unless_pinned(&mut self, request: PurgeRequest, file: BinlogFile) {
         if file.first > self.first_pinned() {
-            let name = &file.name;
             let text = format!(
-                "a node or a replica still needs what is before {name}, or a consumer or the archive does: \
-                 see the status of the nodes; wait for it, or stop it"
+                "cannot purge: a reader or node still needs the binlog before {} ({}). Wait until it has \
+                 caught up, or stop or remove it",
+                file.name,
+                self.holders_before(file.first)
             );
             return self.fail(request, ErrorCode::PurgeBlocked, &text);
         }

@@ -7,7 +7,27 @@ use kingbus_log::state::consumers::ARCHIVE;
 use super::{Limit, RetentionHandler};
 use crate::config::CONTACT_LOST_MS;
 
+/// Maximum number of holders that a refusal names.
+const HOLDERS_NAMED_MAX: usize = 4;
+
 impl RetentionHandler<'_> {
+    /// Describes who needs entries before `first`, starting with the one that lags most.
+    pub(super) fn holders_before(&self, first: Index) -> String {
+        let mut pins: Vec<_> = self.pins().filter(|(needed, _)| *needed < first).collect();
+        pins.sort();
+        let unreported = "a node has not reported to the new leader yet";
+        let holders = pins
+            .iter()
+            .map(|(_, holder)| holder.as_deref().unwrap_or(unreported));
+        let mut holders: Vec<&str> = holders.collect();
+        holders.dedup();
+        if holders.len() > HOLDERS_NAMED_MAX {
+            holders.truncate(HOLDERS_NAMED_MAX);
+            holders.push("and others");
+        }
+        holders.join("; ")
+    }
+
     /// Returns the first entry that a live node is missing or that a reader on any node still
     /// needs.
     pub(super) fn first_pinned(&self) -> Index {

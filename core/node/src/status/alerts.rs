@@ -58,6 +58,12 @@ impl Reporter<'_> {
         if let Some(text) = self.retention.blocked_reason() {
             add(Kind::PurgeBlocked, text);
         }
+        let ambiguous = self.node.config.options.ambiguous.names().join(", ");
+        if !ambiguous.is_empty() {
+            let text =
+                format!("node {id} ignores ambiguous values in its configuration: {ambiguous}");
+            add(Kind::AmbiguousSetting, text);
+        }
         if let Some((_, text)) = self.peers.cluster_mismatch(self.node) {
             add(Kind::ClusterMismatch, text);
         }

@@ -54,14 +54,33 @@ const CHARSETS: [(&str, &str); 41] = [
 /// Exclusive upper bound of MySQL's collation IDs.
 const COLLATION_IDS_END: u16 = 1024;
 
+/// MySQL 5.7 has no collation with a higher ID.
+const COLLATION_ID_MAX_5_7: u16 = 250;
+
 impl SessionState {
+    /// Returns the name that the source's version has for a character set or a default collation.
+    pub(super) fn charset_name(&self, name: &str) -> String {
+        match (self.is_before_8_0(), name) {
+            (true, "utf8mb4_0900_ai_ci") => "utf8mb4_general_ci".to_owned(),
+            (true, _) => name.replace("utf8mb3", "utf8"),
+            (false, _) => name.to_owned(),
+        }
+    }
+
     pub(super) fn charsets(&self) -> ResultSet {
-        let defaults: Vec<_> = collations().filter(Collation::is_default).collect();
-        let rows = CHARSETS.iter().map(|(name, description)| {
-            let default = defaults.iter().find(|default| default.charset() == *name);
-            let default = default.expect("each has one");
-            let (collation, bytes) = (default.collation(), default.max_len().to_string());
-            row([name, description, collation, &bytes])
+        let rows = self.default_collations().into_iter().map(|default| {
+            let known = CHARSETS.iter().find(|(name, _)| *name == default.charset());
+            let (name, description) = known.expect("every character set is listed");
+            let (name, collation) = (
+                self.charset_name(name),
+                self.charset_name(default.collation()),
+            );
+            row([
+                &name,
+                description,
+                &collation,
+                &default.max_len().to_string(),
+            ])
         });
         self.table(
             &[
@@ -75,47 +94,78 @@ impl SessionState {
     }
 
     pub(super) fn collations(&self) -> ResultSet {
-        let mut all: Vec<_> = collations().collect();
-        // As MySQL compares names: `_` comes after the letters.
-        all.sort_by_key(|one| one.collation().to_ascii_uppercase());
+        let mut all: Vec<_> = self.all_collations().collect();
+        if self.is_before_8_0() {
+            let defaults = self.default_collations();
+            all.sort_by_key(|one| {
+                defaults
+                    .iter()
+                    .position(|default| default.charset() == one.charset())
+            });
+        } else {
+            // As MySQL compares names: `_` comes after the letters.
+            all.sort_by_key(|one| one.collation().to_ascii_uppercase());
+        }
+        let columns = [
+            ("Collation", text(64)),
+            ("Charset", text(64)),
+            ("Id", long(20)),
+            ("Default", text(3)),
+            ("Compiled", text(3)),
+            ("Sortlen", short(10)),
+            ("Pad_attribute", text(9)),
+        ];
+        let count = columns.len() - usize::from(self.is_before_8_0());
         let yes = |is: bool| if is { "Yes" } else { "" };
         let rows = all.iter().map(|one| {
             let padding = match one.padding() {
                 PadAttribute::PadSpace => "PAD SPACE",
                 PadAttribute::PadZero => "NO PAD",
             };
-            let id = (one.id() as u16).to_string();
-            let (default, compiled) = (yes(one.is_default()), yes(one.is_compiled()));
-            let sort_len = one.sort_len().to_string();
-            row([
-                one.collation(),
-                one.charset(),
-                &id,
-                default,
-                compiled,
-                &sort_len,
+            let mut row = row([
+                &self.charset_name(one.collation()),
+                &self.charset_name(one.charset()),
+                &(one.id() as u16).to_string(),
+                yes(self.is_default(one)),
+                yes(one.is_compiled()),
+                &one.sort_len().to_string(),
                 padding,
-            ])
+            ]);
+            row.truncate(count);
+            row
         });
-        self.table(
-            &[
-                ("Collation", text(64)),
-                ("Charset", text(64)),
-                ("Id", long(20)),
-                ("Default", text(3)),
-                ("Compiled", text(3)),
-                ("Sortlen", short(10)),
-                ("Pad_attribute", text(9)),
-            ],
-            rows.collect(),
-        )
+        self.table(&columns[..count], rows.collect())
     }
-}
 
-fn collations() -> impl Iterator<Item = Collation<'static>> {
-    let ids = (1..COLLATION_IDS_END).map(CollationId::from);
-    ids.filter(|id| *id != CollationId::UNKNOWN_COLLATION_ID)
-        .map(Collation::resolve)
+    /// Returns the default collation of each character set, in the order in which the source lists
+    /// them: by ID before 8.0, and by name since.
+    fn default_collations(&self) -> Vec<Collation<'static>> {
+        let mut defaults: Vec<_> = self
+            .all_collations()
+            .filter(|one| self.is_default(one))
+            .collect();
+        if !self.is_before_8_0() {
+            defaults.sort_by(|a, b| a.charset().cmp(b.charset()));
+        }
+        defaults
+    }
+
+    fn is_default(&self, collation: &Collation<'_>) -> bool {
+        collation.is_default()
+            || self.is_before_8_0() && collation.collation() == "utf8mb4_general_ci"
+    }
+
+    /// Returns the collations of the source's version, ordered by ID.
+    fn all_collations(&self) -> impl Iterator<Item = Collation<'static>> {
+        let ids = (1..COLLATION_IDS_END).map(CollationId::from);
+        let known = ids
+            .filter(|id| *id != CollationId::UNKNOWN_COLLATION_ID)
+            .map(Collation::resolve);
+        let is_in_5_7 = |one: &Collation<'_>| {
+            one.id() as u16 <= COLLATION_ID_MAX_5_7 && !one.collation().ends_with("_tolower_ci")
+        };
+        known.filter(move |one| !self.is_before_8_0() || is_in_5_7(one))
+    }
 }
 
 fn row<const N: usize>(values: [&str; N]) -> Row {

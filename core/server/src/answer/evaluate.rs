@@ -1,5 +1,6 @@
 //! Evaluates the expressions of a SELECT and derives their column types as MySQL does.
 
+use kingbus_api::input::position::parse_gtids;
 use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 
@@ -10,7 +11,6 @@ use crate::node_request::{NodeReply, NodeRequest};
 use crate::result::{ResultSet, SqlError, column_flag};
 use crate::session::IDLE_SECONDS_MAX;
 use crate::sql::{Expression, Function, Item};
-use crate::time;
 use crate::variables::{Kind, Origin, Value, Variable};
 
 /// Longest text of a system variable.
@@ -146,7 +146,7 @@ impl SessionState {
             }
             Expression::System(name) => self.system_variable(name, known)?,
             Expression::Function(function, arguments) => {
-                self.function(*function, arguments, known)?
+                self.function(expression, *function, arguments, known)?
             }
         })
     }
@@ -185,6 +185,9 @@ impl SessionState {
     /// Whether a server of the source's version has this variable.
     pub(super) fn has(&self, variable: &Variable) -> bool {
         let is_own = matches!(variable.origin, Origin::Source(_));
+        if self.is_before_8_0() && variable.name == "default_collation_for_utf8mb4" {
+            return false;
+        }
         !is_own || self.source.is_empty() || self.source.contains_key(variable.name)
     }
 
@@ -197,7 +200,8 @@ impl SessionState {
             Origin::Is(value) => value.to_owned(),
             Origin::Source(otherwise) => {
                 let value = self.source.get(variable.name).map(String::as_str);
-                value.unwrap_or(otherwise).to_owned()
+                // A store that was imported from files knows only the source's version.
+                value.map_or_else(|| self.charset_name(otherwise), str::to_owned)
             }
             Origin::ServerId => self.identity.server_id.to_string(),
             Origin::ServerUuid => self.identity.server_uuid.to_string(),
@@ -215,13 +219,14 @@ impl SessionState {
             Origin::Now => known.unix_time.to_string(),
             Origin::PacketBytesMax => STATEMENT_BYTES_MAX.to_string(),
             Origin::IdleSeconds => IDLE_SECONDS_MAX.to_string(),
-            Origin::Charset => self.charset.name.to_owned(),
-            Origin::Collation => self.charset.collation_name.to_owned(),
+            Origin::Charset => self.charset_name(self.charset.name),
+            Origin::Collation => self.charset_name(self.charset.collation_name),
         }
     }
 
     fn function(
         &self,
+        call: &Expression,
         function: Function,
         arguments: &[Expression],
         known: StatementContext<'_>,
@@ -234,7 +239,10 @@ impl SessionState {
         Ok(match function {
             Function::Version => of_text(self.version.clone()),
             Function::UnixTimestamp => number(known.unix_time, 0),
-            Function::Now => (Value::Text(time::text(known.unix_time)), Shape::Time),
+            Function::Now | Function::UtcNow | Function::AddInterval(_) => {
+                (Value::Text(self.datetime_text(call, known)?), Shape::Time)
+            }
+            Function::Date => of_text(self.datetime_text(call, known)?.replace(" 00:00:00", "")),
             Function::ConnectionId => number(u64::from(self.connection_id), column_flag::UNSIGNED),
             Function::Database => {
                 let value = self.database.clone().map_or(Value::Null, Value::Text);
@@ -279,7 +287,7 @@ impl SessionState {
         let Some(text) = self.evaluate(argument, known)?.0.text() else {
             return Ok(None);
         };
-        text.parse().map(Some).map_err(|_| {
+        parse_gtids(&text).map(Some).map_err(|_| {
             let shown: String = text.chars().take(200).collect();
             SqlError::new(
                 1772,

@@ -3,6 +3,7 @@
 mod accounts;
 mod charsets;
 mod columns;
+mod datetime;
 mod evaluate;
 mod operations;
 mod shows;
@@ -126,6 +127,11 @@ impl SessionState {
         self.rights.monitor || self.rights.admin
     }
 
+    /// Whether the source is MySQL 5.6 or 5.7.
+    pub(super) fn is_before_8_0(&self) -> bool {
+        self.version.starts_with("5.")
+    }
+
     /// Whether the source writes checksums into its events.
     pub(super) fn has_checksums(&self) -> bool {
         !self.binlog_checksum.eq_ignore_ascii_case("NONE")
@@ -206,7 +212,7 @@ impl SessionState {
                     Some(NodeRequest::Clients)
                 }
                 ShowKind::Files => Some(NodeRequest::Files),
-                ShowKind::Transaction(which) => Some(NodeRequest::Find(shows::search_key(which)?)),
+                ShowKind::Transaction(which) => Some(self.transaction_request(which, unix_time)?),
                 ShowKind::Events(events) => Some(NodeRequest::Events(events.clone())),
                 ShowKind::Grants(name) | ShowKind::Account(name) => {
                     self.may_see(name.as_ref())?;
@@ -215,6 +221,7 @@ impl SessionState {
                 ShowKind::Warnings
                 | ShowKind::Databases
                 | ShowKind::Engines
+                | ShowKind::NoStatistics(_)
                 | ShowKind::Charsets
                 | ShowKind::Collations => None,
             },
@@ -266,6 +273,9 @@ impl SessionState {
                 };
                 let value = value.as_ref().map(|value| self.evaluate(value, known));
                 let value = value.transpose()?.and_then(|(value, _)| value.text());
+                if let ("time_zone", Some(zone)) = (variable.name, &value) {
+                    datetime::check_zone(zone)?;
+                }
                 self.session.set(variable, value)
             }
             Assignment::Names(charset) => {

@@ -4,7 +4,6 @@ use super::{SessionState, StatementContext};
 use crate::node_request::{NewSource, NodeRequest, Secret};
 use crate::result::SqlError;
 use crate::sql::{Expression, Operation};
-use crate::time;
 
 /// Options of CHANGE REPLICATION SOURCE TO that are accepted and ignored, because kingbus already
 /// behaves that way.
@@ -29,7 +28,11 @@ impl SessionState {
                 (question, "BINLOG_ADMIN", "kingbus purge")
             }
             Operation::PurgeBefore(time) => {
-                let question = NodeRequest::PurgeBefore(self.moment(time, unix_time)?);
+                let known = StatementContext {
+                    unix_time,
+                    told: None,
+                };
+                let question = NodeRequest::PurgeBefore(self.instant(time, known)?);
                 (question, "BINLOG_ADMIN", "kingbus purge")
             }
             Operation::Follow(follow) => {
@@ -61,20 +64,6 @@ impl SessionState {
              operation; use `{instead}`, or an account that has it"
         );
         Err(SqlError::new(1227, "42000", text))
-    }
-
-    /// Evaluates a datetime expression to seconds since 1970.
-    fn moment(&self, time: &Expression, unix_time: u64) -> Result<u64, SqlError> {
-        let known = StatementContext {
-            unix_time,
-            told: None,
-        };
-        let text = self.evaluate(time, known)?.0.text().unwrap_or_default();
-        time::parse(&text).ok_or_else(|| {
-            let shown: String = text.chars().take(64).collect();
-            let text = format!("Incorrect DATETIME value: '{shown}'");
-            SqlError::new(1525, "HY000", text)
-        })
     }
 
     fn new_source(

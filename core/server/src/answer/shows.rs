@@ -1,16 +1,15 @@
 //! Builds the results of SHOW statements, except SHOW REPLICA STATUS.
 
+use kingbus_api::input::position::Position;
 use kingbus_api::search::SearchKey;
 use kingbus_api::status::Status;
-use kingbus_binlog::scn::Scn;
 
 use super::columns::{Row, Shape, long, short, text, text_or_null};
 use super::evaluate::lines;
 use super::{SessionState, StatementContext};
-use crate::node_request::{Client, Clients, EventRow, FileSize, NodeReply};
+use crate::node_request::{Client, Clients, EventRow, FileSize, NodeReply, NodeRequest};
 use crate::result::{ResultSet, SqlError, column_flag};
 use crate::sql::ShowKind;
-use crate::time;
 use crate::variables::{Scope, VARIABLES};
 
 /// Builds a row from strings and numbers.
@@ -18,18 +17,26 @@ macro_rules! row {
     ($($value:expr),* $(,)?) => { vec![$(Some($value.to_string())),*] };
 }
 
-/// Parses the search key of SHOW BINLOG TRANSACTION.
-pub(super) fn search_key(which: &str) -> Result<SearchKey, SqlError> {
-    let scn = which.parse().ok().map(|scn| SearchKey::Scn(Scn(scn)));
-    let gtid = which.parse().ok().map(SearchKey::Gtid);
-    let time = time::parse(which).map(|seconds| SearchKey::Time(seconds * 1_000_000));
-    let text = "SHOW BINLOG TRANSACTION takes an scn, a GTID, or a time in UTC such as '2026-12-01 10:00:00'";
-    scn.or(gtid)
-        .or(time)
-        .ok_or_else(|| SqlError::new(1210, "HY000", text))
-}
-
 impl SessionState {
+    /// Builds the request for SHOW BINLOG TRANSACTION.
+    pub(super) fn transaction_request(
+        &self,
+        which: &str,
+        unix_time: u64,
+    ) -> Result<NodeRequest, SqlError> {
+        let clock = self.clock(StatementContext {
+            unix_time,
+            told: None,
+        });
+        let position = Position::parse(which, &clock).map_err(|error| {
+            SqlError::new(1210, "HY000", format!("SHOW BINLOG TRANSACTION: {error}"))
+        })?;
+        Ok(match SearchKey::of(&position) {
+            Some(search_key) => NodeRequest::Find(search_key),
+            None => NodeRequest::Locate(position),
+        })
+    }
+
     /// Returns the unfiltered result.
     pub(super) fn shown(
         &self,
@@ -71,6 +78,10 @@ impl SessionState {
                 ],
                 Vec::new(),
             ),
+            ShowKind::NoStatistics(names) => {
+                let columns: Vec<_> = names.iter().map(|name| (name.as_str(), long(21))).collect();
+                self.table(&columns, Vec::new())
+            }
             ShowKind::Charsets => self.charsets(),
             ShowKind::Collations => self.collations(),
             ShowKind::Grants(name) => return self.shown_account(name.as_ref(), true, known),
@@ -191,7 +202,7 @@ impl SessionState {
             ("Encrypted", text(3)),
         ];
         // Clients choose the number of columns by version, and 5.6 and 5.7 have no `Encrypted`.
-        let count = if self.version.starts_with("5.") { 2 } else { 3 };
+        let count = if self.is_before_8_0() { 2 } else { 3 };
         let rows = files.iter().map(|file| {
             let mut row = row![file.name, file.bytes, "No"];
             row.truncate(count);
@@ -203,8 +214,7 @@ impl SessionState {
     fn transaction(&self, known: StatementContext<'_>) -> ResultSet {
         let mut rows = Vec::new();
         if let Some(NodeReply::Found(found)) = known.told {
-            let us = found.committed_us;
-            let committed = format!("{}.{:06}", time::text(us / 1_000_000), us % 1_000_000);
+            let committed = self.commit_time_text(found.committed_us, known);
             rows.push(row![
                 found.scn,
                 found.gtid,
@@ -217,7 +227,7 @@ impl SessionState {
         let columns = [
             ("Scn", long(21)),
             ("Gtid", text(90)),
-            ("Committed", text(26)),
+            ("Committed", text(32)),
             ("Log_name", text(255)),
             ("Pos", long(21)),
             ("Size", long(21)),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kingbus_api::dump::DumpRequest;
+use kingbus_api::dump_errors;
 use kingbus_base::budget::{Budget, Reservation};
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::Uuid;
@@ -265,6 +266,10 @@ impl Session {
                 }
             }
             Input::Refuse { code, state, text } => {
+                let text = match self.conversation.is_before_8_0() {
+                    true => dump_errors::in_words_of_5_7(&text),
+                    false => text,
+                };
                 let error = SqlError::new(code, state, text);
                 self.end_dump(
                     |writer| writer.error(&error),

@@ -1,6 +1,8 @@
 //! Parses SELECT statements and expressions.
 
-use super::statement::{Expression, Function, Item, Statement};
+use kingbus_api::input::zone::Interval;
+
+use super::statement::{Expression, Function, Item, Show, ShowKind, Statement};
 use super::token::Kind;
 use super::{Parser, scope_and_name};
 
@@ -8,6 +10,12 @@ impl Parser<'_> {
     /// Parses the rest of a SELECT without a table. LIMIT is accepted and ignored, since there is
     /// one row.
     pub(super) fn select(&mut self) -> Option<Statement> {
+        let start = self.at;
+        if let Some(columns) = self.innodb_statistics() {
+            let what = ShowKind::NoStatistics(columns);
+            return Some(Statement::Show(Show { what, filter: None }));
+        }
+        self.at = start;
         let mut items = Vec::new();
         loop {
             let start = self.token()?.start;
@@ -33,7 +41,58 @@ impl Parser<'_> {
         Some(Statement::Select(items))
     }
 
+    /// Parses the queries of mysqld_exporter's default collectors, which would otherwise report a
+    /// scrape error. Returns their columns.
+    fn innodb_statistics(&mut self) -> Option<Vec<String>> {
+        let mut columns = vec![self.name()?.to_owned()];
+        while self.symbol(',') {
+            columns.push(self.name()?.to_owned());
+        }
+        let is_schema = self.words(&["from", "information_schema"]) && self.symbol('.');
+        (is_schema && (self.word("innodb_cmp") || self.word("innodb_cmpmem"))).then_some(columns)
+    }
+
     pub(super) fn expression(&mut self) -> Option<Expression> {
+        let mut expression = self.operand()?;
+        loop {
+            let sign = match self.peek() {
+                Some(Kind::Symbol('+')) => 1,
+                Some(Kind::Symbol('-')) => -1,
+                Some(_) | None => return Some(expression),
+            };
+            self.at += 1;
+            expression = self.interval(expression, sign)?;
+        }
+    }
+
+    /// Parses `INTERVAL count unit`, and adds it to `time` with this sign.
+    fn interval(&mut self, time: Expression, sign: i64) -> Option<Expression> {
+        let count = self.word("interval").then(|| self.operand())??;
+        let unit = match self.name()?.to_ascii_lowercase().as_str() {
+            "second" => Interval::Seconds(sign),
+            "minute" => Interval::Seconds(sign * 60),
+            "hour" => Interval::Seconds(sign * 3_600),
+            "day" => Interval::Days(sign),
+            "week" => Interval::Days(sign * 7),
+            "month" => Interval::Months(sign),
+            "quarter" => Interval::Months(sign * 3),
+            "year" => Interval::Months(sign * 12),
+            _ => return None,
+        };
+        Some(Expression::Function(
+            Function::AddInterval(unit),
+            vec![time, count],
+        ))
+    }
+
+    /// Parses the arguments of `DATE_ADD` or `DATE_SUB`.
+    fn date_add(&mut self, sign: i64) -> Option<Expression> {
+        let time = self.symbol('(').then(|| self.expression())??;
+        let sum = self.symbol(',').then(|| self.interval(time, sign))??;
+        self.symbol(')').then_some(sum)
+    }
+
+    fn operand(&mut self) -> Option<Expression> {
         let negative = self.symbol('-');
         let expression = match self.next()? {
             Kind::Number(digits) if digits.contains('.') => {
@@ -60,6 +119,15 @@ impl Parser<'_> {
     }
 
     fn function(&mut self, name: &str) -> Option<Expression> {
+        match name.to_ascii_lowercase().as_str() {
+            "date_add" | "adddate" => return self.date_add(1),
+            "date_sub" | "subdate" => return self.date_add(-1),
+            "curdate" | "current_date" => {
+                let now = self.function("now")?;
+                return Some(Expression::Function(Function::Date, vec![now]));
+            }
+            _ => {}
+        }
         let (function, arguments) = function(name)?;
         let mut given = Vec::new();
         if self.symbol('(') {
@@ -69,8 +137,8 @@ impl Parser<'_> {
                 }
                 given.push(self.expression()?);
             }
-        } else if !matches!(function, Function::Now | Function::User) {
-            // Only CURRENT_TIMESTAMP and CURRENT_USER come without parentheses.
+        } else if !matches!(function, Function::Now | Function::UtcNow | Function::User) {
+            // Only the current time and user come without parentheses.
             return None;
         }
         arguments
@@ -84,8 +152,11 @@ fn function(name: &str) -> Option<(Function, std::ops::RangeInclusive<usize>)> {
     Some(match name.to_ascii_lowercase().as_str() {
         "version" => (Function::Version, 0..=0),
         "unix_timestamp" => (Function::UnixTimestamp, 0..=0),
-        "now" | "current_timestamp" | "localtime" | "localtimestamp" | "sysdate"
-        | "utc_timestamp" => (Function::Now, 0..=1),
+        "now" | "current_timestamp" | "localtime" | "localtimestamp" | "sysdate" => {
+            (Function::Now, 0..=1)
+        }
+        "utc_timestamp" => (Function::UtcNow, 0..=1),
+        "date" => (Function::Date, 1..=1),
         "connection_id" => (Function::ConnectionId, 0..=0),
         "database" | "schema" => (Function::Database, 0..=0),
         "user" | "current_user" | "session_user" | "system_user" => (Function::User, 0..=0),

@@ -1,5 +1,6 @@
 //! Defines the syntax tree of the supported SQL statements.
 
+use kingbus_api::input::zone::Interval;
 use kingbus_protocol::accounts::{Privileges, Requires};
 use kingbus_protocol::auth::Plugin;
 
@@ -115,8 +116,15 @@ pub(crate) enum Function {
     Version,
     /// `UNIX_TIMESTAMP()`.
     UnixTimestamp,
-    /// `NOW()` and `UTC_TIMESTAMP()`, both in UTC.
+    /// `NOW()`, in the session's time zone.
     Now,
+    /// `UTC_TIMESTAMP()`.
+    UtcNow,
+    /// `DATE(time)`. `CURDATE()` is `DATE(NOW())`.
+    Date,
+    /// `time + INTERVAL count unit` and `DATE_ADD`, with the arguments `time` and `count`. Holds one
+    /// unit, which is negative for a subtraction.
+    AddInterval(Interval),
     /// `CONNECTION_ID()`.
     ConnectionId,
     /// `DATABASE()`.
@@ -159,11 +167,13 @@ pub(crate) enum ShowKind {
     Databases,
     /// ENGINES: there are none.
     Engines,
+    /// A SELECT of these columns from a table of InnoDB statistics, which has no rows.
+    NoStatistics(Vec<String>),
     /// CHARACTER SET.
     Charsets,
     /// COLLATION.
     Collations,
-    /// BINLOG TRANSACTION, a kingbus extension: by GTID, SCN or time.
+    /// BINLOG TRANSACTION, a kingbus extension: by GTID, SCN, time or file position.
     Transaction(String),
     /// GRANTS of an account; without a name the client's own.
     Grants(Option<String>),

@@ -10,7 +10,7 @@ mod prompts;
 mod render;
 mod replica;
 mod source_args;
-mod terminal;
+pub(super) mod terminal;
 
 use std::path::PathBuf;
 
@@ -25,6 +25,7 @@ use self::render::{Account, Answers};
 use self::source_args::SourceArgs;
 use self::terminal::{Terminal, note};
 use crate::cli::option_files::secret;
+use crate::cli::replica_sql::DialectArgs;
 use crate::config::ADMIN_DEFAULT;
 use crate::os;
 use crate::secret::{Keys, Secret};
@@ -42,6 +43,8 @@ pub struct InitArgs {
     nodes: Option<String>,
     #[command(flatten)]
     ports: PortArgs,
+    #[command(flatten)]
+    dialect: DialectArgs,
     /// Of an old configuration.
     #[arg(skip)]
     retain_bytes: Option<String>,
@@ -110,8 +113,8 @@ impl InitArgs {
             },
             made_password,
         };
-        outcome.try_source(&self.source, &questions)?;
-        outcome.write()
+        let version = outcome.try_source(&self.source, &questions)?;
+        outcome.write(self.dialect.or_source(version.as_deref()))
     }
 }
 
@@ -146,8 +149,12 @@ impl PortArgs {
 
 impl Outcome {
     /// Tests the source until the test passes or the user chooses to write the configuration
-    /// anyway.
-    fn try_source(&mut self, args: &SourceArgs, questions: &Questions) -> Result<(), String> {
+    /// anyway. Returns the source's version if the test passed.
+    fn try_source(
+        &mut self,
+        args: &SourceArgs,
+        questions: &Questions,
+    ) -> Result<Option<String>, String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -155,14 +162,14 @@ impl Outcome {
         loop {
             let config = self.read()?;
             let Some(source) = config.source.filter(|_| !args.no_check) else {
-                return Ok(());
+                return Ok(None);
             };
             let keys = Keys::new(&Secret::new(""));
             let definition = source.definition(&keys);
             let text = match runtime.block_on(check::check(&definition, &keys)) {
-                Ok((found, _)) => {
+                Ok((found, facts)) => {
                     note(&format!("\n{found}"));
-                    return Ok(());
+                    return Ok(Some(facts.version));
                 }
                 Err(text) => text,
             };
@@ -178,7 +185,7 @@ impl Outcome {
                 _ => Err("t, c or w".to_owned()),
             })?;
             match choice.as_str() {
-                "w" => return Ok(()),
+                "w" => return Ok(None),
                 "c" => {
                     let before = self.answers.source.take();
                     self.answers.source = Some(args.source(questions, before.as_ref())?);

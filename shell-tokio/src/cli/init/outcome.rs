@@ -12,6 +12,7 @@ use super::render::Answers;
 use super::replica;
 use super::terminal::note;
 use crate::cli::output::say;
+use crate::cli::replica_sql::Dialect;
 use crate::config::Config;
 use crate::os;
 
@@ -48,7 +49,7 @@ impl Outcome {
 
     /// Writes the files. Prints the next steps to standard error and the statements for replicas to
     /// standard output.
-    pub fn write(&self) -> Result<(), String> {
+    pub fn write(&self, dialect: Dialect) -> Result<(), String> {
         let config = self.read()?;
         let nodes = self.nodes();
         let reached = self.reached(&config, &nodes)?;
@@ -69,7 +70,12 @@ impl Outcome {
             true => account.password.reveal(),
             false => replica::PLACEHOLDER,
         };
-        say(&replica::statements(&reached, &account.user, password))
+        say(&replica::statements(
+            dialect,
+            &reached,
+            &account.user,
+            password,
+        ))
     }
 
     /// Lists the nodes. The first local one gets the requested file name, and the others get

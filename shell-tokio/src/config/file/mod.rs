@@ -3,16 +3,16 @@
 mod client_memory;
 mod cluster;
 mod monitoring;
+mod quantities;
 mod readers;
 
 use std::cell::RefCell;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, Limits};
 use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::failover::HookOptions;
-use kingbus_core::node::config::{LEARNER_BYTES_S_DEFAULT, NodeOptions, SEGMENT_BYTES_DEFAULT};
+use kingbus_core::node::config::{AmbiguousKeys, NodeOptions, SEGMENT_BYTES_DEFAULT};
 use kingbus_core::node::members::rejoin::REJOIN_STEP;
 use kingbus_core::protocol::compression::{Algorithms, CompressionSettings};
 
@@ -27,7 +27,6 @@ use crate::secret::Secret;
 use crate::tls;
 
 const SEGMENT_MIB_RANGE: std::ops::RangeInclusive<u64> = 8..=4096;
-const LEARNER_BYTES_S_MIN: u64 = 1_000_000;
 /// The password in `kingbus.example.toml`.
 const EXAMPLE: &str = "change me";
 
@@ -57,6 +56,7 @@ pub(super) fn parse(
         certificates: RefCell::default(),
     };
     let file: File = toml::from_str(text).map_err(|error| at.unreadable(text, &error))?;
+    let quantities = at.quantities(&file)?;
     let rejoins = file.cluster.as_ref().is_some_and(|cluster| cluster.rejoin);
     let cluster = file
         .cluster
@@ -70,8 +70,11 @@ pub(super) fn parse(
             fences: hooks.fence,
         },
         serves_alone: file.replicas.serve_without_leader,
-        learner_bytes_s: at.join_rate(file.join_bytes_per_second)?,
-        scrub_s: at.scrub_s(file.scrub_within)?,
+        learner_bytes_s: quantities.learner_bytes_s,
+        scrub_s: quantities.scrub_s,
+        ambiguous: AmbiguousKeys::matching(|key| {
+            quantities.ambiguous.iter().any(|one| one.key == key)
+        }),
         rejoins,
         rejoin_step: REJOIN_STEP,
         requires_archive: file
@@ -88,20 +91,8 @@ pub(super) fn parse(
         data: at.path("data", &file.data)?,
         segment_bytes: segment_mib << 20,
         client_memory_bytes: at.client_memory(file.client_memory)?,
-        limits: Limits {
-            bytes: at.size("retain_bytes", file.retain_bytes)?,
-            seconds: match file.retain_for.as_deref().map(user_input::span) {
-                Some(None) => {
-                    let text = "must be a time such as \"7d\", \"12h\" or \"30min\"";
-                    return Err(at.error("retain_for", text));
-                }
-                span => span.flatten().map(|span| span.as_secs()),
-            },
-            held_bytes: at
-                .size("retain_slack_bytes", file.retain_slack_bytes)?
-                .unwrap_or(GRACE_BYTES_DEFAULT),
-            ..Limits::default()
-        },
+        limits: quantities.limits,
+        ambiguous: quantities.ambiguous,
         options,
         replicas: at.replicas(file.replicas)?,
         admin: at.admin(file.admin)?,
@@ -162,45 +153,6 @@ impl ConfigReader<'_> {
     fn path(&self, key: &str, path: &Path) -> Result<PathBuf, ConfigError> {
         let meant = user_input::path(path, (self.env)("HOME"));
         meant.map_err(|text| self.error(key, text))
-    }
-
-    fn size(&self, key: &str, value: Option<toml::Value>) -> Result<Option<u64>, ConfigError> {
-        let size = match &value {
-            None => return Ok(None),
-            Some(toml::Value::Integer(number)) => u64::try_from(*number).ok(),
-            Some(toml::Value::String(text)) => user_input::size(text),
-            Some(_) => None,
-        };
-        let wrong = || {
-            self.error(
-                key,
-                "must be a number of bytes, or a text such as \"100GB\"",
-            )
-        };
-        size.map(Some).ok_or_else(wrong)
-    }
-
-    fn scrub_s(&self, given: Option<String>) -> Result<u64, ConfigError> {
-        let Some(text) = given else {
-            return Ok(NodeOptions::default().scrub_s);
-        };
-        let wrong = || {
-            self.error(
-                "scrub_within",
-                format!("`{text}` is not a time, such as \"14d\" or \"12h\""),
-            )
-        };
-        Ok(user_input::span(&text).ok_or_else(wrong)?.as_secs())
-    }
-
-    fn join_rate(&self, given: Option<toml::Value>) -> Result<u64, ConfigError> {
-        let key = "join_bytes_per_second";
-        match self.size(key, given)? {
-            Some(rate) if rate < LEARNER_BYTES_S_MIN => {
-                Err(self.error(key, "a new node would hardly catch up; take 1MB or more"))
-            }
-            rate => Ok(rate.unwrap_or(LEARNER_BYTES_S_DEFAULT)),
-        }
     }
 
     /// Reads a secret from its value, its file or, if neither is set, the environment.

@@ -200,9 +200,8 @@ async function showArchive() {
 
 // Says where the transaction is that a person looks for.
 async function find(wanted) {
-  const isGtid = wanted.includes(":") && wanted.length > 36;
-  const answer = await ask(`v1/transaction?${isGtid ? "gtid" : "time"}=${encodeURIComponent(wanted)}`);
-  const earlier = answer.is_first && !isGtid ? " Nothing that was committed earlier is in the store." : "";
+  const answer = await ask(`v1/transaction?at=${encodeURIComponent(wanted)}`);
+  const earlier = answer.is_first ? " Nothing that was committed earlier is in the store." : "";
   return `${answer.gtid} is at ${answer.file}:${answer.position}, has ${bytes(answer.bytes)}, and was committed at ` +
     `${moment(answer.committed)} UTC.${earlier}`;
 }

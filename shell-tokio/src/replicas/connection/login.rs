@@ -53,7 +53,8 @@ impl Connection<'_> {
         let agreed = agreed
             .map_err(|_| CloseReason("it did not encrypt the connection in time".to_owned()))?;
         let agreed = agreed.map_err(|error| {
-            if let Some(text) = tls::wrong_certificate(&error) {
+            let outdated = tls::outdated_client(&error).map(str::to_owned);
+            if let Some(text) = outdated.or_else(|| tls::wrong_certificate(&error)) {
                 let denials = &self.port.denials;
                 denials.refused(self.address, Refused::Certificate, &text, Instant::now());
             }

@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout, reason = "it tells how far it is")]
 
 mod mysql_tools;
+mod older_mysql;
 mod page;
 mod readers;
 mod replicas;
@@ -15,6 +16,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version;
 use kingbus_tests::side_by_side::SideBySide;
 
 /// The source's initial data: columns of many types, three binlog files, and marker rows at which
@@ -70,7 +72,7 @@ struct Arguments {
     /// Directory that ci/servers installs into
     #[arg(long)]
     servers: PathBuf,
-    /// Tries only clients with this in their name, and writes nothing
+    /// Tries only clients with this in their name or version, and writes nothing
     only: Option<String>,
 }
 
@@ -114,26 +116,17 @@ fn main() -> ExitCode {
     // Failed checks are reported together with the results.
     panic::set_hook(Box::new(|_| ()));
     let mut clients = replicas::clients(&arguments);
-    clients.extend(mysql_tools::clients());
+    clients.extend(mysql_tools::clients(Version::LATEST));
     clients.extend(readers::clients(&arguments));
+    let mut groups = vec![(Version::LATEST, clients)];
+    groups.extend(older_mysql::VERSIONS.map(|version| (version, older_mysql::clients(version))));
     let only = arguments.only.as_deref().unwrap_or_default();
-    clients.retain(|client| client.name.contains(only));
-
-    let both = SideBySide::start("clients", Versions::LATEST, FLAGS, BEFORE);
-    both.source.run(&[
-        "SET SESSION sql_log_bin = 0",
-        "GRANT SELECT, RELOAD, SHOW DATABASES, LOCK TABLES ON *.* TO repl@'%'",
-    ]);
     let mut lines = Vec::new();
-    for client in clients {
-        let mut works = Vec::new();
-        for check in &client.checks {
-            let failure = check.failure(&both);
-            works.push(failure.is_none());
-            let result = failure.map_or("works".to_owned(), |text| format!("FAILS: {text}"));
-            println!("{}: {}: {result}", client.name, check.name);
+    for (source, mut clients) in groups {
+        clients.retain(|client| client.name.contains(only) || client.version == only);
+        if !clients.is_empty() {
+            lines.extend(rows(source, &clients));
         }
-        lines.push(page::line(&client, &works));
     }
 
     let page = page::write(&lines);
@@ -146,4 +139,34 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+/// Runs the clients against a source of this version and a node, and returns their table rows.
+fn rows(source: Version, clients: &[Client]) -> Vec<String> {
+    assert_eq!(
+        source.or_latest(),
+        source,
+        "MySQL {source} is not installed"
+    );
+    let is_known = |flag: &&str| source > Version::V5_7 || !flag.contains("row-metadata");
+    let flags: Vec<&str> = FLAGS.iter().copied().filter(is_known).collect();
+    let both = SideBySide::start("clients", Versions::all(source), &flags, BEFORE);
+    both.source.run(&[
+        "SET SESSION sql_log_bin = 0",
+        "GRANT SELECT, RELOAD, SHOW DATABASES, LOCK TABLES ON *.* TO repl@'%'",
+    ]);
+    let row = |client: &Client| {
+        let mut works = Vec::new();
+        for check in &client.checks {
+            let failure = check.failure(&both);
+            works.push(failure.is_none());
+            let result = failure.map_or("works".to_owned(), |text| format!("FAILS: {text}"));
+            println!(
+                "{} {}: {}: {result}",
+                client.name, client.version, check.name
+            );
+        }
+        page::line(client, &works)
+    };
+    clients.iter().map(row).collect()
 }

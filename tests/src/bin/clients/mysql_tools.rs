@@ -2,23 +2,33 @@
 
 use std::fs;
 
-use kingbus_tests::side_by_side::{SideBySide, output};
-use kingbus_tests::{binlog, mysqld};
+use kingbus_tests::mysqld::Version;
+use kingbus_tests::side_by_side::{SideBySide, output_of};
 
 use crate::{Check, Client};
 
 const BY_GTID: &str = "--read-from-remote-source=BINLOG-DUMP-GTIDS";
 
-pub fn clients() -> Vec<Client> {
-    let version = mysqld::exact_version(mysqld::Version::LATEST);
-    let version: Vec<&str> = version.split('.').take(2).collect();
+pub fn clients(version: Version) -> Vec<Client> {
     let client = |name, settings, checks| Client {
         name,
-        version: version.join("."),
-        settings,
-        never: "",
+        version: version.to_string(),
+        settings: if version == Version::V5_7 {
+            "`--ssl-mode=DISABLED`"
+        } else {
+            settings
+        },
+        never: if version == Version::V5_7 {
+            "TLS in builds with yaSSL"
+        } else {
+            ""
+        },
         checks,
     };
+    let end = version.translate("SHOW BINARY LOG STATUS");
+    let replicas = version.translate("--execute=SHOW REPLICAS");
+    // The latest client disables its own commands by default.
+    let status = &["--commands", "--execute=status"][usize::from(version < Version::LATEST)..];
     vec![
         client(
             "mysqlbinlog",
@@ -55,13 +65,10 @@ pub fn clients() -> Vec<Client> {
             "none",
             vec![
                 prints("`SHOW BINARY LOGS`", &["--execute=SHOW BINARY LOGS"]),
-                prints(
-                    "`SHOW BINARY LOG STATUS`",
-                    &["--execute=SHOW BINARY LOG STATUS"],
-                ),
-                tells("mysql", &["--execute=SHOW REPLICAS"], ""),
+                prints(&format!("`{end}`"), &[&format!("--execute={end}")]),
+                tells("mysql", &[&replicas], ""),
                 tells("mysql", &["--execute=SHOW PROCESSLIST"], "repl"),
-                tells("mysql", &["--commands", "--execute=status"], "Threads:"),
+                tells("mysql", status, "Threads:"),
             ],
         ),
         client(
@@ -81,18 +88,22 @@ pub fn clients() -> Vec<Client> {
 
 /// Checks that the output matches the source's. The client is `mysql` if a statement is given, and
 /// `mysqlbinlog` otherwise.
-fn prints(name: &'static str, case: &'static [&'static str]) -> Check {
+fn prints(name: &str, case: &[&str]) -> Check {
     let statement = case[0].starts_with("--execute");
     let program = if statement { "mysql" } else { "mysqlbinlog" };
-    Check::new(name, move |both| both.assert_same_output(program, &[case]))
+    let case = owned(case);
+    Check::new(name, move |both| {
+        both.assert_same_output(program, &[&borrowed(&case)])
+    })
 }
 
 /// Checks that the client succeeds and that its output contains `text`. Used where each server's
 /// response differs.
-fn tells(program: &'static str, case: &'static [&'static str], text: &'static str) -> Check {
+fn tells(program: &'static str, case: &[&str], text: &'static str) -> Check {
     let what = case[case.len() - 1].trim_start_matches("--execute=");
+    let case = owned(case);
     Check::new(&format!("`{what}`"), move |both| {
-        let found = output(both.node(), program, case);
+        let found = output_of(both.client, both.node(), program, &borrowed(&case));
         assert!(
             found.ends_with("exit status: 0") && found.contains(text),
             "{found}"
@@ -100,14 +111,24 @@ fn tells(program: &'static str, case: &'static [&'static str], text: &'static st
     })
 }
 
+fn owned(arguments: &[&str]) -> Vec<String> {
+    arguments.iter().map(|one| (*one).to_owned()).collect()
+}
+
+fn borrowed(arguments: &[String]) -> Vec<&str> {
+    arguments.iter().map(String::as_str).collect()
+}
+
 fn same_files(both: &SideBySide) {
-    let (wanted, found) = (
-        both.scratch.directory("wanted"),
-        both.scratch.directory("found"),
+    let fetch = |name, port| {
+        let directory = both.scratch.directory(name);
+        let to = format!("--result-file={}/", directory.display());
+        let arguments = [BY_GTID, "--raw", "--to-last-log", &to, "binlog.000001"];
+        let output = output_of(both.client, port, "mysqlbinlog", &arguments);
+        fs::read(directory.join("binlog.000002")).expect(&output)
+    };
+    assert!(
+        fetch("wanted", both.source.port()) == fetch("found", both.node()),
+        "not the source's file"
     );
-    binlog::fetch(both.source.port(), "binlog.000001", &wanted);
-    binlog::fetch(both.node(), "binlog.000001", &found);
-    let file =
-        |directory: &std::path::Path| fs::read(directory.join("binlog.000002")).expect("a file");
-    assert!(file(&wanted) == file(&found), "not the source's file");
 }

@@ -6,7 +6,8 @@ const HEAD: &str = "\
 # Clients
 
 What can read from kingbus, with which settings. `ci/clients` writes this page: it runs each client against
-a MySQL 9.7 source and against a kingbus node that follows it. Something works when the client gets the same
+a MySQL source and against a kingbus node that replicates from it. The source is 9.7, except that the replicas
+and programs of 8.4, 8.0 and 5.7 have one of their own version. A feature works when the client gets the same
 from both: the same rows, and with MySQL's own programs the same text and files.
 
 A client can go on at another node, or at the source, where it stopped: GTIDs, names of binlog files and

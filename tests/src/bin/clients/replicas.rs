@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use kingbus_tests::check::{assert_same_data, replica_status, wait_same_executed};
-use kingbus_tests::mysqld::{self, Server, as_root};
+use kingbus_tests::mysqld::{Server, Version, as_root};
 use kingbus_tests::ports;
 use kingbus_tests::process::Process;
 use kingbus_tests::scratch::copy_directory;
@@ -21,33 +21,8 @@ const LATER: &str =
 
 pub fn clients(arguments: &Arguments) -> Vec<Client> {
     let (old, maria) = (arguments.servers.clone(), arguments.servers.clone());
-    let version = mysqld::exact_version(mysqld::Version::LATEST);
     vec![
-        Client {
-            name: "MySQL replica",
-            version: version.split('.').take(2).collect::<Vec<_>>().join("."),
-            settings: "`SOURCE_AUTO_POSITION=1`, or `SOURCE_LOG_FILE` and `SOURCE_LOG_POS`; to \
-                       acknowledge, the plugin `semisync_replica.so` and \
-                       `rpl_semi_sync_replica_enabled=1`",
-            never: "",
-            checks: vec![
-                follows("by GTID", "SOURCE_AUTO_POSITION=1"),
-                follows(
-                    "by file and position",
-                    "SOURCE_LOG_FILE='binlog.000001', SOURCE_LOG_POS=4",
-                ),
-                follows(
-                    "compression by zlib",
-                    "SOURCE_AUTO_POSITION=1, SOURCE_COMPRESSION_ALGORITHMS='zlib'",
-                ),
-                follows(
-                    "compression by zstd",
-                    "SOURCE_AUTO_POSITION=1, SOURCE_COMPRESSION_ALGORITHMS='zstd'",
-                ),
-                follows("TLS", "SOURCE_AUTO_POSITION=1, SOURCE_SSL=1"),
-                Check::new("semi-synchronous", semi_synchronous),
-            ],
-        },
+        mysql(Version::LATEST),
         Client {
             name: "MySQL 5.6 replica",
             version: "5.6.24".to_owned(),
@@ -75,6 +50,49 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
     ]
 }
 
+/// Returns the row of a MySQL replica.
+pub fn mysql(version: Version) -> Client {
+    let mut checks = vec![
+        follows("by GTID", "SOURCE_AUTO_POSITION=1"),
+        follows(
+            "by file and position",
+            "SOURCE_LOG_FILE='binlog.000001', SOURCE_LOG_POS=4",
+        ),
+    ];
+    let (settings, never) = if version == Version::V5_7 {
+        (
+            "`MASTER_AUTO_POSITION=1`, or `MASTER_LOG_FILE` and `MASTER_LOG_POS`; `MASTER_SSL=0`; to \
+             acknowledge, the plugin `semisync_slave.so` and `rpl_semi_sync_slave_enabled=1`",
+            "TLS in builds with yaSSL; failover between nodes, which [needs a proxy](replicas.md#mysql-57)",
+        )
+    } else {
+        checks.extend([
+            follows(
+                "compression by zlib",
+                "SOURCE_AUTO_POSITION=1, SOURCE_COMPRESSION_ALGORITHMS='zlib'",
+            ),
+            follows(
+                "compression by zstd",
+                "SOURCE_AUTO_POSITION=1, SOURCE_COMPRESSION_ALGORITHMS='zstd'",
+            ),
+            follows("TLS", "SOURCE_AUTO_POSITION=1, SOURCE_SSL=1"),
+        ]);
+        (
+            "`SOURCE_AUTO_POSITION=1`, or `SOURCE_LOG_FILE` and `SOURCE_LOG_POS`; to acknowledge, the plugin \
+             `semisync_replica.so` and `rpl_semi_sync_replica_enabled=1`",
+            "",
+        )
+    };
+    checks.push(Check::new("semi-synchronous", semi_synchronous));
+    Client {
+        name: "MySQL replica",
+        version: version.to_string(),
+        settings,
+        never,
+        checks,
+    }
+}
+
 /// Checks that a new replica with these options receives everything, including what was written
 /// while it was stopped.
 fn follows(name: &'static str, options: &'static str) -> Check {
@@ -84,7 +102,7 @@ fn follows(name: &'static str, options: &'static str) -> Check {
 }
 
 fn follow(both: &SideBySide, options: &str, flags: &[&str]) -> Server {
-    let replica = Server::start(&both.scratch, "replica", flags);
+    let replica = Server::start_version(&both.scratch, "replica", both.client, flags);
     let ssl = if options.contains("SOURCE_SSL") {
         ""
     } else {
@@ -95,11 +113,11 @@ fn follow(both: &SideBySide, options: &str, flags: &[&str]) -> Server {
          SOURCE_PASSWORD='repl', SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=2, {options}{ssl}",
         both.node(),
     );
-    replica.run(&[&change, "START REPLICA"]);
+    replica.run_translated(&[&change, "START REPLICA"]);
     wait_same_executed(&both.source, &replica, seconds(20));
-    replica.run(&["STOP REPLICA"]);
+    replica.run_translated(&["STOP REPLICA"]);
     both.run(&[LATER]);
-    replica.run(&["START REPLICA"]);
+    replica.run_translated(&["START REPLICA"]);
     wait_same_executed(&both.source, &replica, seconds(20));
     assert_same_data(&both.source, &replica);
     assert_eq!(replica_status(&replica, "Replica_IO_Running"), "Yes");
@@ -112,8 +130,11 @@ fn semi_synchronous(both: &SideBySide) {
         "--rpl-semi-sync-replica-enabled=1",
     ];
     let replica = follow(both, "SOURCE_AUTO_POSITION=1", &flags);
-    let status: Option<(String, String)> =
-        replica.row("SHOW STATUS LIKE 'Rpl_semi_sync_replica_status'");
+    let status: Option<(String, String)> = replica.row(
+        &both
+            .client
+            .translate("SHOW STATUS LIKE 'Rpl_semi_sync_replica_status'"),
+    );
     assert_eq!(status.expect("a status").1, "ON");
 }
 

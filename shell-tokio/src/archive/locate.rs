@@ -1,0 +1,110 @@
+//! Resolves a position of any form to a transaction.
+
+use kingbus_core::api::input::position::Position;
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
+use kingbus_core::api::search::{FoundTransaction, SearchKey};
+use kingbus_core::api::status::Status;
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
+use kingbus_core::binlog::scn::Scn;
+use kingbus_core::source::number;
+
+use super::Archive;
+use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+
+/// Maximum number of server UUIDs and tags in a GTID set whose last transaction is looked up.
+const TSIDS_MAX: usize = 64;
+
+impl Archive {
+    /// Returns the transaction that a position names: the first one at or after a time or file
+    /// offset, and the last one of a GTID set.
+    pub async fn locate(
+        &self,
+        requests: &NodeHandle,
+        position: &Position,
+    ) -> Result<FoundTransaction, Refusal> {
+        let status = async || {
+            requests
+                .status()
+                .await
+                .ok_or_else(|| Refusal::unavailable(NODE_UNRESPONSIVE))
+        };
+        let search_key = match position {
+            Position::Scn(scn) => SearchKey::Scn(*scn),
+            Position::Gtid(gtid) => SearchKey::Gtid(*gtid),
+            Position::Time(us) => SearchKey::Time(*us),
+            Position::Earliest => SearchKey::Time(0),
+            Position::Latest => SearchKey::Scn(status().await?.scn),
+            Position::Gtids(gtids) => return self.last_of(requests, gtids).await,
+            Position::File { name, offset } => {
+                let status = status().await?;
+                return first_from(requests, &status, name, offset.unwrap_or(0)).await;
+            }
+        };
+        self.find(requests, search_key).await
+    }
+
+    /// Returns the stored transaction of the set that was committed last.
+    pub async fn last_of(
+        &self,
+        requests: &NodeHandle,
+        gtids: &GtidSet,
+    ) -> Result<FoundTransaction, Refusal> {
+        let invalid = |text: &str| Refusal::new(ErrorCode::InvalidRequest, text);
+        if gtids.tsids().count() > TSIDS_MAX {
+            return Err(invalid(
+                "the GTID set has too many server UUIDs: give its last GTID",
+            ));
+        }
+        let mut candidates: Vec<Gtid> = Vec::new();
+        for (tsid, _, gno) in gtids.ranges() {
+            candidates.pop_if(|previous| previous.tsid == tsid);
+            candidates.push(Gtid { tsid, gno });
+        }
+        let mut last: Result<FoundTransaction, _> = Err(invalid("the GTID set is empty"));
+        for gtid in candidates {
+            last = match (last, self.find(requests, SearchKey::Gtid(gtid)).await) {
+                (Ok(last), Ok(found)) if last.scn > found.scn => Ok(last),
+                // A purged transaction precedes all that are stored.
+                (last, Err(purged)) if purged.code == ErrorCode::Purged => last.or(Err(purged)),
+                (_, found) => Ok(found?),
+            };
+        }
+        last
+    }
+}
+
+/// Bisects the node's transactions for the first one that starts at or after an offset in a file.
+async fn first_from(
+    requests: &NodeHandle,
+    status: &Status,
+    file: &str,
+    offset: u64,
+) -> Result<FoundTransaction, Refusal> {
+    if !requests
+        .files()
+        .await?
+        .iter()
+        .any(|listed| listed.file.name == file)
+    {
+        let text = format!(
+            "the nodes have no binlog file {file}: see `kingbus binlogs`. In the archive, a transaction is \
+             found by GTID, SCN or time"
+        );
+        return Err(Refusal::new(ErrorCode::NotFound, text));
+    }
+    let (mut low, mut high) = (status.first_scn.number(), status.scn.number() + 1);
+    let mut first = None;
+    while low < high {
+        let middle = low.midpoint(high);
+        let found = requests.find(SearchKey::Scn(Scn(middle))).await?;
+        if (number(&found.file), found.position) < (number(file), offset) {
+            low = middle + 1;
+        } else {
+            (high, first) = (middle, Some(found));
+        }
+    }
+    first.ok_or_else(|| {
+        let text = format!("no transaction starts at or after {file}:{offset} yet");
+        Refusal::new(ErrorCode::NotReceived, text)
+    })
+}

@@ -1,0 +1,54 @@
+//! Shows the effect of a destructive command, and asks for confirmation on a terminal.
+
+use clap::Args;
+
+use super::init::terminal::{Terminal, note};
+use super::output::say;
+
+/// Flags of destructive commands.
+#[derive(Debug, Args)]
+pub struct ConfirmArgs {
+    /// Show the effect, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation. Without a terminal, kingbus never asks
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl ConfirmArgs {
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
+    /// Shows the effect and returns whether to go ahead. Fails if the user declines.
+    ///
+    /// If nobody is asked, an error from `effect` is ignored and the node decides.
+    pub(super) fn proceed(
+        &self,
+        question: &str,
+        effect: impl FnOnce() -> Result<String, String>,
+    ) -> Result<bool, String> {
+        if self.dry_run {
+            say(&format!("{}Dry run: nothing was changed.\n", effect()?))?;
+            return Ok(false);
+        }
+        let Some(terminal) = Terminal::open().filter(|_| !self.yes) else {
+            say(&effect().unwrap_or_default())?;
+            return Ok(true);
+        };
+        note(&effect()?);
+        match terminal.ask(&format!("{question} [y/N]"), Some(""), is_yes) {
+            Ok(true) => Ok(true),
+            Ok(false) | Err(_) => Err("cancelled; nothing was changed".to_owned()),
+        }
+    }
+}
+
+fn is_yes(answer: &str) -> Result<bool, String> {
+    match answer.to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(true),
+        "" | "n" | "no" => Ok(false),
+        _ => Err("answer y or n".to_owned()),
+    }
+}

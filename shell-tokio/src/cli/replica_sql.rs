@@ -1,0 +1,120 @@
+//! Writes replication statements in the syntax of a MySQL version.
+
+use clap::Args;
+use kingbus_core::source::Release;
+
+/// Selects the version for which statements are printed.
+#[derive(Debug, Default, Args)]
+pub struct DialectArgs {
+    /// Print the statements for a replica of this MySQL version, such as 5.7 or 8.4 [default: the source's]
+    #[arg(long, value_name = "VERSION", value_parser = release)]
+    replica_version: Option<Release>,
+}
+
+impl DialectArgs {
+    /// Returns the requested dialect, or else that of the source's `VERSION()`, or else the newest.
+    pub fn or_source(&self, version: Option<&str>) -> Dialect {
+        let release = self.replica_version.or(version.map(Release::of));
+        Dialect(release.unwrap_or(Release([u32::MAX; 3])))
+    }
+}
+
+/// Parses a version. A series such as `8.0` stands for its last release.
+fn release(text: &str) -> Result<Release, String> {
+    match Release::of(&format!("{}.99", text.trim())) {
+        release if release >= Release([5, 6, 0]) && text.contains('.') => Ok(release),
+        _ => Err("not a MySQL version, such as 5.7, 8.0.21 or 8.4".to_owned()),
+    }
+}
+
+/// The replication syntax of a MySQL release.
+#[derive(Clone, Copy, Debug)]
+pub struct Dialect(Release);
+
+impl Dialect {
+    /// Whether the release has `CHANGE REPLICATION SOURCE TO` and asynchronous connection failover.
+    pub fn is_current(self) -> bool {
+        self.0 >= Release([8, 0, 23])
+    }
+
+    /// Returns `REPLICA` or `SLAVE`.
+    pub fn replica(self) -> &'static str {
+        if self.is_current() {
+            "REPLICA"
+        } else {
+            "SLAVE"
+        }
+    }
+
+    /// Returns the name of the variable `replica_net_timeout`.
+    pub fn net_timeout(self) -> &'static str {
+        match self.0 >= Release([8, 0, 26]) {
+            true => "replica_net_timeout",
+            false => "slave_net_timeout",
+        }
+    }
+
+    /// Returns the statement that points a replica at a node, after any comments on it. `host`, `user` and
+    /// `password` are SQL literals. `more` holds further lines of options, without their prefix.
+    pub fn change_source(
+        self,
+        (host, port): (&str, u16),
+        user: &str,
+        password: &str,
+        more: &[&[&str]],
+    ) -> String {
+        // Earlier builds from Oracle use yaSSL, which has no TLS 1.2.
+        let has_tls = self.0 >= Release([5, 7, 28]);
+        let (mut text, prefix) = (
+            String::new(),
+            if self.is_current() {
+                "SOURCE"
+            } else {
+                "MASTER"
+            },
+        );
+        if !self.is_current() {
+            text += "-- For MySQL before 8.0.23. For a newer replica, use --replica-version.\n";
+        }
+        if !has_tls {
+            text += "-- Not encrypted: most builds before 5.7.28 have no TLS 1.2. If yours has, \
+                     use MASTER_SSL=1.\n";
+        }
+        text += if self.is_current() {
+            "CHANGE REPLICATION SOURCE TO"
+        } else {
+            "CHANGE MASTER TO"
+        };
+        text += &format!(
+            " {prefix}_HOST={host}, {prefix}_PORT={port}, {prefix}_USER={user},\n  \
+             {prefix}_PASSWORD={password}, {prefix}_AUTO_POSITION=1, {prefix}_SSL={}",
+            u8::from(has_tls)
+        );
+        for line in more {
+            let options: Vec<String> = line
+                .iter()
+                .map(|option| format!("{prefix}_{option}"))
+                .collect();
+            text += &format!(",\n  {}", options.join(", "));
+        }
+        text + ";\n"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flag_overrides_the_version_of_the_source() {
+        let is_current = |flag: Option<&str>, source| {
+            let replica_version = flag.map(|text| release(text).expect("a version"));
+            DialectArgs { replica_version }
+                .or_source(source)
+                .is_current()
+        };
+        assert!(is_current(None, None) && !is_current(None, Some("5.7.44-log")));
+        assert!(is_current(Some("8.0"), Some("5.7.44-log")) && !is_current(Some("8.0.22"), None));
+        assert!(release("latest").is_err() && release("57").is_err());
+    }
+}

@@ -1,0 +1,104 @@
+//! Reads the top-level keys that are sizes or durations.
+
+use kingbus_core::api::input::{InputError, duration, is_unlimited, size};
+use kingbus_core::api::retention::{GRACE_BYTES_DEFAULT, Limits};
+use kingbus_core::node::config::{AmbiguousKeys, LEARNER_BYTES_S_DEFAULT, SCRUB_S_DEFAULT};
+use toml::Value;
+
+use super::ConfigReader;
+use crate::config::ConfigError;
+use crate::config::sections::File;
+
+const LEARNER_BYTES_S_MIN: u64 = 1_000_000;
+
+/// The values of those keys.
+pub(super) struct Quantities {
+    pub(super) limits: Limits,
+    pub(super) learner_bytes_s: u64,
+    pub(super) scrub_s: u64,
+    /// The values that are ignored, with both of their readings.
+    pub(super) ambiguous: Vec<ConfigError>,
+}
+
+type Parse = fn(&str) -> Result<u64, InputError>;
+
+impl ConfigReader<'_> {
+    /// Reads a size that does not decide what is deleted.
+    pub(super) fn size(&self, key: &str, value: Option<Value>) -> Result<Option<u64>, ConfigError> {
+        let bytes = text(&value).map(|text| size::parse(&text));
+        bytes.transpose().map_err(|error| self.error(key, error))
+    }
+
+    pub(super) fn quantities(&self, file: &File) -> Result<Quantities, ConfigError> {
+        let mut ambiguous = Vec::new();
+        let mut read =
+            |key: &str, text: Option<String>, parse: Parse| match text.map(|text| parse(&text)) {
+                None => Ok(None),
+                Some(Ok(value)) => Ok(Some(value)),
+                Some(Err(InputError::Ambiguous(text))) if AmbiguousKeys::NAMES.contains(&key) => {
+                    ambiguous.push(self.error(
+                        key,
+                        format!("{text}. Until then, the node ignores this key"),
+                    ));
+                    Ok(None)
+                }
+                Some(Err(error)) => Err(self.error(key, error)),
+            };
+        let limit = |text: Option<String>| text.filter(|text| !is_unlimited(text));
+        let bytes = read(
+            "retain_bytes",
+            limit(text(&file.retain_bytes)),
+            size::parse_limit,
+        )?;
+        let grace = read(
+            "retain_slack_bytes",
+            text(&file.retain_slack_bytes),
+            size::parse_explicit,
+        )?;
+        let seconds = read(
+            "retain_for",
+            limit(file.retain_for.clone()),
+            duration::parse_limit,
+        )?;
+        let scrub_s = read(
+            "scrub_within",
+            file.scrub_within.clone(),
+            duration::parse_seconds,
+        )?;
+        let rate_key = "join_bytes_per_second";
+        let rate = read(
+            rate_key,
+            text(&file.join_bytes_per_second),
+            size::parse_rate,
+        )?;
+        if rate.is_some_and(|rate| rate < LEARNER_BYTES_S_MIN) {
+            return Err(self.error(
+                rate_key,
+                "too slow for a new node to catch up. Use 1MB or more",
+            ));
+        }
+        // With an unknown grace, the size limit could delete what a lagging reader was meant to get.
+        let is_grace_known = grace.is_some() || file.retain_slack_bytes.is_none();
+        Ok(Quantities {
+            limits: Limits {
+                bytes: bytes.filter(|_| is_grace_known),
+                seconds,
+                held_bytes: grace.unwrap_or(GRACE_BYTES_DEFAULT),
+                ..Limits::default()
+            },
+            learner_bytes_s: rate.unwrap_or(LEARNER_BYTES_S_DEFAULT),
+            scrub_s: scrub_s.unwrap_or(SCRUB_S_DEFAULT),
+            ambiguous,
+        })
+    }
+}
+
+/// Returns a string or a number as it was written.
+fn text(value: &Option<Value>) -> Option<String> {
+    let value = value.as_ref()?;
+    Some(
+        value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned),
+    )
+}
