@@ -102,7 +102,16 @@ fn fill(source: &Server) {
 
 #[test]
 fn warnings_fire_while_their_text_changes_and_resolve() {
-    let mut stage = Topology::new("prometheus", 3, &[]);
+    let scratch = Scratch::new("prometheus");
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    // A size limit takes effect only once it would free a segment.
+    for node in &cluster.nodes {
+        node.configure("segment_mib = 8");
+    }
+    cluster.start_all();
+    let source = Server::start(&scratch, "source", &[]);
+    let port = source.port();
+    let mut stage = Topology::with(scratch, cluster, source, port);
     fill(&stage.source);
     check::wait_same_executed(&stage.source, &stage.replica, seconds(60));
     require_tokens(&mut stage.cluster);
