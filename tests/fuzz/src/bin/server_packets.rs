@@ -29,6 +29,7 @@ impl Source {
             server_id: 2,
             uuid: Uuid([2; 16]),
             port: 3307,
+            report_host: Default::default(),
             heartbeat_ms: 1_000,
             timeout_ms: 5_000,
             semi_sync: false,
