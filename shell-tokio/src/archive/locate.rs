@@ -4,15 +4,19 @@ use kingbus_core::api::input::position::Position;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::search::{FoundTransaction, SearchKey};
 use kingbus_core::api::status::Status;
+use kingbus_core::archive::{RetainedStart, Splitter};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::source::number;
 
-use super::Archive;
+use super::{Archive, Download};
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 
 /// Maximum number of server UUIDs and tags in a GTID set whose last transaction is looked up.
 const TSIDS_MAX: usize = 64;
+
+/// A transaction is recognized within this many bytes of its start.
+const GTID_EVENT_BYTES_MAX: u64 = 4_096;
 
 impl Archive {
     /// Returns the transaction that a position names: the first one at or after a time or file
@@ -37,10 +41,41 @@ impl Archive {
             Position::Gtids(gtids) => return self.last_of(requests, gtids).await,
             Position::File { name, offset } => {
                 let status = status().await?;
-                return first_from(requests, &status, name, offset.unwrap_or(0)).await;
+                let offset = offset.unwrap_or(0);
+                if !RetainedStart::from(&*status).starts_after(name) {
+                    return first_from(requests, &status, name, offset).await;
+                }
+                SearchKey::Scn(self.archived_scn(&status, name, offset).await?)
             }
         };
         self.find(requests, search_key).await
+    }
+
+    /// Scans an archived file for the number of the first transaction at or after an offset.
+    async fn archived_scn(&self, status: &Status, name: &str, offset: u64) -> Result<Scn, Refusal> {
+        let listing = self.current(status).await.map_err(Refusal::unavailable)?;
+        let file = listing
+            .as_ref()
+            .and_then(|listing| Some((&listing.bucket, listing.inventory.get(name)?)));
+        let (bucket, file) = file.ok_or_else(|| {
+            Refusal::new(
+                ErrorCode::Purged,
+                format!("{name} is purged and not in the archive"),
+            )
+        })?;
+        let mut download = Download::new(bucket, file).map_err(Refusal::unavailable)?;
+        let (mut splitter, mut earlier, mut read) = (Splitter::default(), file.before.count(), 0);
+        while read < offset.saturating_add(GTID_EVENT_BYTES_MAX)
+            && let Some(block) = download.next().await.map_err(Refusal::unavailable)?
+        {
+            read += block.len() as u64;
+            let counted = splitter.take(&block, |piece| {
+                earlier += u64::from(piece.begins().is_some_and(|begun| begun.position < offset));
+                Ok(())
+            });
+            counted.map_err(|text| Refusal::unavailable(format!("{name}: {text}")))?;
+        }
+        Ok(Scn(earlier + 1))
     }
 
     /// Returns the stored transaction of the set that was committed last.
@@ -86,10 +121,7 @@ async fn first_from(
         .iter()
         .any(|listed| listed.file.name == file)
     {
-        let text = format!(
-            "the nodes have no binlog file {file}: see `kingbus binlogs`. In the archive, a transaction is \
-             found by GTID, SCN or time"
-        );
+        let text = format!("the store has no binlog file {file}: see `kingbus binlogs`");
         return Err(Refusal::new(ErrorCode::NotFound, text));
     }
     let (mut low, mut high) = (status.first_scn.number(), status.scn.number() + 1);

@@ -117,10 +117,13 @@ fn main() -> ExitCode {
     panic::set_hook(Box::new(|_| ()));
     let mut clients = replicas::clients(&arguments);
     clients.extend(mysql_tools::clients(Version::LATEST));
-    clients.extend(readers::clients(&arguments));
+    let only = arguments.only.as_deref().unwrap_or_default();
+    // The rows of one MySQL version need none of the readers' packages.
+    if only.parse::<Version>().is_err() {
+        clients.extend(readers::clients(&arguments));
+    }
     let mut groups = vec![(Version::LATEST, clients)];
     groups.extend(older_mysql::VERSIONS.map(|version| (version, older_mysql::clients(version))));
-    let only = arguments.only.as_deref().unwrap_or_default();
     let mut lines = Vec::new();
     for (source, mut clients) in groups {
         clients.retain(|client| client.name.contains(only) || client.version == only);
