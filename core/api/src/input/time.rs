@@ -75,7 +75,7 @@ pub fn parse(text: &str, clock: &Clock) -> Result<u64, InputError> {
         )
     })?;
     let at = zone.0.to_ambiguous_timestamp(local);
-    match (at.clone().earlier(), at.later()) {
+    match (at.earlier(), at.later()) {
         (Ok(earlier), Ok(later)) if earlier == later => unix_us(text, earlier),
         (Ok(earlier), Ok(later)) => {
             let readings =
