@@ -120,6 +120,7 @@ fn message() -> Message {
 /// Returns at least one input of every kind.
 fn every_input() -> Vec<Input> {
     let facts = SourceFacts {
+        semi_sync_enabled: None,
         version: "9.7.0".to_owned(),
         encrypted: false,
         server_id: 1,

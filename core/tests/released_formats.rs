@@ -236,6 +236,8 @@ fn of_second() -> Applied {
     let mut applied = second(applied());
     applied.base = Some(Box::new(base));
     applied.last = Some(LastTransaction {
+        tail: None,
+        is_large: false,
         gtid: set("A:90")
             .ranges()
             .map(|(tsid, gno, _)| Gtid { tsid, gno })

@@ -100,6 +100,10 @@ pub enum Kind {
     MalformedMessage,
     /// A node ignores an ambiguous value in its configuration.
     AmbiguousSetting,
+    /// Commits on the source wait for an acknowledgement that does not come.
+    CommitsBlocked,
+    /// The cluster has left the source to another one with the same server UUID.
+    StoodDown,
 }
 
 impl Kind {
@@ -124,6 +128,8 @@ impl Kind {
             | Kind::SemiSyncLost
             | Kind::HookFailed
             | Kind::SourceLeftGroup
+            | Kind::CommitsBlocked
+            | Kind::StoodDown
             | Kind::EventsDisabled => true,
             Kind::NodeUnreachable
             | Kind::DiskCorrupt
@@ -144,7 +150,7 @@ impl Kind {
     }
 
     /// All variants, in order.
-    pub const ALL: [Kind; 34] = [
+    pub const ALL: [Kind; 36] = [
         Kind::NoLeader,
         Kind::NodeUnreachable,
         Kind::DiskCorrupt,
@@ -179,6 +185,8 @@ impl Kind {
         Kind::ReplicaDisconnected,
         Kind::MalformedMessage,
         Kind::AmbiguousSetting,
+        Kind::CommitsBlocked,
+        Kind::StoodDown,
     ];
 
     /// Returns the lowest cluster version in which every node can decode this kind.
@@ -215,17 +223,35 @@ impl Kind {
             Kind::NoLeader => (
                 "no-leader",
                 Critical,
-                "Nothing is taken from the source, and replicas are sent away.",
-                "A majority of the voters must run and reach each other: start those that are down, or mend \
-                 the network between them.",
+                "Without a quorum, ingest has stopped and replicas are disconnected.",
+                "Start the voters that are down, or repair the network between them. If most of them are \
+                 lost for good, continue from a surviving node with `kingbus recover`.",
             ),
             Kind::NodeUnreachable => (
                 "node-unreachable",
                 Warning,
-                "There is one copy of new binlog less. The cluster goes on as long as a majority of its \
-                 voters is there.",
-                "Look whether the machine and `kingbus serve` run there, and whether nodes reach it at its \
-                 address. Replace a node that does not come back.",
+                "The cluster has less redundancy. It stops when it no longer has a quorum of voters.",
+                "Check that the machine and `kingbus serve` are running, and that the other nodes can \
+                 reach its address. Replace a node that does not come back.",
+            ),
+            Kind::CommitsBlocked => (
+                "commits-blocked",
+                Critical,
+                "Applications hang in COMMIT until the semi-sync timeout expires, unless another replica \
+                 acknowledges.",
+                "Restore the acknowledgements: bring back a quorum or run `kingbus recover`, run `kingbus \
+                 source resume`, or fix the other alerts. To let commits continue unprotected, run `SET \
+                 GLOBAL rpl_semi_sync_source_enabled = OFF` on the source (`rpl_semi_sync_master_enabled` \
+                 with the older plugin).",
+            ),
+            Kind::StoodDown => (
+                "stood-down",
+                Critical,
+                "This cluster does not replicate, acknowledge, fail over or serve replicas. The other one \
+                 is not affected.",
+                "Stop these nodes. To add one to the other cluster, empty its data directory and start it \
+                 with `join = true`. If this is the cluster to keep, stop the other one and run `kingbus \
+                 source resume`.",
             ),
             Kind::DiskCorrupt => (
                 "disk-damaged",
@@ -528,7 +554,7 @@ mod tests {
         for (number, kind) in Kind::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
-        assert_eq!(Kind::AmbiguousSetting as usize + 1, Kind::ALL.len());
+        assert_eq!(Kind::StoodDown as usize + 1, Kind::ALL.len());
     }
 
     /// The alert reference must have a section for each alert, with the same text as the binary.

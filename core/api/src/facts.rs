@@ -26,6 +26,8 @@ pub struct SourceFacts {
     pub purged: GtidSet,
     /// Whether the source accepted this connection as a semi-synchronous replica.
     pub semi_sync: bool,
+    /// Whether semi-sync is enabled on the source, or `None` if the plugin is not loaded.
+    pub semi_sync_enabled: Option<bool>,
     /// Whether the connection is encrypted.
     pub encrypted: bool,
     /// The source's binlog settings.

@@ -89,3 +89,26 @@ string_enum! {
         Failed = "failed",
     }
 }
+
+string_enum! {
+    /// What commits on the source wait for. `Unknown` also stands for no current information.
+    Commits {
+        /// They wait until a quorum has them on disk.
+        Quorum = "quorum",
+        /// They do not wait.
+        Asynchronous = "asynchronous",
+        /// They wait for other semi-sync replicas, because kingbus does not acknowledge.
+        OtherReplicas = "other_replicas",
+        /// They wait for an acknowledgement that does not come.
+        Blocked = "blocked",
+        /// They are blocked if the source is running with semi-sync and without other replicas.
+        MayBeBlocked = "may_be_blocked",
+    }
+}
+
+#[expect(clippy::derivable_impls, reason = "the macro declares that variant")]
+impl Default for Commits {
+    fn default() -> Commits {
+        Commits::Unknown
+    }
+}

@@ -9,7 +9,7 @@ use super::alert::AlertStatus;
 use super::failover::{self, FailoverStatus};
 use super::report::NodeReport;
 use super::retention::Limits;
-use super::states::{DiskState, MemberRole, NodeRole, ReplicaState, SourceState};
+use super::states::{Commits, DiskState, MemberRole, NodeRole, ReplicaState, SourceState};
 
 /// The response of `GET /status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,8 +124,8 @@ pub struct SourceStatus {
     /// source again.
     #[serde(default)]
     pub refused: bool,
-    /// Whether the source treats this cluster as a semi-sync replica. `Rpl_semi_sync_source_status`
-    /// on the source shows whether it currently waits.
+    /// Whether the source treats this cluster as a semi-sync replica. `commits` shows whether it
+    /// currently waits.
     pub semi_sync: bool,
     /// Whether the connection to the source is encrypted.
     #[serde(default)]
@@ -141,6 +141,42 @@ pub struct SourceStatus {
     #[serde(default, rename = "succession", with = "failover::compatible")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<FailoverStatus>"))]
     pub failover_state: Option<FailoverStatus>,
+    /// What commits on the source wait for: `quorum`, `asynchronous` (nothing), `other_replicas`,
+    /// `blocked`, `may_be_blocked` or `unknown`.
+    #[serde(default, with = "json_only")]
+    #[cfg_attr(feature = "schema", schemars(with = "Commits"))]
+    pub commits: Commits,
+    /// Whether semi-sync was enabled on the source when kingbus last saw it. Null if unknown.
+    #[serde(default, with = "json_only")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<bool>"))]
+    pub semi_sync_enabled: Option<bool>,
+}
+
+/// Omits a field from binary formats, where an older node could not skip it. A health report carries
+/// such fields in its trailer.
+mod json_only {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<T: Serialize, S: Serializer>(
+        value: &T,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        match to.is_human_readable() {
+            true => value.serialize(to),
+            false => to.serialize_unit(),
+        }
+    }
+
+    pub(super) fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
+    where
+        T: Default + Deserialize<'de>,
+        D: Deserializer<'de>,
+    {
+        match from.is_human_readable() {
+            true => T::deserialize(from),
+            false => Ok(T::default()),
+        }
+    }
 }
 
 /// A member of the cluster.

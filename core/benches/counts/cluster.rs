@@ -220,6 +220,7 @@ impl Machine {
 
 pub(crate) fn facts() -> SourceFacts {
     SourceFacts {
+        semi_sync_enabled: None,
         version: "9.7.4".to_owned(),
         encrypted: false,
         server_id: binlog::SERVER_ID,

@@ -80,6 +80,8 @@ pub struct Switchover {
     pub force: bool,
     /// Whether the old source becomes a replica afterwards.
     pub attaches: bool,
+    /// Whether the request is only answered, and starts nothing.
+    pub is_dry_run: bool,
 }
 
 /// A switchover request that has not been answered.

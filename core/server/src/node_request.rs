@@ -63,7 +63,7 @@ pub struct NewSource {
     /// Whether TLS is required (`SOURCE_SSL`).
     pub ssl: Option<bool>,
     /// `GET_SOURCE_PUBLIC_KEY`.
-    pub get_public_key: bool,
+    pub get_public_key: Option<bool>,
 }
 
 /// A string that is redacted in debug output.

@@ -22,6 +22,7 @@ mod chunks;
 mod client;
 pub mod configured;
 mod dump;
+pub mod lease;
 mod login;
 mod previous_gtids;
 mod release;

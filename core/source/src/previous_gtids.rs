@@ -23,6 +23,9 @@ pub enum HistoryMismatch {
     /// The source cannot resend the last stored transaction: its file was purged after the source
     /// reported its GTIDs.
     LastIsGone,
+    /// Nothing links the file with this number to the stored binlog, so a new connection has to verify
+    /// the last stored transaction.
+    Unlinked(u64),
 }
 
 /// The GTIDs that are stored or being received.
@@ -56,6 +59,11 @@ impl History {
             run: None,
             doubtful,
         }
+    }
+
+    /// Whether the events come from a running server. Imported files have the nil UUID.
+    pub(super) fn is_live(&self) -> bool {
+        self.own.is_some_and(|own| own != Uuid::default())
     }
 
     /// Whether the next file header must resolve the doubtful GTIDs.
@@ -142,7 +150,12 @@ mod tests {
             own,
             set("A:1-4"),
             set(""),
-            Some(LastTransaction { gtid, committed_us }),
+            Some(LastTransaction {
+                gtid,
+                committed_us,
+                tail: None,
+                is_large: false,
+            }),
         );
         assert_eq!(history.lost(&set("A:1-4")), set("A:5"));
     }

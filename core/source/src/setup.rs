@@ -23,6 +23,15 @@ const FACTS: &str = "SELECT VERSION(), @@GLOBAL.SERVER_ID, @@GLOBAL.SERVER_UUID,
 /// The variable that blocks writes; `super_read_only` sets it too.
 const READ_ONLY: &str = "read_only";
 
+/// The names of the variable that enables semi-sync, since and before 8.0.26.
+const SEMI_SYNC_ENABLED: [&str; 2] = [
+    "rpl_semi_sync_source_enabled",
+    "rpl_semi_sync_master_enabled",
+];
+
+/// Tells another kingbus from a MySQL server.
+const VERSION_COMMENT: &str = "version_comment";
+
 /// Longest source variable value that is kept.
 const VARIABLE_BYTES_MAX: usize = 1024;
 
@@ -115,7 +124,9 @@ impl Setup {
         let text = match self.step {
             Step::Facts => FACTS.to_owned(),
             Step::Variables => {
-                let names = source_variables().chain([READ_ONLY]);
+                let names = source_variables()
+                    .chain([READ_ONLY, VERSION_COMMENT])
+                    .chain(SEMI_SYNC_ENABLED);
                 let names = names.collect::<Vec<_>>().join("', '");
                 format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')")
             }
@@ -156,6 +167,7 @@ impl Setup {
                 if let Answer::Rows(rows) = answer {
                     let facts = self.facts.as_mut().expect("the first step brings them");
                     facts.read_only = rows.iter().any(|row| is_on(row, READ_ONLY));
+                    facts.semi_sync_enabled = semi_sync_enabled(&rows);
                     facts.variables = Arc::new(rows.into_iter().filter_map(variable).collect());
                 }
                 return Ok(Some(Step::Heartbeat));
@@ -204,6 +216,20 @@ impl Setup {
 fn is_on(row: &[Value], name: &str) -> bool {
     let is = |value: &Value, text: &str| value.as_deref() == Some(text.as_bytes());
     matches!(row, [variable, value] if is(variable, name) && is(value, "ON"))
+}
+
+/// Returns whether commits wait for semi-sync replicas, or `None` without the plugin.
+fn semi_sync_enabled(rows: &[Vec<Value>]) -> Option<bool> {
+    let value = |name: &str| {
+        rows.iter().find_map(|row| match &row[..] {
+            [Some(variable), Some(value)] if variable == name.as_bytes() => Some(value),
+            _ => None,
+        })
+    };
+    // Another kingbus accepts acknowledgements, but never waits for them.
+    let is_kingbus = value(VERSION_COMMENT).is_some_and(|text| text.starts_with(b"kingbus"));
+    let enabled = SEMI_SYNC_ENABLED.into_iter().find_map(value)?;
+    Some(enabled == b"ON" && !is_kingbus)
 }
 
 /// Parses a row of SHOW VARIABLES; None if the variable is not kept.
@@ -274,6 +300,7 @@ fn facts(settings: &Settings, row: &[Value]) -> Result<SourceFacts, Failure> {
         return Err(unexpected_value("version", version.as_bytes()).into());
     }
     let facts = SourceFacts {
+        semi_sync_enabled: None,
         version,
         encrypted: false,
         server_id: server_id

@@ -32,6 +32,11 @@ pub struct StoredFile {
     pub position: u64,
     /// The last transaction, if the source must resend it.
     pub last: Option<LastTransaction>,
+    /// Whether the source could resend the last transaction, but was not asked to because it is large.
+    pub has_unverified_last: bool,
+    /// The number of the source's file at which the previous connection ended for want of a link.
+    /// The files up to that one are older than this connection.
+    pub newest_existing: Option<u64>,
 }
 
 impl StoredFile {

@@ -321,7 +321,9 @@ impl Topology {
 
     fn answer(&mut self, node: u64, effect: SourceEffect) -> Option<SourceInput> {
         match effect {
-            SourceEffect::Connect { epoch, definition } => {
+            SourceEffect::Connect {
+                epoch, definition, ..
+            } => {
                 let seen = &self.server(&definition.host).seen;
                 let facts = SourceFacts {
                     read_only: !seen.is_writable(),

@@ -141,6 +141,7 @@ fn options_of_version_3_are_refused() {
     let switchover = |force, attaches| AdminInput::Failover {
         token: 1,
         request: Request::Switchover(Switchover {
+            is_dry_run: false,
             to: None,
             force,
             attaches,

@@ -73,6 +73,8 @@ pub(crate) fn status() -> Status {
         last_commit_us: Some(1_795_199_500_000_000),
         quiet_ms: 20,
         source: SourceStatus {
+            commits: Default::default(),
+            semi_sync_enabled: None,
             state: SourceState::Unconfigured,
             host: None,
             port: None,

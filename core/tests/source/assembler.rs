@@ -78,6 +78,8 @@ pub(crate) fn drain(assembler: &mut Assembler, sink: &mut Sink) {
 
 fn store(binlog: &Binlog, file: Option<&str>) -> Sink {
     let stored = file.map(|name| StoredFile {
+        has_unverified_last: false,
+        newest_existing: None,
         name: name.to_owned(),
         ordinal: 1,
         raise: 0,

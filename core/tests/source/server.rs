@@ -60,6 +60,8 @@ pub(crate) fn dump(executed: GtidSet) -> Input {
 pub(crate) fn dump_after(once_more: bool) -> Input {
     let tsid = Tsid::untagged(UUID);
     let last = once_more.then_some(LastTransaction {
+        tail: None,
+        is_large: false,
         gtid: Gtid { tsid, gno: 1 },
         committed_us: 1,
     });
@@ -67,6 +69,8 @@ pub(crate) fn dump_after(once_more: bool) -> Input {
         executed: GtidSet::new(),
         doubtful: GtidSet::new(),
         stored: Some(StoredFile {
+            has_unverified_last: false,
+            newest_existing: None,
             name: "binlog.000001".to_owned(),
             ordinal: 1,
             raise: 0,

@@ -13,6 +13,8 @@ use crate::support::binlog::{Binlog, UUID};
 
 fn stored(name: &str, raise: u64, of_source: bool) -> Option<StoredFile> {
     Some(StoredFile {
+        has_unverified_last: false,
+        newest_existing: None,
         name: name.to_owned(),
         ordinal: 5,
         raise,
@@ -125,6 +127,8 @@ fn resume_with(
     history: History,
 ) -> Result<Sink, Failure> {
     let last = StoredFile {
+        has_unverified_last: false,
+        newest_existing: None,
         name: "binlog.000001".to_owned(),
         ordinal: 1,
         raise: 0,

@@ -21,6 +21,7 @@ pub fn definition(host: &str, start: Start) -> SourceDefinition {
 /// One that takes writes, and has had none.
 pub fn empty(server_uuid: Uuid) -> SourceFacts {
     SourceFacts {
+        semi_sync_enabled: None,
         version: "9.7.4".to_owned(),
         encrypted: false,
         server_id: 1,

@@ -179,6 +179,8 @@ impl OneHistory {
             | Command::Follow { .. }
             | Command::ChangeFailover { .. }
             | Command::SetIntents(_)
+            | Command::StandDown(_)
+            | Command::UpdateSource { .. }
             | Command::Consume { .. }
             | Command::Schemas { .. }
             | Command::SetRetention { .. } => {}

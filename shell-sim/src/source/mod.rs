@@ -252,6 +252,7 @@ impl Source {
         let (mut executed, owned) = self.semi_sync.executed_and_owned(&in_files);
         executed.union(&self.given);
         SourceFacts {
+            semi_sync_enabled: None,
             version,
             encrypted: false,
             server_id: self.context.server_id,

@@ -33,7 +33,9 @@ impl World {
         effect: SourceEffect,
     ) -> Result<(), Violation> {
         match effect {
-            SourceEffect::Connect { epoch, definition } => {
+            SourceEffect::Connect {
+                epoch, definition, ..
+            } => {
                 check_refusal_persists(node, self.hosts[node].refused)?;
                 // No node can detect that it was paused immediately after the confirmation.
                 let knew_us = self.hosts[node].confirmed_us.unwrap_or(self.now_us);

@@ -35,9 +35,9 @@ pub struct AddArgs {
     node: NodeArgs,
     #[command(flatten)]
     source: Box<SourceArgs>,
-    /// Lower values are preferred
-    #[arg(long, default_value_t = 100)]
-    priority: u32,
+    /// Lower values are preferred [default: unchanged, or 100]
+    #[arg(long)]
+    priority: Option<u32>,
 }
 
 /// Arguments of `source remove`.
@@ -139,9 +139,12 @@ pub(super) fn skip_hook(node: &NodeArgs) -> Result<(), String> {
 
 impl AddArgs {
     pub(super) fn run(&self) -> Result<(), String> {
-        let body = json!({ "server": self.source.body()?, "priority": self.priority });
+        let mut body = json!({ "server": self.source.body()? });
+        if let Some(priority) = self.priority {
+            body["priority"] = priority.into();
+        }
         self.node.client()?.ask(Method::Post(body), PATH)?;
-        say("Added the candidate. Check it with `kingbus source candidates`.\n")
+        say("Saved the candidate. Check it with `kingbus source candidates`.\n")
     }
 }
 
@@ -181,28 +184,19 @@ impl FailoverArgs {
 impl SwitchArgs {
     pub(super) fn run(&self) -> Result<(), String> {
         let client = self.node.client()?;
-        if self.dry_run {
-            let to = self
-                .to
-                .as_deref()
-                .map(crate::http::failover::server)
-                .transpose()?;
-            let status = parse(checked_status(&client)?)?;
-            say(&(failover_text::candidates(&status) + "\n"))?;
-            let to = to.map(|to| to.to_string());
-            return say(&failover_text::plan(
-                &status,
-                to,
-                self.force,
-                self.attach_old_source,
-            )?);
-        }
         let flags = [
             ("force", self.force),
             ("attach_old_source", self.attach_old_source),
+            ("dry_run", self.dry_run),
         ];
         let body = with_flags(json!({ "to": self.to }), &flags);
+        let mut steps = String::new();
+        if self.dry_run {
+            let status = parse(checked_status(&client)?)?;
+            say(&(failover_text::candidates(&status) + "\n"))?;
+            steps = failover_text::plan(&status, self.to.clone(), self.attach_old_source);
+        }
         let begun = client.ask(Method::Post(body), "/v1/source/switch")?;
-        say(&listings::wait_for_operation(&client, &begun)?)
+        say(&(listings::wait_for_operation(&client, &begun)? + &steps))
     }
 }

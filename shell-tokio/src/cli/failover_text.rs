@@ -123,53 +123,10 @@ pub(super) fn summary(status: &FailoverStatus) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Describes the steps of a switchover, or fails if it would be refused.
-pub(super) fn plan(
-    status: &FailoverStatus,
-    to: Option<String>,
-    force: bool,
-    attaches: bool,
-) -> Result<String, String> {
-    let stops = |check: &&Check| !(force && check.forceable);
-    let is_usable = |one: &&CandidateStatus| {
-        !one.is_source && one.read_only.is_some() && !one.blockers.iter().any(|check| stops(&check))
-    };
-    let forced = || {
-        status
-            .candidates
-            .iter()
-            .filter(is_usable)
-            .min_by_key(|one| (one.blockers.len(), one.priority))
-    };
-    let to = to
-        .or_else(|| status.next.clone())
-        .or_else(|| forced().map(address));
-    let to = to.ok_or("No candidate is usable.")?;
-    let one = status.candidates.iter().find(|one| address(one) == to);
-    let one =
-        one.ok_or_else(|| format!("{to} is not a candidate. Add it with `kingbus source add`."))?;
-    if one.is_source {
-        return Err(format!("{to} is already the source."));
-    }
-    let blockers = || status.source_blockers.iter().chain(&one.blockers);
-    // The leader's choice can have blockers that only matter for a promotion, if it is promoted already.
-    let own = one
-        .blockers
-        .iter()
-        .filter(|check| check.code == CheckCode::DataLoss || status.next.as_ref() != Some(&to));
-    if status
-        .source_blockers
-        .iter()
-        .chain(own)
-        .any(|check| stops(&check))
-    {
-        let hint = if blockers().all(|check| check.forceable) {
-            " Use --force to accept the blockers."
-        } else {
-            ""
-        };
-        return Err(format!("A switchover to {to} would be refused.{hint}"));
-    }
+/// Describes the steps of a switchover that the leader would accept.
+pub(super) fn plan(status: &FailoverStatus, to: Option<String>, attaches: bool) -> String {
+    let to = to.or_else(|| status.next.clone());
+    let to = to.unwrap_or_else(|| "The candidate with the fewest blockers".to_owned());
     let steps = [
         format!("{to} catches up while writes continue, and the `before` hook runs."),
         "The source becomes read-only, if it is running, and the rest of its binlog is stored."
@@ -181,9 +138,7 @@ pub(super) fn plan(
         "The old source is attached as a replica.".to_owned(),
     ];
     let steps = steps.iter().take(if attaches { 5 } else { 4 }).zip(1..);
-    let mut text: String = steps
+    steps
         .map(|(step, number)| format!("{number}. {step}\n"))
-        .collect();
-    text.extend(blockers().map(|check| format!("Accepted by --force: {}\n", check.text)));
-    Ok(text)
+        .collect()
 }

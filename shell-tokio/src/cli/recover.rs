@@ -153,9 +153,9 @@ fn found(directory: &Path, opened: &Opened) -> LogSummary {
             || "none".to_owned(),
             |file| format!("{file}:{}", applied.complete_position()),
         ),
-        commit: applied.last.map(|last| {
-            let at = timestamp::text(last.committed_us);
-            format!("{} of {at}", last.gtid)
+        commit: applied.last.map(|last| match last.committed_us {
+            0 => last.gtid.to_string(),
+            at => format!("{} of {}", last.gtid, timestamp::text(at)),
         }),
     }
 }

@@ -3,16 +3,19 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use kingbus_core::api::states::Commits;
 use serde_json::{Value, json};
 
 use super::client::Method;
 use super::failover::{AddArgs, FailoverArgs, ListArgs, RemoveArgs, SwitchArgs};
 use super::node_args::NodeArgs;
 use super::option_files::{secret, text_of};
-use super::output::{pretty, say};
+use super::output::{note, pretty, say};
 use super::{listings, status, status_text};
 use crate::config::parse_start;
 use crate::http::source::leaders_source;
+
+const SETTINGS: &str = "/v1/source/settings";
 
 #[derive(Debug, Subcommand)]
 pub enum SourceCommand {
@@ -23,7 +26,10 @@ pub enum SourceCommand {
         #[command(flatten)]
         source: Box<SourceArgs>,
     },
-    /// Follow this source from now on
+    /// Configure the source, or change some of its settings
+    ///
+    /// With both --host and --user, omitted options return to their defaults, except for those of TLS.
+    /// Otherwise only the given settings change.
     Set {
         #[command(flatten)]
         node: NodeArgs,
@@ -75,19 +81,22 @@ pub enum SourceCommand {
 pub struct SourceArgs {
     /// Name or address
     #[arg(long)]
-    host: String,
-    /// TCP port
-    #[arg(long, default_value_t = 3306)]
-    port: u16,
+    host: Option<String>,
+    /// TCP port [default: 3306]
+    #[arg(long)]
+    port: Option<u16>,
     /// Account with REPLICATION SLAVE
     #[arg(long)]
-    user: String,
+    user: Option<String>,
     /// File with its password; or KINGBUS_SOURCE_PASSWORD in the environment
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Where an empty store begins: earliest, now, or a GTID set
-    #[arg(long, default_value = "earliest")]
-    start: String,
+    /// Where an empty store begins: earliest, now, or a GTID set [default: earliest]
+    #[arg(long)]
+    start: Option<String>,
+    /// Acknowledge transactions as a semi-synchronous replica, which is the default
+    #[arg(long, conflicts_with = "no_semi_sync")]
+    semi_sync: bool,
     /// Do not be a semi-synchronous replica
     #[arg(long)]
     no_semi_sync: bool,
@@ -111,6 +120,9 @@ pub struct SourceArgs {
     /// File with the certificate's private key
     #[arg(long, value_name = "FILE")]
     ssl_key: Option<PathBuf>,
+    /// Stop presenting a client certificate
+    #[arg(long, conflicts_with_all = ["ssl_cert", "ssl_key"])]
+    no_ssl_cert: bool,
     /// File with the source's RSA key (its public_key.pem), for the password where the connection is not
     /// encrypted
     #[arg(long, value_name = "FILE")]
@@ -118,6 +130,9 @@ pub struct SourceArgs {
     /// Take any such key that the other side sends: on a network that you trust
     #[arg(long)]
     get_public_key: bool,
+    /// Undo --public-key or --get-public-key
+    #[arg(long, conflicts_with_all = ["public_key", "get_public_key"])]
+    no_public_key: bool,
 }
 
 impl SourceCommand {
@@ -131,13 +146,27 @@ impl SourceCommand {
             }
             SourceCommand::Set { node, source } => {
                 let client = node.client()?;
-                client.ask(Method::Put(source.body()?), "/source")?;
-                say("done: a majority of the nodes has it\n")?;
+                let (body, before) = (source.body()?, client.ask(Method::Get, SETTINGS).ok());
+                match &body {
+                    _ if source.is_complete() => client.ask(Method::Put(body), "/source")?,
+                    Value::Object(named) if named.is_empty() => {
+                        let text =
+                            "Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.";
+                        return Err(text.to_owned());
+                    }
+                    _ => client.ask(Method::Patch(body), "/v1/source")?,
+                };
+                say("Saved the source's settings.\n")?;
+                if let (Some(before), Ok(after)) = (before, client.ask(Method::Get, SETTINGS)) {
+                    say(&changes(&before, &after))?;
+                }
                 say(&status::wait_until_streaming(&client))
             }
             SourceCommand::Stop { node } => {
-                node.client()?.ask(Method::Delete, "/source")?;
-                say("done: no source is followed\n")
+                let client = node.client()?;
+                warn_of_semi_sync(&client);
+                client.ask(Method::Delete, "/source")?;
+                say("Removed the source.\n")
             }
             SourceCommand::Candidates(list) => list.run(),
             SourceCommand::Add(add) => add.run(),
@@ -147,8 +176,9 @@ impl SourceCommand {
             SourceCommand::SkipHook { node } => super::failover::skip_hook(&node),
             SourceCommand::Pause { node } => {
                 let client = node.client()?;
+                warn_of_semi_sync(&client);
                 client.ask(Method::Post(json!({})), "/v1/source/pause")?;
-                say("done: the source is not followed until `kingbus source resume`\n")
+                say("Paused replication until `kingbus source resume`.\n")
             }
             SourceCommand::Resume { node } => {
                 let client = node.client()?;
@@ -161,40 +191,81 @@ impl SourceCommand {
                     return say(&pretty(&client.ask(Method::Get, "/source")?));
                 }
                 let answer = status::fetch_status(&client)?;
-                say(&(status_text::source(leaders_source(&answer.status)) + "\n"))
+                say(&(status_text::source(&answer.status) + "\n"))
             }
         }
     }
 }
 
+fn warn_of_semi_sync(client: &Client) {
+    if status::fetch_status(client)
+        .is_ok_and(|now| leaders_source(&now.status).commits == Commits::Quorum)
+    {
+        note(
+            "warning: commits on the source wait for kingbus. They are blocked from now on, until \
+             replication resumes or semi-sync is disabled there",
+        );
+    }
+}
+
+/// Lists the settings that have changed, and the TLS mode if it was kept.
+fn changes(before: &Value, after: &Value) -> String {
+    let shown = |value: &Value| match value {
+        Value::Null => "none".to_owned(),
+        Value::String(text) if text.contains("-----BEGIN") => "(PEM)".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    let line = |(name, new): (&String, &Value)| match &before[name] {
+        old if old != new => Some(format!("  {name}: {} -> {}\n", shown(old), shown(new))),
+        _ if name == "ssl_mode" && new != "preferred" => {
+            Some(format!("  {name}: {} (unchanged)\n", shown(new)))
+        }
+        _ => None,
+    };
+    after
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter_map(line)
+        .collect()
+}
+
 impl SourceArgs {
-    /// Builds the body of `PUT /source`.
+    /// Whether the options describe a source from scratch.
+    fn is_complete(&self) -> bool {
+        self.host.is_some() && self.user.is_some()
+    }
+
+    /// Builds a request with the given options only.
     pub(super) fn body(&self) -> Result<Value, String> {
-        parse_start(&self.start).map_err(|text| format!("--start: {text}"))?;
+        if let Some(start) = &self.start {
+            parse_start(start).map_err(|text| format!("--start: {text}"))?;
+        }
         let variable = "KINGBUS_SOURCE_PASSWORD";
         let password = secret(self.password_file.as_ref(), "--password-file", variable)?;
-        let password = password
-            .ok_or_else(|| format!("no password: give --password-file FILE, or set {variable}"))?;
+        if password.is_none() && self.is_complete() {
+            return Err(format!(
+                "no password: give --password-file FILE, or set {variable}"
+            ));
+        }
+        let flag = |on: bool, off: bool| (on || off).then_some(on);
         let mut body = json!({
             "host": self.host,
             "port": self.port,
             "user": self.user,
-            "password": password.reveal(),
+            "password": password.as_ref().map(|password| password.reveal()),
             "start": self.start,
-            "semi_sync": !self.no_semi_sync,
+            "semi_sync": flag(self.semi_sync, self.no_semi_sync),
+            "compression_algorithms": self.compression_algorithms,
+            "zstd_compression_level": self.zstd_compression_level,
+            "ssl_mode": self.ssl_mode,
+            "ssl_cert": self.no_ssl_cert.then_some(""),
+            "public_key": self.no_public_key.then_some(""),
+            "get_public_key": flag(self.get_public_key, self.no_public_key),
         });
-        // Sent only when set, because nodes on older versions do not know these fields.
-        if let Some(algorithms) = &self.compression_algorithms {
-            body["compression_algorithms"] = json!(algorithms);
-        }
-        if let Some(level) = self.zstd_compression_level {
-            body["zstd_compression_level"] = json!(level);
-        }
-        if let Some(mode) = &self.ssl_mode {
-            body["ssl_mode"] = json!(mode);
-        }
-        if self.get_public_key {
-            body["get_public_key"] = json!(true);
+        if let Value::Object(fields) = &mut body {
+            fields.retain(|_, value| !value.is_null());
         }
         for (field, option, file) in [
             ("ssl_ca", "--ssl-ca", &self.ssl_ca),
@@ -207,5 +278,20 @@ impl SourceArgs {
             }
         }
         Ok(body)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reset_settings_and_a_kept_verification_are_shown() {
+        let before = json!({"semi_sync": false, "ssl_mode": "verify_ca", "user": "repl"});
+        let after = json!({"semi_sync": true, "ssl_mode": "verify_ca", "user": "repl"});
+        assert_eq!(
+            changes(&before, &after),
+            "  semi_sync: false -> true\n  ssl_mode: verify_ca (unchanged)\n"
+        );
     }
 }

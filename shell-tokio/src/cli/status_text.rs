@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use kingbus_core::api::alert::{AlertStatus, Severity};
 use kingbus_core::api::report::Report;
-use kingbus_core::api::states::NodeRole;
-use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, SourceStatus, Status};
 use kingbus_core::base::text::printable;
+use kingbus_core::api::states::{Commits, NodeRole, SourceState};
+use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, Status};
 
 use crate::config::units::{bytes, span};
 use crate::http::source::leaders_source;
@@ -53,7 +53,13 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
             None => "served".to_owned(),
         },
     );
-    line("source", source(leaders_source(status)));
+    line("source", source(status));
+    if leaders_source(status).host.is_some() {
+        line(
+            "commits",
+            commits(leaders_source(status).commits).to_owned(),
+        );
+    }
     line(
         "binlog",
         match status.binlog.file.as_str() {
@@ -123,7 +129,7 @@ fn nodes(status: &Status) -> String {
         let is_own = member.node == status.node;
         let is_silent = !is_own && silent_ms > UNREACHABLE_MS_SHOWN;
         let role = match report {
-            _ if is_silent => format!("not heard of for {}", span(silent_ms / 1_000)),
+            _ if is_silent => format!("unreachable for {}", span(silent_ms / 1_000)),
             // The report predates the last election.
             Some(report)
                 if report.role == NodeRole::Leader && status.leader != Some(member.node) =>
@@ -138,7 +144,10 @@ fn nodes(status: &Status) -> String {
             (false, true) => ", to vote",
             (false, false) => "",
         };
-        let text = |of: fn(&Report) -> String| report.map_or_else(String::new, of);
+        let text = |of: fn(&Report) -> String| match report {
+            Some(_) if is_silent => "?".to_owned(),
+            report => report.map_or_else(String::new, of),
+        };
         [
             format!("{}{}", member.node, if is_own { "*" } else { "" }),
             member.address.clone(),
@@ -261,20 +270,42 @@ pub(crate) fn member(member: &MemberStatus) -> String {
     text + "\n"
 }
 
+/// Says what commits on the source wait for.
+fn commits(commits: Commits) -> &'static str {
+    match commits {
+        Commits::Unknown => "unknown, because kingbus is not connected to the source",
+        Commits::Quorum => "wait until a quorum has them on disk",
+        Commits::Asynchronous => "do not wait for kingbus",
+        Commits::OtherReplicas => {
+            "blocked unless another replica acknowledges: semi-sync is enabled on the source but not in \
+             kingbus. See `kingbus source set --semi-sync`"
+        }
+        Commits::Blocked => "blocked, waiting for a semi-sync acknowledgement",
+        Commits::MayBeBlocked => "blocked if the source is running with semi-sync",
+    }
+}
+
 /// Formats the source's state as one line.
-pub(crate) fn source(source: &SourceStatus) -> String {
+pub(crate) fn source(status: &Status) -> String {
+    let source = leaders_source(status);
     let (Some(host), Some(port)) = (&source.host, source.port) else {
-        return "none; name one with `kingbus source set`".to_owned();
+        return match status.leader {
+            Some(_) => "none; name one with `kingbus source set`".to_owned(),
+            None => "unknown until a leader is elected".to_owned(),
+        };
+    };
+    let state = match source.state {
+        SourceState::OnLeader if status.leader.is_none() => "stopped (no quorum)",
+        state => state.as_str(),
     };
     let mut text = format!(
-        "{}@{host}:{port}, {}",
-        source.user.as_deref().unwrap_or("?"),
-        source.state
+        "{}@{host}:{port}, {state}",
+        source.user.as_deref().unwrap_or("?")
     );
     if let Some(version) = &source.version {
         write!(text, ", version {version}").expect("text can be written to a string");
     }
-    if source.semi_sync {
+    if source.semi_sync && source.semi_sync_enabled != Some(false) {
         text.push_str(", semi-synchronous");
     }
     if source.encrypted {

@@ -1,68 +1,53 @@
-//! Parses and validates a source definition from an HTTP request or an SQL statement.
+//! Parses the settings of a source or candidate, and applies them to the stored ones.
 
-use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::log::state::catalog::{SourceDefinition, Start};
 use kingbus_core::protocol::compression::CompressionSettings;
+use kingbus_core::protocol::encryption::{Encryption, PublicKey, SslMode};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{parse_start, user_input};
 use crate::secret::{Keys, Secret};
 use crate::tls;
 
-/// Body of `PUT /source`.
-#[derive(Deserialize, Serialize)]
+const MYSQL_PORT: u16 = 3306;
+
+/// Settings of a source. `PUT` needs `host`, `user` and `password`, and resets the other omitted
+/// fields to their defaults, except for those of TLS. `PATCH` keeps every omitted field.
+#[derive(Default, Deserialize, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSource {
     /// Host name or IP address.
-    pub host: String,
+    pub host: Option<String>,
     /// TCP port; defaults to 3306.
-    #[serde(default = "mysql_port")]
-    pub port: u16,
+    pub port: Option<u16>,
     /// Account with REPLICATION SLAVE.
-    pub user: String,
-    /// The account's password.
-    pub password: String,
+    pub user: Option<String>,
+    /// The account's password. Required whenever the server changes.
+    pub password: Option<String>,
     /// `earliest` (the default), `now` or a GTID set. Used only when the store is empty.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
     /// Whether to act as a semi-synchronous replica; defaults to true.
-    #[serde(default = "yes")]
-    pub semi_sync: bool,
+    pub semi_sync: Option<bool>,
     /// Compression algorithms, of which the first that the source supports is used; defaults to
     /// `uncompressed`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compression_algorithms: Option<String>,
     /// zstd compression level, 1 to 22; defaults to 3.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zstd_compression_level: Option<u8>,
     /// `disabled`, `preferred`, `required`, `verify_ca` or `verify_identity`, as in MySQL clients.
     /// Defaults to `preferred`, or to `verify_ca` if `ssl_ca` is set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssl_mode: Option<String>,
     /// CA certificates for verifying the source, in PEM format.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssl_ca: Option<String>,
-    /// Client certificate presented to the source.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Client certificate presented to the source. An empty string removes it and its key.
     pub ssl_cert: Option<String>,
     /// The certificate's private key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssl_key: Option<String>,
     /// The source's RSA public key in PEM format, used to encrypt the password on an unencrypted
-    /// connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// connection. An empty string removes it.
     pub public_key: Option<String>,
     /// Whether to accept any RSA public key that the server sends.
-    #[serde(default)]
-    pub get_public_key: bool,
-}
-
-fn mysql_port() -> u16 {
-    3306
-}
-
-fn yes() -> bool {
-    true
+    pub get_public_key: Option<bool>,
 }
 
 /// Describes a JSON error without quoting values, since the body may contain a password.
@@ -83,53 +68,255 @@ fn about_fields(error: &serde_json::Error) -> bool {
         .any(|what| text.starts_with(what))
 }
 
-/// Validates the values and builds the source definition.
-pub fn definition(new: NewSource, keys: &Keys) -> Result<SourceDefinition, String> {
-    if new.host.trim().is_empty() || new.user.is_empty() || new.port == 0 {
-        return Err("host and user must not be empty, port must be 1 to 65535".to_owned());
+impl NewSource {
+    /// Applies [`with_defaults`](Self::with_defaults) if the request describes a source from scratch.
+    pub fn with_defaults_if_complete(self) -> Result<NewSource, String> {
+        match self.host.is_some() && self.user.is_some() && self.password.is_some() {
+            true => self.with_defaults(),
+            false => Ok(self),
+        }
     }
-    let (host, port) =
-        user_input::server(&new.host, new.port).map_err(|text| format!("host: {text}"))?;
-    let start = new.start.as_deref().unwrap_or_default();
-    let algorithms = new.compression_algorithms.as_deref();
-    let compression = CompressionSettings::of_settings(algorithms, new.zstd_compression_level);
-    let compression = compression.map_err(|(field, text)| format!("{field}: {text}"))?;
-    let tls = tls::Given {
-        mode: new.ssl_mode,
-        ca: new.ssl_ca,
-        certificate: new.ssl_cert,
-        key: new.ssl_key.map(Secret::new),
-        public_key: new.public_key,
-        get_public_key: new.get_public_key,
-    };
-    let encryption = tls.encryption(keys);
-    let encryption = encryption.map_err(|(field, text)| format!("{field}: {text}"))?;
-    Ok(SourceDefinition {
-        host,
-        port,
-        user: new.user,
-        password: keys.seal(&Secret::new(new.password)),
-        start: parse_start(start).map_err(|text| format!("start: {text}"))?,
-        semi_sync: new.semi_sync,
-        compression,
-        encryption,
-    })
+
+    /// Fills in the defaults of a complete description. Those of TLS stay omitted, so that they cannot
+    /// weaken the stored settings.
+    pub fn with_defaults(self) -> Result<NewSource, String> {
+        for (name, value) in [
+            ("host", &self.host),
+            ("user", &self.user),
+            ("password", &self.password),
+        ] {
+            value
+                .as_ref()
+                .ok_or_else(|| format!("missing field `{name}`"))?;
+        }
+        let compression = CompressionSettings::default();
+        Ok(NewSource {
+            port: self.port.or(Some(MYSQL_PORT)),
+            start: self.start.or(Some(String::new())),
+            semi_sync: self.semi_sync.or(Some(true)),
+            compression_algorithms: self
+                .compression_algorithms
+                .or(Some(compression.algorithms.to_string())),
+            zstd_compression_level: self.zstd_compression_level.or(Some(compression.zstd_level)),
+            ..self
+        })
+    }
+
+    /// Returns the server that the request names, given the stored one.
+    pub fn server(&self, stored: Option<&SourceDefinition>) -> Result<(String, u16), String> {
+        let host = self.host.as_deref().or(stored.map(|one| &*one.host));
+        let host = host.ok_or_else(|| missing("host"))?;
+        if host.trim().is_empty() || self.user.as_deref() == Some("") || self.port == Some(0) {
+            return Err("host and user must not be empty, port must be 1 to 65535".to_owned());
+        }
+        let invalid = |text| format!("host: {text}");
+        let (_, in_host) = user_input::host(host).map_err(invalid)?;
+        let port = self.port.or(in_host).or(stored.map(|one| one.port));
+        user_input::server(host, port.unwrap_or(MYSQL_PORT)).map_err(invalid)
+    }
+
+    /// Validates the named settings, and takes the others from `stored`.
+    pub fn apply(
+        self,
+        stored: Option<&SourceDefinition>,
+        keys: &Keys,
+    ) -> Result<SourceDefinition, String> {
+        let (host, port) = self.server(stored)?;
+        let same = stored.filter(|one| (&one.host, one.port) == (&host, port));
+        let in_field = |(field, text)| format!("{field}: {text}");
+        let encryption = self.tls(stored.map(|one| &one.encryption), same.is_some(), keys)?;
+        let compression = stored
+            .map(|one| one.compression.clone())
+            .unwrap_or_default();
+        let algorithms = self
+            .compression_algorithms
+            .unwrap_or_else(|| compression.algorithms.to_string());
+        let level = self
+            .zstd_compression_level
+            .unwrap_or(compression.zstd_level);
+        Ok(SourceDefinition {
+            user: self
+                .user
+                .or(stored.map(|one| one.user.clone()))
+                .ok_or_else(|| missing("user"))?,
+            password: match (self.password, same) {
+                (Some(password), _) => keys.seal(&Secret::new(password)),
+                (None, Some(same)) => same.password.clone(),
+                (None, None) => {
+                    let text =
+                        "password: missing. A stored password is never sent to another server";
+                    return Err(text.to_owned());
+                }
+            },
+            start: match self.start {
+                Some(start) => parse_start(&start).map_err(|text| format!("start: {text}"))?,
+                None => stored.map_or(Start::Earliest, |one| one.start.clone()),
+            },
+            semi_sync: self
+                .semi_sync
+                .or(stored.map(|one| one.semi_sync))
+                .unwrap_or(true),
+            compression: CompressionSettings::of_settings(Some(&algorithms), Some(level))
+                .map_err(in_field)?,
+            encryption: encryption.encryption(keys).map_err(in_field)?,
+            host,
+            port,
+        })
+    }
+
+    /// Merges the TLS settings. Another server inherits only those that make the connection safer.
+    fn tls(
+        &self,
+        stored: Option<&Encryption>,
+        is_same_server: bool,
+        keys: &Keys,
+    ) -> Result<tls::Given, String> {
+        let stored = stored.cloned().unwrap_or_default();
+        let mode = match (&self.ssl_mode, &self.ssl_ca) {
+            (Some(mode), _) => mode.parse().map_err(|text| format!("ssl_mode: {text}"))?,
+            (None, Some(_)) => stored.mode.max(SslMode::VerifyCa),
+            (None, None) if is_same_server => stored.mode,
+            (None, None) => stored.mode.max(SslMode::Preferred),
+        };
+        let (certificate, key) = match (&self.ssl_cert, &self.ssl_key) {
+            (None, None) => {
+                let key = stored.key.map(|key| keys.open(&key)).transpose();
+                let key = key.map_err(|_| "ssl_key: the stored key was encrypted with another cluster secret. Give the certificate and its key again")?;
+                (stored.certificate, key)
+            }
+            (Some(certificate), None) if certificate.is_empty() => (None, None),
+            (certificate, key) => (certificate.clone(), key.clone().map(Secret::new)),
+        };
+        let (public_key, get_public_key) =
+            match (&self.public_key, self.get_public_key, stored.public_key) {
+                (None, None | Some(false), PublicKey::Given(key)) if is_same_server => {
+                    (Some(key), false)
+                }
+                (None, None, PublicKey::Fetched) if is_same_server => (None, true),
+                (key, fetches, _) => (
+                    key.clone().filter(|key| !key.is_empty()),
+                    fetches == Some(true),
+                ),
+            };
+        Ok(tls::Given {
+            mode: Some(mode.to_string()),
+            ca: self
+                .ssl_ca
+                .clone()
+                .or(stored.ca.filter(|_| mode >= SslMode::VerifyCa)),
+            certificate,
+            key,
+            public_key,
+            get_public_key,
+        })
+    }
+}
+
+fn missing(field: &str) -> String {
+    format!("{field}: missing, and there is no stored value to keep")
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
-    fn parse(body: &[u8], keys: &Keys) -> Result<SourceDefinition, String> {
-        let new = serde_json::from_slice(body).map_err(|error| without_values(&error))?;
-        definition(new, keys)
+    fn keys() -> Keys {
+        Keys::new(&Secret::new("0123456789abcdef"))
     }
 
     fn read(body: &str) -> Result<SourceDefinition, String> {
-        parse(
-            body.as_bytes(),
-            &Keys::new(&Secret::new("0123456789abcdef")),
-        )
+        let new: NewSource = serde_json::from_str(body).map_err(|error| without_values(&error))?;
+        new.with_defaults()?.apply(None, &keys())
+    }
+
+    fn new(body: Value) -> NewSource {
+        serde_json::from_value(body).expect("accepted")
+    }
+
+    /// Returns a source in which no setting has its default.
+    fn verified() -> SourceDefinition {
+        let made = rcgen::generate_simple_self_signed(["db1".to_owned()]).expect("a certificate");
+        let body = json!({
+            "host": "db1", "port": 3307, "user": "u", "password": "p", "start": "now", "semi_sync": false,
+            "compression_algorithms": "zstd", "zstd_compression_level": 9, "ssl_mode": "verify_identity",
+            "ssl_ca": made.cert.pem(), "ssl_cert": made.cert.pem(),
+            "ssl_key": made.signing_key.serialize_pem(), "get_public_key": true,
+        });
+        new(body).apply(None, &keys()).expect("valid")
+    }
+
+    /// Returns the TLS settings with the key decrypted.
+    fn tls(one: &SourceDefinition) -> (Encryption, Option<Secret>) {
+        let mut encryption = one.encryption.clone();
+        let key = encryption
+            .key
+            .take()
+            .map(|key| keys().open(&key).expect("ours"));
+        (encryption, key)
+    }
+
+    #[test]
+    fn changing_the_password_changes_nothing_else() {
+        let stored = verified();
+        let changed = new(json!({"password": "q"}))
+            .apply(Some(&stored), &keys())
+            .expect("valid");
+        assert_eq!(keys().open(&changed.password), Ok(Secret::new("q")));
+        assert_eq!(tls(&changed), tls(&stored));
+        let (password, encryption) = (stored.password.clone(), stored.encryption.clone());
+        assert_eq!(
+            SourceDefinition {
+                password,
+                encryption,
+                ..changed
+            },
+            stored
+        );
+    }
+
+    #[test]
+    fn complete_description_resets_everything_but_tls() {
+        let stored = verified();
+        let replace = |host: &str| {
+            let body = json!({"host": host, "user": "u", "password": "q"});
+            let complete = new(body).with_defaults().expect("complete");
+            complete.apply(Some(&stored), &keys()).expect("valid")
+        };
+        let same = replace("db1:3307");
+        assert_eq!(tls(&same), tls(&stored));
+        assert!(same.semi_sync && same.compression == CompressionSettings::default());
+        let (other, key) = tls(&replace("db2"));
+        assert_eq!(
+            (other.mode, &other.ca, key),
+            (
+                SslMode::VerifyIdentity,
+                &stored.encryption.ca,
+                tls(&stored).1
+            )
+        );
+        assert_eq!(other.public_key, PublicKey::None);
+    }
+
+    #[test]
+    fn tls_is_weakened_only_by_name() {
+        let stored = verified();
+        let change = |body| new(body).apply(Some(&stored), &keys());
+        let weaker = change(json!({"ssl_mode": "required", "ssl_cert": ""}))
+            .expect("valid")
+            .encryption;
+        assert_eq!(
+            (weaker.mode, weaker.ca, weaker.key),
+            (SslMode::Required, None, None)
+        );
+        let other_ca = change(json!({"ssl_ca": verified().encryption.ca})).expect("valid");
+        assert_eq!(other_ca.encryption.mode, SslMode::VerifyIdentity);
+        assert!(
+            change(json!({"host": "db2"}))
+                .expect_err("refused")
+                .starts_with("password:")
+        );
     }
 
     #[test]

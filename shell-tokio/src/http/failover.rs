@@ -19,8 +19,8 @@ use tracing::info;
 use super::operations::Started;
 use super::signature::JsonBody;
 use super::source::leaders_source;
-use super::{Done, Port, bad_request, error};
-use crate::config::new_source::{self, NewSource};
+use super::{Done, Port, bad_request, error, node_refusal};
+use crate::config::new_source::NewSource;
 use crate::config::user_input;
 
 /// With a shorter delay, a mere restart of the source would trigger a failover.
@@ -34,11 +34,11 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(240);
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewCandidate {
-    /// Same fields as in `PUT /source`.
+    /// Same fields as in `PUT /source`. A new candidate inherits the source's TLS settings. For an
+    /// existing one, a request without `user` or `password` keeps every omitted field.
     pub server: NewSource,
-    /// Lower values are preferred; defaults to 100.
-    #[serde(default = "usual")]
-    pub priority: u32,
+    /// Lower values are preferred; defaults to the candidate's current priority, or to 100.
+    pub priority: Option<u32>,
 }
 
 /// Body of `PUT /v1/source/failover`.
@@ -73,14 +73,15 @@ pub struct NewSwitch {
     /// Whether the old source becomes a replica afterwards.
     #[serde(default)]
     pub attach_old_source: bool,
+    /// Whether to run only the checks. The operation then fails if the switchover would be refused.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 /// A node receives the leader's health report within this time.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
 
-fn usual() -> u32 {
-    100
-}
+const PRIORITY_DEFAULT: u32 = 100;
 
 /// Parses `HOST:PORT` or a bare host.
 pub fn server(text: &str) -> Result<Server, String> {
@@ -90,6 +91,11 @@ pub fn server(text: &str) -> Result<Server, String> {
 
 pub(super) async fn candidates(State(port): State<Port>) -> Result<Json<FailoverStatus>, Response> {
     let status = port.status().await?;
+    if status.leader.is_none() && status.source.host.is_some() {
+        let text =
+            "Only the leader checks the candidates, and there is none. See `kingbus status`.";
+        return Err(node_refusal(Refusal::new(ErrorCode::NoLeader, text)));
+    }
     let failover_state = leaders_source(&status).failover_state.clone();
     Ok(Json(failover_state.unwrap_or_default()))
 }
@@ -98,10 +104,27 @@ pub(super) async fn add(
     State(port): State<Port>,
     body: JsonBody<NewCandidate>,
 ) -> Result<Json<Done>, Response> {
-    let new = body.parse_redacted().map_err(bad_request)?;
+    let NewCandidate { server, priority } = body.parse_redacted().map_err(bad_request)?;
+    let catalog = port.catalog().await?;
+    let (host, server_port) = server.server(None).map_err(bad_request)?;
+    let stored = catalog.failover_state.candidate(&Server {
+        host,
+        port: server_port,
+    });
+    let server = match stored {
+        Some(_) => server.with_defaults_if_complete(),
+        None => server.with_defaults(),
+    };
+    let base = stored
+        .map(|one| &one.definition)
+        .or(catalog.source.as_ref());
     let candidate = Box::new(Candidate {
-        definition: new_source::definition(new.server, &port.keys).map_err(bad_request)?,
-        priority: new.priority,
+        definition: server
+            .and_then(|new| new.apply(base, &port.keys))
+            .map_err(bad_request)?,
+        priority: priority
+            .or(stored.map(|one| one.priority))
+            .unwrap_or(PRIORITY_DEFAULT),
         named_by: None,
     });
     info!(
@@ -171,12 +194,18 @@ pub(super) async fn switch(
     let target = to
         .as_ref()
         .map_or("the best candidate".to_owned(), Server::to_string);
-    let what = format!("switch over to {target}");
+    let verb = if new.dry_run {
+        "check a switchover"
+    } else {
+        "switch over"
+    };
+    let what = format!("{verb} to {target}");
     info!(
         "an operator begins: {what}{}",
         if new.force { ", with --force" } else { "" }
     );
     let request = Request::Switchover(Switchover {
+        is_dry_run: new.dry_run,
         to,
         force: new.force,
         attaches: new.attach_old_source,
@@ -187,7 +216,16 @@ pub(super) async fn switch(
             .status()
             .await
             .map_err(|_| Refusal::unavailable("the node is being stopped"))?;
-        this.node().await?.failover(request).await?;
+        match this.node().await?.failover(request).await {
+            Err(refusal) if new.dry_run && refusal.code == ErrorCode::UpgradeRequired => {
+                return Ok(
+                    "The leader's checks need all nodes to be upgraded, and were skipped.\n"
+                        .to_owned(),
+                );
+            }
+            Ok(()) if new.dry_run => return Ok("The switchover would be accepted.\n".to_owned()),
+            result => result?,
+        }
         this.await_switchover(leaders_source(&before), new.force)
             .await
     })

@@ -25,7 +25,8 @@ use super::connections::Connections;
 use super::errors::implied_code;
 use super::source::{leaders_source, source_after};
 use super::{Port, cross_site};
-use crate::config::new_source::{NewSource, definition, without_values};
+use crate::config::new_source::{NewSource, without_values};
+use crate::node::source_settings::SourceChange;
 use crate::os::TcpListener;
 
 /// Shown where kingbus 0.8 showed a password.
@@ -212,25 +213,20 @@ struct Syncer {
 async fn start_syncer(State(port): State<Port>, bytes: Bytes) -> Answer {
     let syncer: Syncer = body(&bytes)?;
     let source = NewSource {
-        host: syncer.mysql_addr,
-        port: 3306,
-        user: syncer.mysql_user,
-        password: syncer.mysql_password,
-        start: None,
-        semi_sync: syncer.semi_sync,
-        compression_algorithms: None,
-        zstd_compression_level: None,
-        ssl_mode: None,
-        ssl_ca: None,
-        ssl_cert: None,
-        ssl_key: None,
-        public_key: None,
-        get_public_key: false,
+        host: Some(syncer.mysql_addr),
+        user: Some(syncer.mysql_user),
+        password: Some(syncer.mysql_password),
+        semi_sync: Some(syncer.semi_sync),
+        ..NewSource::default()
     };
-    let definition = definition(source, &port.keys).map_err(bad)?;
     let requests = port.node().await.map_err(internal_error)?;
-    requests
-        .set_source(Some(definition))
+    let catalog = requests.catalog().await.map_err(internal_error)?;
+    let change = source
+        .with_defaults()
+        .and_then(|new| SourceChange::new(new, &catalog, &port.keys));
+    change
+        .map_err(bad)?
+        .store(&requests)
         .await
         .map_err(internal_error)?;
     let until = Instant::now() + STREAMING_MAX;

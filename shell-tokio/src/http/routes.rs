@@ -130,6 +130,16 @@ fn v1_routes() -> Vec<Route> {
         ),
         route("PUT /v1/source", source::put_source, "Names the source"),
         route(
+            "PATCH /v1/source",
+            source::patch_source,
+            "Changes the given settings of the source, and keeps all others",
+        ),
+        route(
+            "GET /v1/source/settings",
+            source::settings,
+            "The settings of the source, without its secrets",
+        ),
+        route(
             "DELETE /v1/source",
             source::delete_source,
             "Follows no source any more. What is stored stays",

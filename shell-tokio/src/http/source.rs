@@ -2,16 +2,20 @@
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_core::api::refusal::Refusal;
 use kingbus_core::api::status::{SourceStatus, Status};
-use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::log::state::catalog::Catalog;
+use kingbus_core::protocol::encryption::PublicKey;
+use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use super::operations::Started;
 use super::signature::JsonBody;
-use super::{Done, Port, bad_request};
-use crate::config::new_source::{self, NewSource};
+use super::{Done, Port, bad_request, error, node_refusal};
+use crate::config::new_source::NewSource;
+use crate::node::source_settings::SourceChange;
 use crate::source::check;
 
 /// Returns the source status from a leader's report made after it applied `entry`.
@@ -24,23 +28,83 @@ pub fn source_after(status: &Status, entry: u64) -> Option<&SourceStatus> {
 /// Returns the source status as reported by the leader, the only node that replicates from it.
 pub fn leaders_source(status: &Status) -> &SourceStatus {
     let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
-    let mut sources = reports.filter_map(|report| report.source.as_ref());
-    sources.next().unwrap_or(&status.source)
+    let reports = reports.filter(|report| report.source.is_some() && status.leader.is_some());
+    let latest = reports.max_by_key(|report| report.term);
+    latest
+        .and_then(|report| report.source.as_ref())
+        .unwrap_or(&status.source)
+}
+
+/// The stored settings of the source, without its password and private key.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SourceSettings {
+    /// `HOST:PORT`.
+    pub server: String,
+    /// The replication user.
+    pub user: String,
+    /// Whether kingbus acknowledges transactions.
+    pub semi_sync: bool,
+    /// Compression algorithms, in order of preference.
+    pub compression_algorithms: String,
+    /// zstd compression level.
+    pub zstd_compression_level: u8,
+    /// The TLS requirement.
+    pub ssl_mode: String,
+    /// CA certificates for verifying the source, in PEM format.
+    pub ssl_ca: Option<String>,
+    /// Client certificate presented to the source.
+    pub ssl_cert: Option<String>,
+    /// The source's RSA public key.
+    pub public_key: Option<String>,
+    /// Whether any RSA public key that the server sends is accepted.
+    pub get_public_key: bool,
 }
 
 impl Port {
-    /// Parses a source and encrypts its password. Errors never contain the password.
-    fn definition(&self, body: &JsonBody<NewSource>) -> Result<SourceDefinition, String> {
-        new_source::definition(body.parse_redacted()?, &self.keys)
+    pub(super) async fn catalog(&self) -> Result<Catalog, Response> {
+        let node = self.node().await.map_err(node_refusal)?;
+        node.catalog().await.map_err(node_refusal)
     }
 
-    async fn set_source(
+    /// Validates a change of the source. Errors never contain the password.
+    async fn source_change(
         &self,
-        definition: Option<SourceDefinition>,
-    ) -> Result<Json<Done>, Response> {
-        self.done(|requests| async move { requests.set_source(definition).await })
+        new: Result<NewSource, String>,
+    ) -> Result<SourceChange, Response> {
+        let new = new.map_err(bad_request)?;
+        SourceChange::new(new, &self.catalog().await?, &self.keys).map_err(bad_request)
+    }
+
+    async fn change_source(&self, new: Result<NewSource, String>) -> Result<Json<Done>, Response> {
+        let change = self.source_change(new).await?;
+        info!(
+            "an operator configures the source {}",
+            change.definition.server()
+        );
+        self.done(|node| async move { change.store(&node).await })
             .await
     }
+}
+
+pub(super) async fn settings(State(port): State<Port>) -> Result<Json<SourceSettings>, Response> {
+    let source = port.catalog().await?.source;
+    let source = source.ok_or_else(|| error(StatusCode::NOT_FOUND, "No source is configured."))?;
+    Ok(Json(SourceSettings {
+        server: source.server().to_string(),
+        user: source.user,
+        semi_sync: source.semi_sync,
+        compression_algorithms: source.compression.algorithms.to_string(),
+        zstd_compression_level: source.compression.zstd_level,
+        ssl_mode: source.encryption.mode.to_string(),
+        ssl_ca: source.encryption.ca,
+        ssl_cert: source.encryption.certificate,
+        get_public_key: source.encryption.public_key == PublicKey::Fetched,
+        public_key: match source.encryption.public_key {
+            PublicKey::Given(key) => Some(key),
+            PublicKey::None | PublicKey::Fetched => None,
+        },
+    }))
 }
 
 pub(super) async fn source(State(port): State<Port>) -> Result<Json<SourceStatus>, Response> {
@@ -51,17 +115,21 @@ pub(super) async fn put_source(
     State(port): State<Port>,
     body: JsonBody<NewSource>,
 ) -> Result<Json<Done>, Response> {
-    let definition = port.definition(&body).map_err(bad_request)?;
-    info!(
-        "an operator names the source {}:{}",
-        definition.host, definition.port
-    );
-    port.set_source(Some(definition)).await
+    port.change_source(body.parse_redacted().and_then(NewSource::with_defaults))
+        .await
+}
+
+pub(super) async fn patch_source(
+    State(port): State<Port>,
+    body: JsonBody<NewSource>,
+) -> Result<Json<Done>, Response> {
+    port.change_source(body.parse_redacted()).await
 }
 
 pub(super) async fn delete_source(State(port): State<Port>) -> Result<Json<Done>, Response> {
     info!("an operator ends the following of the source");
-    port.set_source(None).await
+    port.done(|node| async move { node.set_source(None).await })
+        .await
 }
 
 pub(super) async fn pause(State(port): State<Port>) -> Result<Json<Done>, Response> {
@@ -86,7 +154,10 @@ pub(super) async fn test_source(
     State(port): State<Port>,
     body: JsonBody<NewSource>,
 ) -> Result<Started, Response> {
-    let definition = port.definition(&body).map_err(bad_request)?;
+    let new = body
+        .parse_redacted()
+        .and_then(NewSource::with_defaults_if_complete);
+    let definition = port.source_change(new).await?.definition;
     let what = format!("try the source {}:{}", definition.host, definition.port);
     let this = port.clone();
     port.begin(what, async move {

@@ -13,7 +13,7 @@ use kingbus_core::base::types::Index;
 use kingbus_core::failover::Request;
 use kingbus_core::log::RepairCopy;
 use kingbus_core::log::members::MemberChange;
-use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::log::state::catalog::{Catalog, SourceDefinition, SourceUpdate};
 use kingbus_core::log::state::consumers::ConsumerChange;
 use kingbus_core::log::state::failover_state::FailoverChange;
 use kingbus_core::log::state::index::{BinlogFile, Row};
@@ -33,6 +33,9 @@ use crate::node::subscriptions::Subscriptions;
 /// How long to wait for the node's response. The node's own timeout is shorter.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long a request waits for this node to apply what is committed.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Maximum number of files in one listing.
 const FILES_MAX: usize = 100_000;
 
@@ -43,6 +46,7 @@ pub(crate) const NODE_UNRESPONSIVE: &str = "the node does not answer";
 #[derive(Debug)]
 pub enum Answer {
     Status(Box<Status>),
+    Catalog(Box<Catalog>),
     /// A page of files, and the index at which the next page starts.
     Files(Vec<ListedFile>, Option<Index>),
     /// The result of a transaction search.
@@ -167,6 +171,32 @@ impl NodeHandle {
     pub async fn set_source(&self, definition: Option<SourceDefinition>) -> Result<(), Refusal> {
         self.request(|token| AdminInput::SetSource { token, definition })
             .await
+    }
+
+    /// Changes connection settings of the source and the candidates.
+    pub async fn update_source(&self, update: SourceUpdate) -> Result<(), Refusal> {
+        let update = Box::new(update);
+        self.request(|token| AdminInput::UpdateSource { token, update })
+            .await
+    }
+
+    /// Returns the catalog. A node that lags refuses, because a change that is based on outdated
+    /// settings would undo newer ones.
+    pub async fn catalog(&self) -> Result<Catalog, Refusal> {
+        let committed = self.status().await.map_or(0, |status| status.commit);
+        let is_current = |status: &Status| status.leader.is_none() || status.applied >= committed;
+        let status = self
+            .status_when(Instant::now() + CATCH_UP_TIMEOUT, is_current)
+            .await;
+        if status.is_some_and(|status| !is_current(&status)) {
+            return Err(Refusal::unavailable(
+                "This node lags behind the leader. Ask another node.",
+            ));
+        }
+        match self.ask(|token| AdminInput::Catalog { token }).await {
+            Some(Answer::Catalog(catalog)) => Ok(*catalog),
+            Some(_) | None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
+        }
     }
 
     /// Applies membership changes in one step.
@@ -313,6 +343,7 @@ impl NodeHandle {
     pub fn carry_out(&self, effect: AdminEffect) {
         let (token, answer) = match effect {
             AdminEffect::Status { token, status } => (token, Answer::Status(status)),
+            AdminEffect::Catalog { token, catalog } => (token, Answer::Catalog(catalog)),
             AdminEffect::Files { token, files, next } => (token, Answer::Files(files, next)),
             AdminEffect::Found { token, found } => (token, Answer::Found(found)),
             AdminEffect::Schemas { token, schemas } => (token, Answer::Schemas(schemas)),

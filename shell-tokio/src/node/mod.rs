@@ -9,4 +9,5 @@ pub mod recording;
 pub mod rejoin;
 pub mod sampler;
 pub mod serving;
+pub mod source_settings;
 pub mod subscriptions;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
 use kingbus_core::base::budget::Share;
-use kingbus_core::log::state::catalog::SourceDefinition;
+use kingbus_core::api::refusal::Refusal;
 use kingbus_core::node::io::ListedFile;
 use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::server::{
@@ -19,6 +19,7 @@ use super::Port;
 use super::local_dump::{Ended, Piece};
 use crate::config::new_source;
 use crate::node::handle::NodeHandle;
+use crate::node::source_settings::SourceChange;
 
 const GONE: &str = "the node does not answer";
 /// `ER_UNKNOWN_TARGET_BINLOG`.
@@ -172,54 +173,28 @@ impl Port {
         requests: &NodeHandle,
         new: Option<NewSource>,
     ) -> Result<(), SqlError> {
-        let definition = match new {
-            None => None,
-            Some(new) => Some(self.definition(requests, new).await?),
+        let refused = |refusal: Refusal| (0, refusal.text);
+        let Some(new) = new else {
+            return requests.set_source(None).await.map_err(refused);
         };
-        let set = requests.set_source(definition).await;
-        set.map_err(|refusal| (0, refusal.text))
-    }
-
-    /// Merges the new options into the current source definition. The password must always be given
-    /// again.
-    async fn definition(
-        &self,
-        requests: &NodeHandle,
-        new: NewSource,
-    ) -> Result<SourceDefinition, SqlError> {
-        let status = requests.status().await.ok_or((0, GONE.to_owned()))?;
-        let known = status.source;
-        let missing = |option: &str| (1210, format!("{option} is missing: no source is named yet"));
-        let password = new.password.ok_or_else(|| {
-            let text = "SOURCE_PASSWORD is missing: kingbus tells its password to nobody, so name it again";
-            (1210, text.to_owned())
-        })?;
-        let source = new_source::NewSource {
-            host: new
-                .host
-                .or(known.host)
-                .ok_or_else(|| missing("SOURCE_HOST"))?,
-            port: new.port.or(known.port).unwrap_or(3306),
-            user: new
-                .user
-                .or(known.user)
-                .ok_or_else(|| missing("SOURCE_USER"))?,
-            password: password.0,
-            start: None,
-            semi_sync: true,
+        let catalog = requests.catalog().await.map_err(refused)?;
+        let mode = catalog.source.as_ref().map(|source| source.encryption.mode);
+        let named = new_source::NewSource {
+            host: new.host,
+            port: new.port,
+            user: new.user,
+            password: new.password.map(|password| password.0),
             compression_algorithms: new.compression_algorithms,
             zstd_compression_level: new.zstd_compression_level,
             ssl_mode: new.ssl.map(|ssl| match ssl {
-                true => SslMode::Required.to_string(),
+                true => mode.unwrap_or_default().max(SslMode::Required).to_string(),
                 false => SslMode::Disabled.to_string(),
             }),
-            ssl_ca: None,
-            ssl_cert: None,
-            ssl_key: None,
-            public_key: None,
             get_public_key: new.get_public_key,
+            ..new_source::NewSource::default()
         };
-        new_source::definition(source, &self.keys).map_err(|text| (1210, text))
+        let change = SourceChange::new(named, &catalog, &self.keys).map_err(|text| (1210, text))?;
+        change.store(requests).await.map_err(refused)
     }
 
     /// Runs SHOW BINLOG EVENTS by dumping the events and describing each one.

@@ -60,8 +60,8 @@ pub struct WrongSecret;
 impl std::fmt::Display for WrongSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(
-            "the source's password was sealed under another secret; give all nodes the same \
-             cluster.secret, then name the source again with `kingbus source set`",
+            "the stored password was encrypted with another cluster secret. Configure that one as \
+             cluster.secret_before, or give the password again with `kingbus source set` or `source add`",
         )
     }
 }
@@ -117,17 +117,28 @@ impl Keys {
         self.present.rsa
     }
 
-    /// Returns a keyed fingerprint that identifies `values` without revealing them.
-    pub fn fingerprint(&self, values: &[String]) -> String {
+    /// Whether the previous secret is still configured.
+    pub fn is_rotating(&self) -> bool {
+        self.before.is_some()
+    }
+
+    /// Encrypts a value again if only the previous secret can decrypt it.
+    pub fn reseal(&self, sealed: &Sealed) -> Option<Sealed> {
+        let present = self.clone().with_previous(None);
+        let plain = self.open(sealed).ok()?;
+        present.open(sealed).is_err().then(|| self.seal(&plain))
+    }
+
+    /// Returns a keyed fingerprint that identifies `values` without revealing them, under each secret.
+    pub fn fingerprints(&self, values: &[String]) -> Vec<String> {
         let lengths = values
             .iter()
             .map(|value| (value.len() as u64).to_le_bytes());
         let lengths: Vec<u8> = lengths.flatten().collect();
         let values = values.iter().map(String::as_bytes);
         let parts: Vec<&[u8]> = [&lengths[..]].into_iter().chain(values).collect();
-        mac(&self.present.seal, &parts)
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
+        self.each()
+            .map(|keys| hex(&mac(&keys.seal, &parts)))
             .collect()
     }
 
@@ -285,6 +296,17 @@ mod tests {
                 Err(WrongSecret)
             );
         }
+    }
+
+    #[test]
+    fn value_is_resealed_once_and_then_survives_the_rotation() {
+        let [old, new] = ["a secret of sixteen", "another secret here"].map(Secret::new);
+        let both = Keys::new(&new).with_previous(Some(&old));
+        let resealed = both
+            .reseal(&Keys::new(&old).seal(&Secret::new("p")))
+            .expect("needed");
+        assert_eq!(Keys::new(&new).open(&resealed), Ok(Secret::new("p")));
+        assert_eq!(both.reseal(&resealed), None);
     }
 
     #[test]

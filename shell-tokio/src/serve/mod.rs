@@ -199,6 +199,7 @@ impl Startup<'_> {
             requests: requests.clone(),
         });
         let own_source = own_source.map(|source| tokio::spawn(source.offer()));
+        tokio::spawn(source::reseal::run(requests.clone(), self.keys.clone()));
         tokio::spawn(sampler::run(requests.clone()));
         tokio::spawn(archiver::run(
             self.ports.dumps(),
@@ -439,6 +440,8 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         last_commit_us: None,
         quiet_ms: 0,
         source: SourceStatus {
+            commits: Default::default(),
+            semi_sync_enabled: None,
             state: SourceState::Unconfigured,
             host: None,
             port: None,

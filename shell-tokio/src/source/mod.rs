@@ -5,7 +5,9 @@
 pub mod check;
 pub mod configured;
 mod hooks;
+mod lease;
 mod queries;
+pub mod reseal;
 pub mod schema_tracker;
 mod tasks;
 mod visit;
@@ -22,9 +24,10 @@ use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::node::io::{SourceEffect, SourceInput};
 use kingbus_core::protocol::auth::Password;
 use kingbus_core::protocol::encryption::SslMode;
+use kingbus_core::source::lease::Claim;
 use kingbus_core::source::{Failure, Input, Output, Retry, Session, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval, timeout};
 use tracing::warn;
 
@@ -120,7 +123,11 @@ impl Connector {
     /// because what it reads is the node's next input and another thread would add a wakeup.
     pub fn carry_out(&mut self, effect: SourceEffect) {
         match effect {
-            SourceEffect::Connect { epoch, definition } => {
+            SourceEffect::Connect {
+                epoch,
+                definition,
+                claim,
+            } => {
                 let (orders, received) = mpsc::unbounded_channel();
                 let connection = Connection {
                     epoch,
@@ -128,6 +135,8 @@ impl Connector {
                     inbox: self.inbox.clone(),
                     orders: received,
                     given: VecDeque::new(),
+                    claim,
+                    lease: None,
                     _counted: CountGuard::new(&SOURCES),
                 };
                 let run = connection.run(self.identity.clone(), definition);
@@ -205,6 +214,9 @@ struct Connection {
     orders: mpsc::UnboundedReceiver<Input>,
     /// When each uncommitted chunk was passed to the node.
     given: VecDeque<(u64, Instant)>,
+    claim: Claim,
+    /// Keeps the lease, once the login has succeeded.
+    lease: Option<watch::Receiver<bool>>,
     _counted: CountGuard<'static>,
 }
 
@@ -285,7 +297,7 @@ impl Connection {
                     definition,
                     keys: &identity.keys,
                 };
-                match self.run_session(session, &mut wire).await {
+                match self.run_session(session, &mut wire, identity).await {
                     Ok(never) => match never {},
                     Err(over) => over,
                 }
@@ -297,6 +309,7 @@ impl Connection {
         &mut self,
         mut session: Session,
         wire: &mut SourceStream<'_>,
+        identity: &Identity,
     ) -> Result<std::convert::Infallible, CloseReason> {
         let began = Instant::now();
         let mut ticks = interval(TICK);
@@ -306,7 +319,10 @@ impl Connection {
                 biased;
                 order = self.orders.recv() => match order {
                     Some(order) => order,
-                    None => return Err(leave(session, wire).await),
+                    None => {
+                        self.lease = None;
+                        return Err(leave(session, wire).await);
+                    }
                 },
                 _ = ticks.tick() => Input::Tick(began.elapsed().as_millis() as u64),
                 read = read(&mut wire.stream, &mut session), if reads => match read {
@@ -320,8 +336,32 @@ impl Connection {
             }
             session.step(input);
             while let Some(output) = session.poll() {
+                if matches!(output, Output::Established(_)) {
+                    self.await_lease(identity, wire.definition).await?;
+                }
                 self.carry_out(output, wire).await?;
             }
+        }
+    }
+
+    /// Waits until a dump would displace no other cluster, or until the node gives up.
+    async fn await_lease(
+        &mut self,
+        identity: &Identity,
+        definition: &SourceDefinition,
+    ) -> Result<(), CloseReason> {
+        let (claim, inbox) = (self.claim.clone(), self.inbox.clone());
+        let lease = lease::hold(
+            claim,
+            self.epoch,
+            identity.clone(),
+            definition.clone(),
+            inbox,
+        );
+        tokio::select! {
+            biased;
+            None = self.orders.recv() => Err(CloseReason::Told),
+            held = self.lease.insert(lease).wait_for(|may_dump| *may_dump) => held.map(drop).map_err(lost),
         }
     }
 
@@ -434,6 +474,10 @@ impl SourceStream<'_> {
     }
 }
 
+fn lost(error: impl ToString) -> CloseReason {
+    CloseReason::Lost(error.to_string().into())
+}
+
 async fn connect(address: &str) -> Result<TcpStream, CloseReason> {
     let connect = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
     let connected = connect.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
@@ -501,6 +545,8 @@ mod tests {
             inbox,
             orders,
             given: VecDeque::new(),
+            claim: Claim::default(),
+            lease: None,
             _counted: CountGuard::new(&SOURCES),
         };
         let task = tokio::spawn(async move {

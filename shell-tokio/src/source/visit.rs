@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use super::tasks::Permit;
-use super::{CloseReason, Identity, SourceStream, connect, settings, unencrypted};
+use super::{CloseReason, Identity, SourceStream, connect, lost, settings, unencrypted};
 use crate::config::Config;
 use crate::tls::Stream;
 
@@ -138,8 +138,4 @@ impl Visitor<'_> {
             password: replicas.password.reveal().to_owned(),
         }
     }
-}
-
-fn lost(error: impl ToString) -> CloseReason {
-    CloseReason::Lost(error.to_string().into())
 }

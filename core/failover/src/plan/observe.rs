@@ -138,7 +138,12 @@ impl Planner<'_> {
         let is_next = intents
             .operation
             .as_ref()
-            .is_some_and(|one| is_preparing(one.cause, one.phase));
+            .is_some_and(|one| is_preparing(one.cause, one.phase))
+            || self
+                .state
+                .request
+                .as_ref()
+                .is_some_and(|one| one.switchover.is_dry_run);
         let is_writable = self
             .topology()
             .current(server)

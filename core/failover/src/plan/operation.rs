@@ -31,7 +31,7 @@ const UNOBSERVED_MS_MAX: u64 = 3_000;
 const NEAR_MS: u64 = 250;
 
 /// A write of this age would hold up the fence, or be rolled back by it.
-const LONG_WRITE_S: u64 = 2;
+pub(super) const LONG_WRITE_S: u64 = 2;
 
 /// A switchover waits this long for such a write to end.
 const LONG_WRITE_MS_MAX: u64 = 2_000;

@@ -4,6 +4,7 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_log::state::intents::Operation;
 
 use super::Planner;
+use super::operation::LONG_WRITE_S;
 use crate::choice::Verdict;
 use crate::reconciler::Output;
 use crate::view::Stream;
@@ -56,6 +57,14 @@ impl Planner<'_> {
             return None;
         }
         match self.chooser().requested(&request.switchover) {
+            Ok(operation) if request.switchover.is_dry_run => {
+                let seen = topology.current(&source).filter(|_| !operation.force);
+                let session = seen.and_then(|seen| seen.long_write(LONG_WRITE_S));
+                let text = session
+                    .map(|one| format!("The source is busy: {one}. Try again when it has ended."));
+                self.answer(text.map(Refusal::rejected));
+                None
+            }
             Ok(operation) => {
                 self.state.request.as_mut()?.operation = Some(operation.id);
                 Some(operation)

@@ -43,7 +43,7 @@ pub struct Applied {
     pub file_source: Option<Uuid>,
     /// Position in that file at the end of the stream.
     pub position: u64,
-    /// The last transaction, if it fits in one chunk and originated on the source.
+    /// The last transaction, if it originated on the source.
     pub last: Option<LastTransaction>,
     pub catalog: Catalog,
     /// The cluster membership. Empty until the log has a membership entry.
@@ -261,11 +261,16 @@ impl Applied {
         }
         let source = self.catalog.identity.as_ref().map(|i| i.server_uuid);
         let is_own = |last: &LastTransaction| Some(last.gtid.tsid.uuid) == source;
+        let last = match self.cluster_version {
+            // That version identifies a transaction by its commit time alone.
+            Version::SECOND => last
+                .filter(|last| last.committed_us > 0 && !last.is_large)
+                .map(|last| LastTransaction { tail: None, ..last }),
+            _ => last,
+        };
         match (part, last) {
             (Part::Whole, None) | (Part::First | Part::Middle, _) => {}
-            (Part::Whole, last) => self.last = last.filter(is_own),
-            // Too large to request a second time.
-            (Part::Last, _) => self.last = None,
+            (Part::Whole | Part::Last, last) => self.last = last.filter(is_own),
         }
     }
 
@@ -295,6 +300,7 @@ impl Applied {
                     .failover_state
                     .source_changed(before.as_ref(), named);
                 self.catalog.paused &= injected(Bug::PauseForgotten);
+                self.catalog.stood_down = None;
                 // The operator has overridden the refusal, so the source is treated as a new one.
                 if self.catalog.refusal.take().is_some() {
                     self.file_source = None;
@@ -313,7 +319,14 @@ impl Applied {
             Command::SetClusterVersion(version) => {
                 self.cluster_version = self.cluster_version.max(*version)
             }
-            Command::Follow { follow, .. } => self.catalog.paused = !follow,
+            Command::Follow { follow, .. } => {
+                self.catalog.paused = !follow;
+                self.catalog.stood_down.take_if(|_| *follow);
+            }
+            Command::StandDown(reason) => {
+                (self.catalog.paused, self.catalog.stood_down) = (true, Some(*reason));
+            }
+            Command::UpdateSource { update, .. } => self.catalog.update_source(update),
             Command::Account { by, number, change } => {
                 self.catalog.accounts.change(*by, *number, change);
             }

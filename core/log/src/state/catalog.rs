@@ -1,9 +1,12 @@
 //! Defines the catalog, which is the replicated state other than binlog, and the commands that
 //! change it.
 
+use std::fmt;
+
 use kingbus_api::facts::SourceVariables;
 use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
+use kingbus_base::types::NodeId;
 use kingbus_base::version::{Unreadable, Version};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::accounts::{AccountChange, Accounts};
@@ -84,6 +87,38 @@ pub struct Refusal {
     pub source: Uuid,
     /// GTIDs that the cluster received from the source and that the source is known to have lost.
     pub lost: GtidSet,
+}
+
+/// Why a cluster has left its source to another one with the same server UUID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StandDown {
+    SourceTaken,
+    /// The other cluster was recovered from this member.
+    Recovered(NodeId),
+}
+
+impl fmt::Display for StandDown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StandDown::SourceTaken => f.write_str(
+                "another cluster with the same server UUID replicates from the source. This is a copy of \
+                 it, a part that was left behind, or a node that was started without `join = true`",
+            ),
+            StandDown::Recovered(node) => write!(
+                f,
+                "`kingbus recover` has replaced this cluster by one that started from node {node}"
+            ),
+        }
+    }
+}
+
+/// A change of connection settings that leaves pauses, refusals and operations as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceUpdate {
+    /// The source's new definition. If another server has become the source, the update is void.
+    pub definition: Option<SourceDefinition>,
+    /// Encrypted passwords and keys, each with its replacement, wherever they occur.
+    pub resealed: Vec<(Sealed, Sealed)>,
 }
 
 /// A log entry that changes the catalog. `by` and `number` identify the admin request to answer:
@@ -173,6 +208,16 @@ pub enum Command {
     },
     /// Replace the failover reconciler's intents.
     SetIntents(Box<Intents>),
+    /// Pause replication, failover and serving until an operator resumes.
+    StandDown(StandDown),
+    /// Change connection settings.
+    UpdateSource {
+        /// ID of the requesting node.
+        by: u64,
+        /// Request number on that node.
+        number: u64,
+        update: Box<SourceUpdate>,
+    },
 }
 
 /// The catalog after all commands so far.
@@ -186,8 +231,10 @@ pub struct Catalog {
     pub begun: bool,
     /// Why replication is stopped until a source is configured again.
     pub refusal: Option<Refusal>,
-    /// Whether an operator has paused replication.
+    /// Whether replication is paused.
     pub paused: bool,
+    /// Why it is paused, unless an operator paused it.
+    pub stood_down: Option<StandDown>,
     /// Accounts in addition to those in the configuration file.
     pub accounts: Accounts,
     /// The cluster-wide retention limits. With `None`, each leader uses its own configuration.
@@ -196,6 +243,52 @@ pub struct Catalog {
     pub failover_state: FailoverState,
     /// The registered row change consumers.
     pub consumers: Consumers,
+}
+
+impl Catalog {
+    /// Returns the definitions of the source, the candidates and the former sources.
+    pub fn definitions(&self) -> impl Iterator<Item = &SourceDefinition> {
+        let failover = &self.failover_state;
+        let candidates = failover.candidates.iter().map(|one| &one.definition);
+        let demoted = failover.intents.demoted.iter().map(|one| &one.definition);
+        self.source.iter().chain(candidates).chain(demoted)
+    }
+
+    /// Whether the update is for the current source.
+    pub fn accepts(&self, update: &SourceUpdate) -> bool {
+        let source = self.source.as_ref().map(SourceDefinition::server);
+        let new = update.definition.as_ref();
+        new.is_none_or(|new| Some(new.server()) == source)
+    }
+
+    pub(super) fn update_source(&mut self, update: &SourceUpdate) {
+        if !self.accepts(update) {
+            return;
+        }
+        let failover = &mut self.failover_state;
+        let candidates = failover
+            .candidates
+            .iter_mut()
+            .map(|one| &mut one.definition);
+        let demoted = failover
+            .intents
+            .demoted
+            .iter_mut()
+            .map(|one| &mut one.definition);
+        for definition in self.source.iter_mut().chain(candidates).chain(demoted) {
+            if let Some(new) = &update.definition
+                && new.server() == definition.server()
+            {
+                definition.clone_from(new);
+            }
+            let key = definition.encryption.key.as_mut();
+            for sealed in key.into_iter().chain([&mut definition.password]) {
+                if let Some((_, new)) = update.resealed.iter().find(|(old, _)| old == sealed) {
+                    sealed.clone_from(new);
+                }
+            }
+        }
+    }
 }
 
 /// The first byte of a command's body.
@@ -210,6 +303,12 @@ impl Command {
         let of_third = |command: v3::Command| stored::encode(&[KIND, 3], &command);
         match self {
             Command::SetIntents(intents) => of_third(v3::Command::SetIntents(intents.clone())),
+            Command::StandDown(reason) => of_third(v3::Command::StandDown(*reason)),
+            Command::UpdateSource { by, number, update } => of_third(v3::Command::UpdateSource {
+                by: *by,
+                number: *number,
+                update: update.clone(),
+            }),
             Command::SetClusterVersion(version) if *version >= Version::THIRD => {
                 of_third(v3::Command::SetClusterVersion(*version))
             }

@@ -1,6 +1,7 @@
 //! Extracts the metadata that a node keeps in memory for an entry, which is everything except the
 //! payload.
 
+use kingbus_base::checksum::crc32c;
 use kingbus_base::types::{Index, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
 use kingbus_binlog::event::{self, FileFingerprint, Header};
@@ -10,16 +11,41 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{self, Command};
 use super::index::{ChunkRow, Content, Row};
-use crate::chunk::{self, Chunk, Transaction};
+use crate::chunk::{self, Chunk, Part, Transaction};
 use crate::members::Reconfiguration;
 
+/// The number of a transaction's last bytes that identify it.
+pub const TAIL_BYTES_MAX: usize = 4_096;
+
 /// The last stored transaction, which a source resends to prove that its history is unchanged. A
-/// source that lost its binlog tail may reuse the GTID, but not the commit time in microseconds.
+/// source that lost its binlog tail may reuse the GTID, but not the commit time or the content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastTransaction {
     pub gtid: Gtid,
-    /// When the source committed it: microseconds since 1970.
+    /// When the source committed it, in Unix microseconds; 0 before MySQL 8.0.
     pub committed_us: u64,
+    /// Absent before cluster version 3.
+    pub tail: Option<Tail>,
+    /// Whether it spans chunks. It is then requested again only if nothing else proves continuity.
+    pub is_large: bool,
+}
+
+/// A checksum of a transaction's last bytes. They include its end position, time and XID, and the
+/// checksums of its last events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tail {
+    pub len: u16,
+    crc: u32,
+}
+
+impl Tail {
+    pub fn of(bytes: &[u8]) -> Tail {
+        let tail = &bytes[bytes.len().saturating_sub(TAIL_BYTES_MAX)..];
+        Tail {
+            len: tail.len() as u16,
+            crc: crc32c(tail),
+        }
+    }
 }
 
 /// An entry without its payload.
@@ -29,7 +55,7 @@ pub struct Meta {
     pub row: Row,
     /// The entry's effect on the state, apart from the executed set.
     pub change: Change,
-    /// The entry's last transaction, if the source recorded its commit time.
+    /// The last transaction that ends in the entry.
     pub last: Option<LastTransaction>,
 }
 
@@ -126,11 +152,16 @@ fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable
         None if chunk.begins_file => return Err("a chunk without the file header it names".into()),
         None => Change::None,
     };
-    let last = chunk.transactions.last().map(|last| LastTransaction {
+    let ends = matches!(chunk.part, Part::Whole | Part::Last);
+    let last = chunk.transactions.last().filter(|_| ends);
+    let last = last.map(|last| LastTransaction {
         gtid: last.gtid,
         committed_us: last.commit_timestamp,
+        tail: Some(Tail::of(
+            &events[last.offset as usize..][..last.len as usize],
+        )),
+        is_large: chunk.part == Part::Last,
     });
-    let last = last.filter(|last| last.committed_us > 0);
     Ok((Content::Chunk(chunk_row(&chunk, events)), change, last))
 }
 

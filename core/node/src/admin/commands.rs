@@ -4,7 +4,7 @@
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::retention::Limits;
 use kingbus_base::version::Version;
-use kingbus_log::state::catalog::{Command, SourceDefinition};
+use kingbus_log::state::catalog::{Command, SourceDefinition, SourceUpdate};
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_protocol::encryption::Encryption;
 
@@ -33,6 +33,26 @@ impl RequestHandler<'_> {
             definition,
         };
         self.propose(token, number, &command);
+    }
+
+    pub(crate) fn update_source(&mut self, token: u64, update: Box<SourceUpdate>) {
+        if self.node.applied.cluster_version >= Version::THIRD {
+            let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
+            return self.propose(token, number, &Command::UpdateSource { by, number, update });
+        }
+        let text = "A node runs an older version that does not support this. Upgrade all nodes.";
+        self.refuse(token, ErrorCode::UpgradeRequired, text);
+    }
+
+    /// Answers the request for an update that has just been applied.
+    pub(crate) fn source_updated(&mut self, by: u64, number: u64, update: &SourceUpdate) {
+        if self.node.applied.catalog.accepts(update) {
+            return self.complete(by, number);
+        }
+        if let Some(token) = self.requests.take(self.node, by, number) {
+            let text = "Another server has become the source, so nothing was changed. Try again.";
+            self.refuse(token, ErrorCode::Rejected, text);
+        }
     }
 
     pub(crate) fn set_following(&mut self, token: u64, follow: bool) {

@@ -11,6 +11,12 @@ use super::FailoverHandler;
 impl FailoverHandler<'_> {
     /// Passes a request to the reconciler, if this node leads.
     pub(crate) fn request(&mut self, token: u64, request: Request) {
+        if let Some(reason) = self.node.applied.catalog.stood_down {
+            let text = format!("This cluster has stood down: {reason}.");
+            return self
+                .request_handler()
+                .refuse(token, ErrorCode::Rejected, &text);
+        }
         if !self.leads() {
             let refusal = self.consensus.not_leader_error(self.node);
             return self.request_handler().answer(token, Some(refusal));

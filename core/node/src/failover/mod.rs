@@ -149,7 +149,9 @@ impl FailoverHandler<'_> {
     }
 
     fn leads(&self) -> bool {
-        self.consensus.leads_with_all_applied() && self.node.disk.corrupt.is_none()
+        self.consensus.leads_with_all_applied()
+            && self.node.disk.corrupt.is_none()
+            && self.node.applied.catalog.stood_down.is_none()
     }
 
     /// Gives the reconciler an input, and lets it plan if this node leads.
@@ -196,6 +198,8 @@ impl FailoverHandler<'_> {
                 **command,
                 Command::SetSource { .. }
                     | Command::SetIntents(_)
+                    | Command::StandDown(_)
+                    | Command::UpdateSource { .. }
                     | Command::ChangeFailover { .. }
                     | Command::Follow { .. }
                     | Command::Refuse(_)

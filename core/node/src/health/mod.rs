@@ -18,11 +18,12 @@ use std::collections::BTreeMap;
 use kingbus_api::alert::{Alert, AlertStatus, Kind};
 use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::{NodeReport, ReplicaReport, Report};
-use kingbus_api::states::NodeRole;
+use kingbus_api::states::{Commits, NodeRole};
+use kingbus_api::status::SourceStatus;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use self::growth::Growth;
 use self::replica_roster::{Census, ReplicaRoster};
@@ -42,6 +43,33 @@ const UNREACHABLE_AFTER_MS: u64 = 4_000;
 /// Conditions that clear sooner than this, such as an election or a reconnect to the source, raise
 /// no alert.
 const ALERT_DELAY_MS: u64 = 2_000;
+
+/// The fields of the source's status that cluster version 2 does not have. They follow the report,
+/// where an older node ignores them.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SourceTrailer {
+    failover: Option<FailoverStatus>,
+    commits: Commits,
+    semi_sync_enabled: Option<bool>,
+}
+
+impl SourceTrailer {
+    fn of(source: &SourceStatus) -> SourceTrailer {
+        SourceTrailer {
+            failover: source
+                .failover_state
+                .clone()
+                .filter(FailoverStatus::needs_trailer),
+            commits: source.commits,
+            semi_sync_enabled: source.semi_sync_enabled,
+        }
+    }
+
+    pub(crate) fn complete(self, source: &mut SourceStatus) {
+        source.failover_state = self.failover.or(source.failover_state.take());
+        (source.commits, source.semi_sync_enabled) = (self.commits, self.semi_sync_enabled);
+    }
+}
 
 /// This node's view of its own health and that of the other members.
 #[derive(Debug, Default, Serialize)]
@@ -77,13 +105,12 @@ impl Health {
         self.timings.known()
     }
 
-    /// Returns the failover status most recently reported by another leader.
-    pub(crate) fn reported_failover_status(&self) -> Option<&FailoverStatus> {
+    /// Returns the source status most recently reported by another leader, and when it arrived.
+    pub(crate) fn reported_source(&self) -> Option<(Tick, &SourceStatus)> {
         let others = self.reports.values();
         let reported =
             others.filter_map(|(at, report)| Some((*at, report.as_ref()?.source.as_ref()?)));
-        let last = reported.max_by_key(|(at, _)| *at);
-        last.and_then(|(_, source)| source.failover_state.as_ref())
+        reported.max_by_key(|(at, _)| *at)
     }
 
     /// Records the current alert conditions and when each one started, and samples the log size.
@@ -174,15 +201,12 @@ impl Health {
         report
             .alerts
             .retain(|alert| alert.kind.version() <= node.applied.cluster_version);
-        let failover = report
-            .source
-            .as_ref()
-            .and_then(|source| source.failover_state.clone());
+        let trailer = report.source.as_ref().map(SourceTrailer::of);
         let mut payload = ControlMessage::Report(Box::new(report), self.ping(node))
             .encode()
             .to_vec();
-        if let Some(complete) = failover.filter(FailoverStatus::needs_trailer) {
-            payload = postcard::to_extend(&complete, payload).expect("a status can be encoded");
+        if let Some(trailer) = trailer.filter(|one| *one != SourceTrailer::default()) {
+            payload = postcard::to_extend(&trailer, payload).expect("a status can be encoded");
         }
         let members = node.members().iter().map(|member| member.id);
         peers.send_encoded(
@@ -275,9 +299,11 @@ impl Health {
                     None => (0, None),
                 },
             };
-            // Alerts are listed once for the whole cluster, not per node.
             let report = report.map(|report| Report {
+                // Alerts are listed once for the whole cluster, not per node.
                 alerts: Vec::new(),
+                // An unreachable leader's last word says nothing about the source now.
+                source: report.source.filter(|_| silent_ms <= UNREACHABLE_AFTER_MS),
                 ..report
             });
             NodeReport {
@@ -291,7 +317,7 @@ impl Health {
         reports.collect()
     }
 
-    /// Returns all alerts in the cluster, most severe first.
+    /// Returns all alerts in the cluster: blocked commits first, and then by severity.
     pub(crate) fn alerts(&self, node: &NodeState) -> Vec<AlertStatus> {
         let mut all = self.own_alerts(node);
         for (id, (at, report)) in &self.reports {
@@ -310,9 +336,19 @@ impl Health {
             });
         }
         all.extend(self.duplicate_alerts(node));
-        all.sort_by_key(|alert| (alert.kind.severity(), alert.kind, alert.node));
-        // Every node reports a missing leader; list it only once.
-        all.dedup_by(|a, b| a.kind == Kind::NoLeader && b.kind == Kind::NoLeader);
+        all.sort_by_key(|alert| {
+            let kind = alert.kind;
+            (
+                kind != Kind::CommitsBlocked,
+                kind.severity(),
+                kind,
+                alert.node,
+            )
+        });
+        // Every node reports a missing quorum; list it only once.
+        all.dedup_by(|a, b| {
+            a.kind == b.kind && matches!(a.kind, Kind::NoLeader | Kind::CommitsBlocked)
+        });
         all.into_iter().map(AlertStatus::from).collect()
     }
 

@@ -52,7 +52,10 @@ impl IngestHandler<'_> {
             && !self.node.applied.catalog.paused
             && !self.node.applied.catalog.failover_state.is_detached();
         match &self.ingest.state {
-            State::None if !wanted => return self.source_reached(),
+            State::None if !wanted => {
+                self.source_reached();
+                return self.probe_while_paused();
+            }
             _ if !wanted => {
                 self.source_reached();
                 return self.disconnect(State::None);
@@ -127,8 +130,12 @@ impl IngestHandler<'_> {
         ingest.retry_ms = ingest.retry_ms.max(RETRY_MS_MIN);
         ingest.unreachable_since.get_or_insert(self.node.now);
         let epoch = ingest.epoch;
-        self.out
-            .push_back(Effect::Source(SourceEffect::Connect { epoch, definition }));
+        let claim = self.claim();
+        self.out.push_back(Effect::Source(SourceEffect::Connect {
+            epoch,
+            definition,
+            claim,
+        }));
     }
 
     /// Closes the connection, if any. Chunks that have not been proposed are dropped, since the
@@ -214,6 +221,7 @@ impl IngestHandler<'_> {
         self.ingest.answered_at = Some(self.node.now);
         self.ingest.server_uuid = Some(facts.server_uuid);
         self.ingest.read_only = facts.read_only;
+        self.ingest.watch.connected(&facts);
         if let Err(failure) = self.validate(&facts) {
             let text = self.node.with_source_address(&failure.text);
             return self.source_failed(Failure { text, ..failure });
@@ -266,6 +274,9 @@ impl IngestHandler<'_> {
                     !self.ingest.source_purged.contains(&last.gtid) && !last_is_unavailable;
                 of_source && is_own && is_there && !injected(Bug::LastNotCompared)
             });
+            let newest_existing = self.ingest.unlinked_file;
+            let has_unverified_last =
+                last.is_some_and(|last| last.is_large) && newest_existing.is_none();
             StoredFile {
                 name: file.name.clone(),
                 ordinal: file.ordinal,
@@ -273,7 +284,9 @@ impl IngestHandler<'_> {
                 of_source,
                 mark: file.mark,
                 position: applied.complete_position(),
-                last,
+                last: last.filter(|_| !has_unverified_last),
+                has_unverified_last,
+                newest_existing,
             }
         });
         let mut executed = applied.executed.clone();
@@ -331,6 +344,7 @@ impl IngestHandler<'_> {
     pub(super) fn command_applied(&mut self, command: &Command) {
         match command {
             Command::SetSource { .. } => {
+                (self.ingest.watch, self.ingest.unlinked_file) = Default::default();
                 self.ingest.error = None;
                 self.ingest.refusal = None;
                 self.ingest.answered_at = None;
@@ -341,7 +355,9 @@ impl IngestHandler<'_> {
                 self.ingest.refusal = None;
                 self.disconnect(State::None);
             }
-            Command::Follow { .. } => {
+            Command::UpdateSource { update, .. } if update.definition.is_none() => {}
+            Command::Follow { .. } | Command::StandDown(_) | Command::UpdateSource { .. } => {
+                self.ingest.error = None;
                 self.ingest.retry_ms = RETRY_MS_MIN;
                 self.disconnect(State::None);
             }

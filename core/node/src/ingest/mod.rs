@@ -2,7 +2,9 @@
 //! committed earlier. Chunks are proposed in order and acknowledged to the session when they are
 //! committed.
 
+mod commits;
 mod connection;
+mod lease;
 mod propose_and_ack;
 mod slow_disk_ack;
 mod source_lag;
@@ -21,8 +23,10 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::{Identity, Refusal};
 use serde::Serialize;
 
+use self::commits::SemiSyncWatch;
 use self::source_reachability::{PROBE, SourceReachability};
 use crate::consensus::Consensus;
+use crate::health::Health;
 use crate::io::SourceInput;
 use crate::peers::Peers;
 use crate::state::{Effects, NodeState};
@@ -83,6 +87,8 @@ pub(crate) struct Ingest {
     /// The source could not resend the cluster's last transaction, so the next dump does not
     /// request it.
     last_is_unavailable: bool,
+    /// The number of the file at which the previous connection ended for want of a link.
+    unlinked_file: Option<u64>,
     /// Since when connection attempts have been failing.
     unreachable_since: Option<Tick>,
     /// Whether the source was read-only when last queried.
@@ -92,6 +98,7 @@ pub(crate) struct Ingest {
     /// Whether the most recent source supported semi-sync.
     was_semi_sync: Option<bool>,
     reachability: SourceReachability,
+    watch: SemiSyncWatch,
 }
 
 /// The state of the source connection.
@@ -211,6 +218,7 @@ impl Ingest {
             | SourceInput::Chunk { epoch, .. }
             | SourceInput::Waits { epoch, .. }
             | SourceInput::Begun { epoch }
+            | SourceInput::Rival { epoch, .. }
             | SourceInput::Failed { epoch, .. } => !self.is_current(*epoch),
             SourceInput::AwaitsPermit { .. } | SourceInput::TaskFinished { .. } => false,
         }
@@ -227,6 +235,7 @@ pub(crate) struct IngestHandler<'a> {
     pub(crate) node: &'a NodeState,
     pub(crate) consensus: &'a mut Consensus,
     pub(crate) peers: &'a Peers,
+    pub(crate) health: &'a Health,
     pub(crate) out: &'a mut Effects,
 }
 
@@ -241,13 +250,22 @@ impl IngestHandler<'_> {
                 self.record_latency((self.node.now.0 - asked.0) * TICK_MS);
                 self.probed(&facts);
             }
-            SourceInput::Probed { epoch: PROBE, .. } => self.probe_answered(),
+            SourceInput::Probed {
+                epoch: PROBE,
+                facts,
+            } => {
+                self.ingest.watch.probed(&facts);
+                self.probe_answered();
+            }
+            SourceInput::Rival { epoch, rival } if self.ingest.is_current(epoch) => {
+                self.rival_found(rival);
+            }
             SourceInput::Failed {
                 epoch: PROBE,
                 failure,
             } if failure.answered => self.probe_refused(),
             SourceInput::Begun { epoch } if self.ingest.is_current(epoch) => {
-                self.ingest.is_sending = true
+                (self.ingest.is_sending, self.ingest.unlinked_file) = (true, None);
             }
             SourceInput::Waits { epoch, waits } if self.ingest.is_current(epoch) => {
                 self.ingest.waits = Some(waits);
@@ -263,6 +281,7 @@ impl IngestHandler<'_> {
             SourceInput::Established { .. }
             | SourceInput::Probed { .. }
             | SourceInput::Begun { .. }
+            | SourceInput::Rival { .. }
             | SourceInput::Waits { .. }
             | SourceInput::Chunk { .. }
             | SourceInput::Failed { .. } => {}

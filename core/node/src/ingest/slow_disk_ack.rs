@@ -100,6 +100,8 @@ fn affects_source_connection(command: &Command) -> bool {
         | Command::Follow { .. }
         | Command::ChangeFailover { .. }
         | Command::SetIntents(_)
+        | Command::StandDown(_)
+        | Command::UpdateSource { .. }
         | Command::Refuse(_)
         | Command::Skip(_) => true,
         Command::Identify(_)

@@ -58,7 +58,16 @@ impl Ingest {
 
     /// Whether the source supported semi-sync when the cluster last replicated from it.
     pub(crate) fn had_semi_sync_source(&self, health: &Health) -> bool {
-        let reported = || Some(health.reported_failover_status()?.had_semi_sync);
+        let reported = || {
+            Some(
+                health
+                    .reported_source()?
+                    .1
+                    .failover_state
+                    .as_ref()?
+                    .had_semi_sync,
+            )
+        };
         self.was_semi_sync.or_else(reported).unwrap_or(false)
     }
 

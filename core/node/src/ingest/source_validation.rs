@@ -99,6 +99,14 @@ impl IngestHandler<'_> {
             // consequences.
             return self.disconnect(State::None);
         }
+        self.ingest.watch.probed(facts);
+        let source = self.node.applied.catalog.source.as_ref();
+        let wants_semi_sync =
+            source.is_some_and(|source| source.semi_sync) && !self.ingest.semi_sync;
+        if wants_semi_sync && self.ingest.watch.has_new_plugin(facts) {
+            // Semi-sync is negotiated before the dump.
+            return self.disconnect(State::None);
+        }
         let missing = facts.purged.minus(&self.node.applied.executed);
         if !missing.is_empty() && self.ingest.purged.is_none() {
             self.ingest.purged = Some((self.node.now, missing));
@@ -161,6 +169,7 @@ impl IngestHandler<'_> {
                 self.disconnect(State::Refused);
             }
             HistoryMismatch::LastIsGone => self.ingest.last_is_unavailable = true,
+            HistoryMismatch::Unlinked(number) => self.ingest.unlinked_file = Some(number),
             HistoryMismatch::NeverSent(gtids) => {
                 let command = Command::Skip(gtids);
                 if self.node.applied.cluster_version >= Version::SECOND && command.fits() {

@@ -26,6 +26,8 @@ impl Ingest {
             waits: self.waits,
             behind_ms: self.lag_ms(node),
             failover_state: None,
+            commits: self.commits(node, consensus),
+            semi_sync_enabled: self.watch.is_enabled,
         }
     }
 
@@ -47,7 +49,9 @@ impl Ingest {
 
     pub(crate) fn source_error(&self, node: &NodeState, consensus: &Consensus) -> Option<String> {
         let leads = consensus.is_leader() && node.disk.corrupt.is_none();
+        let stood_down = node.applied.catalog.stood_down;
         self.refusal_text(node)
+            .or_else(|| stood_down.map(|reason| node.with_source_address(&reason.to_string())))
             .or_else(|| self.error.clone().filter(|_| leads))
             .or_else(|| self.slow_start_text(node))
     }

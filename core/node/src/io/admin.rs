@@ -8,7 +8,7 @@ use kingbus_base::types::{Index, NodeId};
 use kingbus_failover::Request;
 use kingbus_log::RepairCopy;
 use kingbus_log::members::MemberChange;
-use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::catalog::{Catalog, SourceDefinition, SourceUpdate};
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::failover_state::FailoverChange;
 use kingbus_log::state::index::{BinlogFile, ListedFile, Row};
@@ -111,6 +111,13 @@ pub enum AdminInput {
     Rejoin { token: u64 },
     /// Stop reporting a replica as disconnected.
     ForgetReplica { token: u64, server_id: u32 },
+    /// Get the catalog as this node has applied it.
+    Catalog { token: u64 },
+    /// Change connection settings.
+    UpdateSource {
+        token: u64,
+        update: Box<SourceUpdate>,
+    },
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.
@@ -118,6 +125,8 @@ pub enum AdminInput {
 pub enum AdminEffect {
     /// Response to `Status`.
     Status { token: u64, status: Box<Status> },
+    /// Response to `Catalog`.
+    Catalog { token: u64, catalog: Box<Catalog> },
     /// Response to `Files`.
     Files {
         token: u64,

@@ -21,6 +21,7 @@ use kingbus_log::state::catalog::SourceDefinition;
 pub use kingbus_log::state::index::ListedFile;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Row};
 use kingbus_protocol::accounts::AllAccounts;
+use kingbus_source::lease::{Claim, Rival};
 pub use kingbus_source::{Failure, StoredFile};
 use serde::{Deserialize, Serialize};
 
@@ -98,6 +99,8 @@ pub enum SourceInput {
     Waits { epoch: Epoch, waits: bool },
     /// The source has started sending the binlog requested by [`SourceEffect::Dump`].
     Begun { epoch: Epoch },
+    /// Another cluster with the same server UUID claims the source.
+    Rival { epoch: Epoch, rival: Rival },
     /// The connection ended or could not be established. The node reconnects after a delay.
     Failed { epoch: Epoch, failure: Failure },
     /// A task is about to change something, and waits for [`SourceEffect::Permit`].
@@ -109,11 +112,13 @@ pub enum SourceInput {
 /// An effect on the source connection.
 #[derive(Clone, Debug, Serialize)]
 pub enum SourceEffect {
-    /// Open a connection, closing any other. Log in, query the facts and reply with `Established`.
+    /// Open a connection, closing any other. Log in, query the facts, obtain the lease, and reply
+    /// with `Established`.
     Connect {
         /// Identifies the connection in all of its inputs.
         epoch: Epoch,
         definition: SourceDefinition,
+        claim: Claim,
     },
     /// Request all binlog except these GTIDs (COM_BINLOG_DUMP_GTID).
     Dump {

@@ -19,6 +19,14 @@ impl Node {
             AdminInput::SetSource { token, definition } => {
                 self.request_handler().set_source(token, definition)
             }
+            AdminInput::Catalog { token } => {
+                let catalog = Box::new(self.state.applied.catalog.clone());
+                self.out
+                    .push_back(Effect::Admin(AdminEffect::Catalog { token, catalog }));
+            }
+            AdminInput::UpdateSource { token, update } => {
+                self.request_handler().update_source(token, update)
+            }
             AdminInput::Follow { token, follow } => {
                 self.request_handler().set_following(token, follow)
             }
@@ -90,6 +98,7 @@ impl Node {
                     to,
                     force: false,
                     attaches: false,
+                    is_dry_run: false,
                 }) => {
                     self.execute_or_forward(token, LeaderRequest::SwitchSource(to));
                 }

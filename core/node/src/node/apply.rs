@@ -101,6 +101,9 @@ impl Node {
             | Command::ChangeFailover { by, number, .. } => {
                 self.request_handler().complete(*by, *number)
             }
+            Command::UpdateSource { by, number, update } => {
+                self.request_handler().source_updated(*by, *number, update)
+            }
             Command::Purge { by, number, .. } => {
                 self.request_handler().complete(*by, *number);
                 self.purge_applied();
@@ -116,6 +119,7 @@ impl Node {
             Command::SetClusterVersion(_) => self.membership.version_raised(),
             Command::Refuse(_)
             | Command::SetIntents(_)
+            | Command::StandDown(_)
             | Command::Begin { .. }
             | Command::Identify(_)
             | Command::Skip(_) => {}

@@ -65,6 +65,7 @@ impl Node {
 
     pub(super) fn ingest_handler(&mut self) -> IngestHandler<'_> {
         IngestHandler {
+            health: &self.health,
             ingest: &mut self.ingest,
             node: &self.state,
             consensus: &mut self.consensus,

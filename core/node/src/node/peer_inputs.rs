@@ -4,6 +4,7 @@ use kingbus_api::states::DiskState;
 
 use super::Node;
 use crate::consensus::envelope::Envelope;
+use crate::health::SourceTrailer;
 use crate::peers::Rejection;
 use crate::peers::control_message::ControlMessage;
 
@@ -86,11 +87,12 @@ impl Node {
         match message {
             ControlMessage::Report(mut report, ping) => {
                 if let Some(source) = &mut report.source {
-                    if let Ok(complete) = postcard::from_bytes(trailer) {
-                        source.failover_state = Some(complete);
+                    if let Ok(trailer) = postcard::from_bytes::<SourceTrailer>(trailer) {
+                        trailer.complete(source);
                     }
                     if self.consensus.leader() == Some(from) && report.term == self.consensus.term()
                     {
+                        self.ingest.leader_reported(source);
                         self.failover
                             .leader_reported(&self.state, &self.ingest, source);
                     }

@@ -131,6 +131,9 @@ impl ServingHandler<'_> {
         if let Some(text) = self.node.untrusted_reason() {
             return Some(format!("the disk of this node cannot be trusted: {text}"));
         }
+        if let Some(reason) = self.node.applied.catalog.stood_down {
+            return Some(format!("this cluster has stood down: {reason}"));
+        }
         if let Some(text) = self.peers.outdated_reason() {
             return Some(text.to_owned());
         }

@@ -46,8 +46,15 @@ impl Reporter<'_> {
                 format!("no node leads, as far as node {id} knows"),
             );
         }
-        if corrupt.is_none() && has_leader && !outside {
-            let has_binlog = self.node.applied.catalog.identity.is_some();
+        if corrupt.is_none()
+            && !outside
+            && let Some(text) = self.ingest.blocked_commits(self.node, self.consensus)
+        {
+            add(Kind::CommitsBlocked, text);
+        }
+        let catalog = &self.node.applied.catalog;
+        if corrupt.is_none() && has_leader && !outside && catalog.stood_down.is_none() {
+            let has_binlog = catalog.identity.is_some();
             if let Some(text) = self.freshness.refusal().filter(|_| has_binlog) {
                 add(
                     Kind::NotServing,
@@ -126,6 +133,11 @@ impl Reporter<'_> {
         let error = own.unwrap_or(error);
         let kind = match status.state {
             SourceState::Streaming => return self.ingest.stream_alerts(self.node, &address),
+            SourceState::Paused if self.node.applied.catalog.stood_down.is_some() => {
+                let text =
+                    format!("This cluster has stood down from the source {address}: {error}");
+                return vec![(Kind::StoodDown, text)];
+            }
             SourceState::Paused => {
                 let text = format!("the source {address} is not followed: an operator paused");
                 return vec![(Kind::SourcePaused, text)];

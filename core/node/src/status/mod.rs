@@ -168,6 +168,7 @@ impl Reporter<'_> {
             .caught_up()
             .is_some_and(|at| self.node.ms_since(at) <= CONTACT_LOST_MS);
         let is_blocked = catalog.failover_state.blocks_writes()
+            || catalog.stood_down.is_some()
             || self.failover.intents(self.node).blocks_writes();
         if !is_fresh || is_blocked || self.node.disk.corrupt.is_some() {
             return None;

@@ -94,7 +94,7 @@ impl SessionState {
                     new.zstd_compression_level = Some(value.parse().unwrap_or(0));
                 }
                 "SOURCE_SSL" => new.ssl = Some(value != "0"),
-                "GET_SOURCE_PUBLIC_KEY" => new.get_public_key = value != "0",
+                "GET_SOURCE_PUBLIC_KEY" => new.get_public_key = Some(value != "0"),
                 name if IGNORED_OPTIONS.split(' ').any(|harmless| harmless == name) => {}
                 name => {
                     let text = format!(

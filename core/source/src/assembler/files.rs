@@ -82,6 +82,8 @@ impl Assembler {
             mark: FileFingerprint::default(),
             position: FIRST_POSITION,
             last: None,
+            has_unverified_last: false,
+            newest_existing: None,
         });
     }
 
@@ -137,11 +139,13 @@ impl Assembler {
         }
         let names = parse_previous_gtids(&self.head.previous, self.checksum()?)
             .map_err(|error| self.wrong(&format!("PREVIOUS_GTIDS: {error}")))?;
-        // A source cannot lose transactions during a connection.
-        if first && self.of_source && !goes_on {
+        if self.of_source && !goes_on {
             let lost = self.history.lost(&names);
-            if !lost.is_empty() {
+            if first && !lost.is_empty() {
                 return Err(self.lost("a file begins without transactions before it", lost));
+            }
+            if first && self.has_unverified_last || !lost.is_empty() {
+                self.require_link(self.place().0)?;
             }
         }
         let missing = self.history.missing(&names);

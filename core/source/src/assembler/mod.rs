@@ -1,6 +1,7 @@
 //! Assembles events into chunks, validating each event and tracking files, positions and
 //! transactions.
 
+mod continuity;
 mod files;
 
 use bytes::Bytes;
@@ -16,10 +17,11 @@ use kingbus_binlog::event::{
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::meta::LastTransaction;
 
+use self::continuity::Resent;
 use self::files::{FIRST_POSITION, FileHead, FileHeader};
 use super::chunks::Chunks;
 use super::previous_gtids::{History, HistoryMismatch};
-use super::stored_binlog::StoredFile;
+use super::stored_binlog::{StoredFile, number};
 use super::{Failure, lost_text};
 
 /// Events up to this length must be passed whole.
@@ -48,8 +50,13 @@ pub struct Assembler {
     of_source: bool,
     /// The last stored transaction, which the source must resend first.
     last: Option<LastTransaction>,
-    /// Whether that transaction is being received and skipped.
-    passes_over: bool,
+    resent: Option<Resent>,
+    /// See [`StoredFile::has_unverified_last`].
+    has_unverified_last: bool,
+    /// See [`StoredFile::newest_existing`]. Cleared when the stream has passed that file.
+    newest_existing: Option<u64>,
+    /// Whether the current file has ended with a ROTATE or STOP event.
+    has_ended: bool,
     boundary: Boundary,
     long: Option<Long>,
     chunks: Chunks,
@@ -73,7 +80,10 @@ impl Assembler {
             file: None,
             of_source: stored.as_ref().is_some_and(|last| last.of_source),
             last: stored.as_ref().and_then(|stored| stored.last),
-            passes_over: false,
+            resent: None,
+            has_unverified_last: stored.as_ref().is_some_and(|one| one.has_unverified_last),
+            newest_existing: stored.as_ref().and_then(|stored| stored.newest_existing),
+            has_ended: false,
             stored,
             position: 0,
             checksum: None,
@@ -158,6 +168,8 @@ impl Assembler {
         long.pass(bytes, &mut self.head);
         if long.stored {
             self.chunks.append(bytes);
+        } else if let Some(resent) = &mut self.resent {
+            resent.feed(bytes);
         }
         self.after_piece()
     }
@@ -194,6 +206,14 @@ impl Assembler {
         if let Some(gtid) = self.boundary.open() {
             return Err(self.wrong(&format!("the file ends inside of transaction {gtid}")));
         }
+        if !self.first {
+            let left = self.file.as_deref().and_then(number).unwrap_or(0);
+            self.newest_existing.take_if(|newest| *newest <= left);
+            if !self.has_ended && self.header != FileHeader::Before {
+                self.require_link(&rotate.file)?;
+            }
+        }
+        self.has_ended = false;
         self.header = self.begin_file(&rotate.file);
         self.file = Some(rotate.file);
         self.position = rotate.position;
@@ -264,7 +284,11 @@ impl Assembler {
                 _ => self.chunks.append(event),
             }
             self.chunks.end_event(step == Step::End);
+        } else if let Some(resent) = &mut self.resent {
+            resent.feed(event);
+            self.compare_last(step)?;
         }
+        self.has_ended = matches!(head.kind, kind::ROTATE | kind::STOP);
         self.head.add(head, event);
         self.behind(head, start)
     }
@@ -287,26 +311,6 @@ impl Assembler {
                 .map_err(|text| self.lost(&text, GtidSet::new())),
             Some(_) | None => Ok(false),
         }
-    }
-
-    /// Whether the event belongs to the last stored transaction, which the source was asked to
-    /// resend. No other transaction may precede it.
-    fn is_last(&mut self, step: Step) -> Result<bool, Failure> {
-        if let Step::Begin {
-            gtid,
-            commit_timestamp,
-        } = step
-            && let Some(last) = self.last.take()
-        {
-            if (gtid, commit_timestamp) != (last.gtid, last.committed_us) {
-                let lost = GtidSet::of(last.gtid);
-                return Err(self.lost("the store's last transaction is another one there", lost));
-            }
-            self.passes_over = true;
-        }
-        let passes_over = self.passes_over;
-        self.passes_over &= step != Step::End;
-        Ok(passes_over)
     }
 
     fn start_long(&mut self, head: &Header, prefix: &[u8]) -> Result<(), Failure> {
@@ -351,6 +355,7 @@ impl Assembler {
         if long.stored {
             self.chunks.end_event(long.step == Step::End);
         }
+        self.compare_last(long.step)?;
         self.behind(&long.head, long.start)
     }
 

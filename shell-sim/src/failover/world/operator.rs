@@ -93,6 +93,7 @@ impl World {
             to,
             force,
             attaches,
+            is_dry_run: false,
         });
         self.request(|token| AdminInput::Failover { token, request });
     }

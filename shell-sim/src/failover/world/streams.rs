@@ -40,9 +40,9 @@ impl World {
     pub(super) fn source_effect(&mut self, process: Process, effect: SourceEffect) {
         let node = process.node;
         match effect {
-            SourceEffect::Connect { epoch, definition } => {
-                self.connect(process, epoch, self.server_at(&definition.host))
-            }
+            SourceEffect::Connect {
+                epoch, definition, ..
+            } => self.connect(process, epoch, self.server_at(&definition.host)),
             SourceEffect::Probe { epoch, definition } => {
                 self.probe(process, epoch, self.server_at(&definition.host))
             }
@@ -172,6 +172,7 @@ impl World {
     fn facts(&self, server: usize) -> SourceFacts {
         let model = &self.machines[server].server;
         SourceFacts {
+            semi_sync_enabled: None,
             version: model.options.version.text().to_owned(),
             server_id: model.options.id.into(),
             server_uuid: model.uuid(),

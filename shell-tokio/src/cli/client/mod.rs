@@ -83,6 +83,7 @@ pub(crate) enum Method {
     /// A streaming GET without a timeout.
     Follow,
     Put(Value),
+    Patch(Value),
     Post(Value),
     Delete,
 }
@@ -277,9 +278,10 @@ impl Client {
             Method::Follow => self.http.get(url),
             Method::Delete => self.http.delete(url).timeout(TIMEOUT),
             Method::Put(_) => self.http.put(url).timeout(TIMEOUT),
+            Method::Patch(_) => self.http.patch(url).timeout(TIMEOUT),
             Method::Post(_) => self.http.post(url).timeout(TIMEOUT),
         };
-        if let Method::Put(body) | Method::Post(body) = method {
+        if let Method::Put(body) | Method::Patch(body) | Method::Post(body) = method {
             request = request.header(CONTENT_TYPE, JSON).body(body.to_string());
         }
         if let Some(token) = token {

@@ -172,6 +172,7 @@ impl Files {
             .expect("a head has one");
         let purged = self.purged.clone().or(first.previous).unwrap_or_default();
         Ok(SourceFacts {
+            semi_sync_enabled: None,
             version: format.server_version,
             server_id: 0,
             server_uuid: Uuid::default(),

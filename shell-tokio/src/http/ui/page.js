@@ -87,7 +87,7 @@ function showFindings(status) {
   document.title = first === "good" ? "kingbus" : `${says[first]} · kingbus`;
 }
 
-const leaderOf = (status) => status.nodes.find((node) => node.report && node.report.role === "leader");
+const leaderOf = (status) => status.nodes.find((node) => node.node === status.leader && node.report);
 const isLost = (node) => !node.report || node.silent_ms > 4000 || node.report.disk === "damaged";
 
 // Source, nodes and replicas from left to right, with the rate between them.

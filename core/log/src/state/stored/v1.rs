@@ -159,6 +159,7 @@ impl From<Applied> for applied::Applied {
             position: is.position,
             last: None,
             catalog: catalog::Catalog {
+                stood_down: None,
                 source: is.catalog.source.map(catalog::SourceDefinition::from),
                 identity: is.catalog.identity.map(catalog::Identity::from),
                 begun: is.catalog.begun,

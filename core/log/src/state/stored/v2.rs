@@ -218,9 +218,12 @@ impl From<Applied> for applied::Applied {
         if let Some(identity) = &mut applied.catalog.identity {
             identity.variables = is.variables.into();
         }
-        applied.last = is
-            .last
-            .map(|(gtid, committed_us)| LastTransaction { gtid, committed_us });
+        applied.last = is.last.map(|(gtid, committed_us)| LastTransaction {
+            gtid,
+            committed_us,
+            tail: None,
+            is_large: false,
+        });
         if let (Some(source), Some(compression)) = (&mut applied.catalog.source, is.compression) {
             source.compression = compression;
         }

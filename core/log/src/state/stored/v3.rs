@@ -1,4 +1,5 @@
-//! Defines the stored formats of cluster version 3, which adds the failover reconciler's intents.
+//! Defines the stored formats of cluster version 3, which adds the failover reconciler's intents, the
+//! content of the last transaction, and standing down.
 //!
 //! State is stored as in version 2, followed by an [`Extension`] for the state and one for its base.
 //! They are omitted while they are all empty.
@@ -10,14 +11,17 @@ use serde::{Deserialize, Serialize};
 use super::v2;
 use crate::state::applied::Applied;
 use crate::state::base::Base;
-use crate::state::catalog;
+use crate::state::catalog::{self, SourceUpdate, StandDown};
 use crate::state::failover_state::{FailoverChange, Policy};
 use crate::state::intents::Intents;
+use crate::state::meta::LastTransaction;
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub struct Extension {
     attaches: bool,
     intents: Intents,
+    stood_down: Option<StandDown>,
+    last: Option<LastTransaction>,
 }
 
 /// The extensions of a state and of its base.
@@ -39,6 +43,12 @@ pub enum Command {
         policy: Policy,
     },
     SetIntents(Box<Intents>),
+    StandDown(StandDown),
+    UpdateSource {
+        by: u64,
+        number: u64,
+        update: Box<SourceUpdate>,
+    },
 }
 
 impl Extensions {
@@ -47,6 +57,8 @@ impl Extensions {
         let all = [applied].into_iter().chain(base).map(|applied| Extension {
             attaches: applied.catalog.failover_state.policy.attaches,
             intents: applied.catalog.failover_state.intents.clone(),
+            stood_down: applied.catalog.stood_down,
+            last: applied.last.filter(|last| last.tail.is_some()),
         });
         Extensions(all.collect())
     }
@@ -57,12 +69,23 @@ impl Extensions {
 
     /// Completes a state that was decoded from its version 2 part.
     pub fn restore(self, applied: &mut Applied) {
-        let base = applied.base.as_mut().map(|base| &mut base.applied.catalog);
-        let catalogs = [&mut applied.catalog].into_iter().chain(base);
-        for (catalog, extension) in catalogs.zip(self.0) {
-            catalog.failover_state.policy.attaches = extension.attaches;
-            catalog.failover_state.intents = extension.intents;
+        let mut extensions = self.0.into_iter();
+        extensions.next().unwrap_or_default().restore(applied);
+        if let Some(base) = &mut applied.base {
+            extensions
+                .next()
+                .unwrap_or_default()
+                .restore(&mut base.applied);
         }
+    }
+}
+
+impl Extension {
+    fn restore(self, applied: &mut Applied) {
+        applied.catalog.failover_state.policy.attaches = self.attaches;
+        applied.catalog.failover_state.intents = self.intents;
+        applied.catalog.stood_down = self.stood_down;
+        applied.last = self.last.or(applied.last);
     }
 }
 
@@ -108,6 +131,10 @@ impl From<Command> for catalog::Command {
                 change: FailoverChange::Policy(policy),
             },
             Command::SetIntents(intents) => catalog::Command::SetIntents(intents),
+            Command::StandDown(reason) => catalog::Command::StandDown(reason),
+            Command::UpdateSource { by, number, update } => {
+                catalog::Command::UpdateSource { by, number, update }
+            }
         }
     }
 }

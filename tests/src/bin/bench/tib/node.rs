@@ -210,6 +210,7 @@ impl LogWriter {
         match effect {
             SourceEffect::Connect { epoch, .. } => {
                 let facts = SourceFacts {
+                    semi_sync_enabled: None,
                     version: VERSION.to_owned(),
                     encrypted: false,
                     server_id: 7,

@@ -1,0 +1,146 @@
+//! Tracks whether the source's commits wait for an acknowledgement, and whether they get it.
+
+use kingbus_api::facts::SourceFacts;
+use kingbus_api::states::{Commits, SourceState};
+use kingbus_api::status::SourceStatus;
+use kingbus_base::types::Tick;
+use kingbus_binlog::gtid::GtidSet;
+use serde::Serialize;
+
+use super::source_reachability::PROBE;
+use super::{Ingest, IngestHandler};
+use crate::config::PROBE_INTERVAL_MS;
+use crate::consensus::Consensus;
+use crate::io::{Effect, SourceEffect};
+use crate::state::NodeState;
+
+/// The latest knowledge about semi-sync on the source, first-hand or from the leader.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct SemiSyncWatch {
+    pub(super) is_enabled: Option<bool>,
+    /// Whether the source had the plugin when the current connection was made.
+    had_plugin: bool,
+    /// The source's own transactions that were committing at the latest probe.
+    committing: GtidSet,
+    /// Whether one of them was also committing at the probe before.
+    is_stuck: bool,
+    /// What the leader last reported.
+    reported: Commits,
+    /// When the source was last probed while replication is paused.
+    probed_at: Tick,
+}
+
+impl SemiSyncWatch {
+    pub(super) fn connected(&mut self, facts: &SourceFacts) {
+        *self = SemiSyncWatch {
+            is_enabled: Some(facts.semi_sync_enabled == Some(true)),
+            had_plugin: facts.semi_sync_enabled.is_some(),
+            ..SemiSyncWatch::default()
+        };
+    }
+
+    pub(super) fn probed(&mut self, facts: &SourceFacts) {
+        let is_enabled = facts.semi_sync_enabled == Some(true);
+        let committing = facts.owned.of_uuid(facts.server_uuid);
+        self.is_stuck = is_enabled && committing.intersects(&self.committing);
+        (self.is_enabled, self.committing) = (Some(is_enabled), committing);
+    }
+
+    /// Whether the plugin was loaded after the connection was made, which it then does not cover.
+    pub(super) fn has_new_plugin(&self, facts: &SourceFacts) -> bool {
+        !self.had_plugin && facts.semi_sync_enabled.is_some()
+    }
+}
+
+impl Ingest {
+    /// Adopts what the leader knows, for the status and for when there is no leader.
+    pub(crate) fn leader_reported(&mut self, source: &SourceStatus) {
+        self.watch.reported = source.commits;
+        self.watch.is_enabled = source.semi_sync_enabled;
+    }
+
+    pub(crate) fn commits(&self, node: &NodeState, consensus: &Consensus) -> Commits {
+        let (catalog, watch) = (&node.applied.catalog, &self.watch);
+        let Some(source) = catalog
+            .source
+            .as_ref()
+            .filter(|_| catalog.stood_down.is_none())
+        else {
+            return Commits::Unknown;
+        };
+        if consensus.leader().is_some() && !consensus.is_leader() {
+            return watch.reported;
+        }
+        if self.source_state(node, consensus) == SourceState::Streaming {
+            return match watch.is_enabled == Some(true) {
+                _ if watch.is_stuck => Commits::Blocked,
+                true if !self.semi_sync => Commits::OtherReplicas,
+                true if self.not_waiting_since.is_none() => Commits::Quorum,
+                true | false => Commits::Asynchronous,
+            };
+        }
+        match watch.is_enabled {
+            // The source may be down, or its other replicas may acknowledge.
+            Some(true) if !source.semi_sync || self.is_unreachable_from_all(node) => {
+                Commits::MayBeBlocked
+            }
+            Some(true) => Commits::Blocked,
+            None if source.semi_sync => Commits::MayBeBlocked,
+            Some(false) if catalog.paused && consensus.is_leader() => Commits::Asynchronous,
+            Some(false) | None => Commits::Unknown,
+        }
+    }
+
+    /// Describes blocked commits, if this node is the one to raise the alert.
+    pub(crate) fn blocked_commits(
+        &self,
+        node: &NodeState,
+        consensus: &Consensus,
+    ) -> Option<String> {
+        let address = node.applied.catalog.source.as_ref()?.server();
+        let (id, has_leader) = (node.config.id, consensus.leader().is_some());
+        let cause = match (self.commits(node, consensus), self.source_state(node, consensus)) {
+            (Commits::MayBeBlocked, _) if !has_leader => {
+                return Some(format!(
+                    "Commits on the source {address} are blocked if it uses semi-sync: node {id} has no quorum"
+                ));
+            }
+            (Commits::Blocked, _) if !has_leader => format!("node {id} has no quorum"),
+            (Commits::Blocked, _) if !consensus.is_leader() => return None,
+            (Commits::Blocked, SourceState::Paused) => "replication is paused".to_owned(),
+            (Commits::Blocked, SourceState::Streaming) if !self.semi_sync => {
+                "semi-sync is enabled there, but kingbus is configured not to acknowledge".to_owned()
+            }
+            (Commits::Blocked, SourceState::Streaming) => {
+                "one has waited for several seconds. Either a quorum has not stored it, or the source \
+                 waits for more than one replica"
+                    .to_owned()
+            }
+            (Commits::Blocked, _) => "kingbus is not replicating from it".to_owned(),
+            _ => return None,
+        };
+        Some(format!(
+            "Commits on the source {address} are blocked: {cause}"
+        ))
+    }
+}
+
+impl IngestHandler<'_> {
+    /// Keeps track of semi-sync while replication is paused, since that is when commits block.
+    pub(super) fn probe_while_paused(&mut self) {
+        let (catalog, now) = (&self.node.applied.catalog, self.node.now);
+        if !catalog.paused
+            || catalog.stood_down.is_some()
+            || !self.consensus.is_leader()
+            || self.ingest.watch.probed_at.after_ms(PROBE_INTERVAL_MS) > now
+        {
+            return;
+        }
+        if let Some(definition) = catalog.source.clone() {
+            self.ingest.watch.probed_at = now;
+            let epoch = PROBE;
+            self.out
+                .push_back(Effect::Source(SourceEffect::Probe { epoch, definition }));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Encrypts the stored passwords and keys with the new cluster secret during a rotation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kingbus_core::log::state::catalog::{Catalog, SourceUpdate};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::node::handle::NodeHandle;
+use crate::secret::Keys;
+
+/// A node that does not have the new secret yet can store another password at any time.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs as long as the node has `secret_before`.
+pub async fn run(node: Arc<NodeHandle>, keys: Keys) {
+    let mut logged = None;
+    while keys.is_rotating() && node.next_status().await.is_some() {
+        let catalog = node
+            .catalog()
+            .await
+            .ok()
+            .filter(|_| node.events.is_caught_up());
+        if let Some(update) = catalog.and_then(|catalog| update(&catalog, &keys)) {
+            match node.update_source(update).await {
+                Ok(()) => {
+                    info!("the stored passwords are now encrypted with the new cluster secret")
+                }
+                Err(refusal) if logged.replace(refusal.code) != Some(refusal.code) => warn!(
+                    "keep cluster.secret_before, because stored passwords still need it: {refusal}"
+                ),
+                Err(_) => {}
+            }
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+fn update(catalog: &Catalog, keys: &Keys) -> Option<SourceUpdate> {
+    let all = catalog
+        .definitions()
+        .flat_map(|one| one.encryption.key.iter().chain([&one.password]));
+    let resealed: Vec<_> = all
+        .filter_map(|sealed| Some((sealed.clone(), keys.reseal(sealed)?)))
+        .collect();
+    (!resealed.is_empty()).then_some(SourceUpdate {
+        definition: None,
+        resealed,
+    })
+}
