@@ -208,9 +208,7 @@ fn also_writable(
     };
     let others = topology.others().filter(|(other, _)| *other != server);
     let mut rivals = others.chain(topology.source_watch().map(|watch| (source, watch)));
-    let rival = rivals
-        .rfind(|(_, watch)| watch.current().filter(writable).is_some())?
-        .0;
+    let rival = rivals.rfind(|(_, watch)| watch.current().filter(writable).is_some());
     if !seen.is_writable() || topology.is_in_source_group(seen) {
         return None;
     }
@@ -218,10 +216,11 @@ fn also_writable(
         .rejected
         .as_ref()
         .map(|_| format!(" It cannot be made read-only: {}", fence_error(watch)));
-    Some(format!(
-        "{server} and {rival} are both writable.{}",
-        why.unwrap_or_default()
-    ))
+    match rival {
+        Some((rival, _)) => Some(format!("{server} and {rival} are both writable.{}", why.unwrap_or_default())),
+        // It keeps every other server from being made writable.
+        None => Some(format!("{server} is writable, and is not the source.{}", why?)),
+    }
 }
 
 fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {

@@ -129,6 +129,12 @@ impl Reconciler {
         (self.progress, self.setbacks, self.hook) = Default::default();
     }
 
+    /// Returns when the latest successful login to the source was started.
+    pub fn source_login_at(&self, source: &Server) -> Option<Tick> {
+        let watch = self.servers.get(source)?;
+        watch.current().and(watch.asked_at)
+    }
+
     /// Adopts the leader's report of whether the cluster is current with `source`.
     pub fn leader_reported(&mut self, view: &View<'_>, source: &Server, is_current: bool) {
         self.liveness.reported(view, source, is_current);

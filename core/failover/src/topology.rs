@@ -6,7 +6,7 @@ use kingbus_api::failover::Fence;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
-use kingbus_log::state::intents::SemiSyncSettings;
+use kingbus_log::state::intents::{SemiSyncSettings, Stage};
 
 use crate::mysql::{Channel, Observation};
 use crate::servers::{Servers, Watch};
@@ -160,13 +160,40 @@ impl<'a> Topology<'a> {
         let extra = seen.executed.minus(&self.view.applied.executed);
         let group = self.source_group().and_then(|name| name.parse().ok());
         let mut ahead = GtidSet::new();
-        for uuid in self.source_uuid().into_iter().chain(group) {
+        let origin = self.intact_origin().map(|(_, seen)| seen.uuid);
+        for uuid in self.source_uuid().into_iter().chain(group).chain(origin) {
             ahead.union(&extra.of_uuid(uuid));
         }
         if let Some(source) = self.source_seen() {
             ahead.union(&extra.intersection(&source.executed));
         }
         ahead
+    }
+
+    /// Returns the replaced source while its successor has taken no write, so that its history is still
+    /// the only one.
+    pub(crate) fn intact_origin(&self) -> Option<(&'a Server, &'a Observation)> {
+        let promotion = self.view.intents.promotion.as_ref()?;
+        let origin = promotion.origin.as_ref().filter(|one| Some(*one) != self.view.source().as_ref())?;
+        let seen = self.current(origin)?;
+        let is_unwritten = match promotion.stage {
+            Stage::Connecting => true,
+            Stage::Promoting => self.source_watch()?.current().is_some_and(|source| {
+                !source.is_writable() && seen.executed.contains_set(&source.executed)
+            }),
+            Stage::Finishing => false,
+        };
+        (is_unwritten && seen.executed.contains_set(&self.view.applied.executed)).then_some((origin, seen))
+    }
+
+    /// Whether a channel replicates from a server that has, or may have, errant GTIDs.
+    pub(crate) fn is_tainted(&self, seen: &Observation, channel: &Channel) -> bool {
+        let is_applied = seen.executed.contains_set(&channel.retrieved);
+        self.others().any(|(other, watch)| {
+            let uuid = watch.seen.as_ref().map(|seen| seen.uuid);
+            let is_upstream = uuid.is_some() && uuid == channel.source_uuid;
+            is_upstream && (!watch.errant.is_empty() || is_applied && self.awaits_fence(other))
+        })
     }
 
     /// Returns the GTIDs of a server that neither the stored binlog nor the source's history explains.

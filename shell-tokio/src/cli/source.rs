@@ -6,11 +6,11 @@ use clap::{Args, Subcommand};
 use kingbus_core::api::states::Commits;
 use serde_json::{Value, json};
 
-use super::client::Method;
+use super::client::{Client, Method};
 use super::failover::{AddArgs, FailoverArgs, ListArgs, RemoveArgs, SwitchArgs};
 use super::node_args::NodeArgs;
 use super::option_files::{secret, text_of};
-use super::output::{note, pretty, say};
+use super::output::{pretty, say};
 use super::{listings, status, status_text};
 use crate::config::parse_start;
 use crate::http::source::leaders_source;

@@ -22,8 +22,9 @@ const MEMBER_IS_OFFLINE: u16 = 1123;
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
 /// The server computes `Uptime` from the session's timestamp. With a fixed timestamp, it changes only
-/// when the server restarts. `wait_timeout` ends a session whose node has vanished.
-const SESSION: &str = "SET SESSION timestamp = 2000000000, lock_wait_timeout = 1, wait_timeout = 10, \
+/// when the server restarts. `wait_timeout` ends the session of a suspended node before another leader
+/// can have given up on the server.
+const SESSION: &str = "SET SESSION timestamp = 2000000000, lock_wait_timeout = 1, wait_timeout = 4, \
     autocommit = 1, time_zone = 'SYSTEM', sql_mode = 'NO_BACKSLASH_ESCAPES'";
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_semi_sync_%' OR Variable_name \

@@ -11,6 +11,9 @@ use crate::servers::Reach;
 /// An observation of another server is trusted for this long when the source is made writable.
 const RECENT_MS: u64 = 1_000;
 
+/// A step waits this long for a former source to become read-only before it relies on semi-sync alone.
+const EVICTION_MS_MAX: u64 = 4_000;
+
 impl Planner<'_> {
     /// Makes a server read-only, and returns whether it is.
     pub(super) fn fence(&mut self, server: &Server) -> bool {
@@ -75,6 +78,14 @@ impl Planner<'_> {
         rivals.into_iter().next()
     }
 
+    /// Returns a former source that answers, and may still acknowledge writes.
+    pub(super) fn unfenced_predecessor(&mut self, writer: &Server) -> Option<Server> {
+        let topology = self.topology();
+        let others = topology.others().map(|(server, _)| server.clone());
+        let former: Vec<Server> = others.filter(|one| one != writer && topology.awaits_fence(one)).collect();
+        former.into_iter().find(|server| !self.is_harmless(server))
+    }
+
     fn is_harmless(&mut self, server: &Server) -> bool {
         let fence = self
             .view
@@ -94,9 +105,11 @@ impl Planner<'_> {
         // While a visit hangs, the server is as good as silent.
         let is_recent =
             self.view.ms_since(watch.finished_at) <= RECENT_MS || watch.running.is_some();
+        let can_evict = seen.has(Privilege::ConnectionAdmin) && seen.has(Privilege::Process);
+        let tries_to_fence = seen.is_writable() && can_evict && self.step_ms() < EVICTION_MS_MAX;
         match fence {
             _ if seen.group.is_some() => true,
-            Some(Fence::SemiSync) if seen.semi_sync_gap(0).is_none() => is_recent,
+            Some(Fence::SemiSync) if seen.semi_sync_gap(0).is_none() && !tries_to_fence => is_recent,
             Some(Fence::ReadOnly) | None if !seen.is_writable() => {
                 is_recent && self.settled(server).is_some()
             }

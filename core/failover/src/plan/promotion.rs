@@ -1,5 +1,6 @@
 //! Makes the configured source writable. This is the only place where any server becomes writable.
 
+use kingbus_api::failover::CheckCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Persisted, Promotion, Stage};
@@ -7,7 +8,7 @@ use kingbus_log::state::intents::{Cause, Operation, Persisted, Promotion, Stage}
 use super::Planner;
 use crate::checks;
 use crate::hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent};
-use crate::mysql::{Action, Observation, Threads};
+use crate::mysql::{Action, Observation, Privilege, Threads};
 use crate::view::Stream;
 
 /// Another candidate is tried if a stage takes longer than this.
@@ -42,7 +43,7 @@ impl Planner<'_> {
             return Ok(());
         }
         let is_replacement = promotion.origin.is_some();
-        let by_hook = self.view.hooks.promotes && is_replacement;
+        let by_hook = self.is_by_hook(promotion, seen);
         let actions = if by_hook {
             Vec::new()
         } else {
@@ -60,6 +61,9 @@ impl Planner<'_> {
         let is_streaming =
             self.view.stream != Stream::Down || is_known || injected(Bug::PromotedBehind);
         let is_alone = !is_replacement || self.fence_others(source).is_none() || promotion.force;
+        if let Some(origin) = self.returned_origin(promotion, seen) {
+            return Err(format!("{origin} is back, with transactions that would be lost."));
+        }
         let is_recent = self
             .watch(source)
             .is_some_and(|watch| watch.is_as_of(self.state.progress.since));
@@ -80,6 +84,32 @@ impl Planner<'_> {
             Stage::Promoting => {}
         }
         Ok(())
+    }
+
+    /// Whether the `promote` hook makes the source writable. It also does so after a restart, if kingbus
+    /// may not.
+    fn is_by_hook(&self, promotion: &Promotion, seen: &Observation) -> bool {
+        let cannot_repair = promotion.persist.is_none() && !seen.has(Privilege::SystemVariablesAdmin);
+        self.view.hooks.promotes && (promotion.origin.is_some() || cannot_repair)
+    }
+
+    /// Returns the replaced source if it is back and fenced, has transactions that its successor does
+    /// not, and can take over again.
+    fn returned_origin(&self, promotion: &Promotion, source: &Observation) -> Option<Server> {
+        let topology = self.topology();
+        let (origin, seen) = topology.intact_origin()?;
+        let is_ahead = !seen.is_writable() && !source.executed.contains_set(&seen.executed);
+        let is_preferred = is_ahead && !promotion.force && !source.is_writable() && self.can_return_to(origin);
+        is_preferred.then(|| origin.clone())
+    }
+
+    fn can_return_to(&self, origin: &Server) -> bool {
+        let blockers = checks::candidate(self.topology(), origin).blockers;
+        // Its fence may have been observed, and not be in the log yet.
+        let is_read_only = self.topology().current(origin).is_some_and(|seen| !seen.is_writable());
+        self.view.applied.catalog.failover_state.candidate(origin).is_some()
+            && !self.chooser().has_failed(origin)
+            && blockers.iter().all(|one| is_read_only && matches!(one.code, CheckCode::NotFenced | CheckCode::OfflineMode))
     }
 
     /// Returns what has to be done before the first write. The channels stop first, because an applier
@@ -192,7 +222,7 @@ impl Planner<'_> {
             return Ok(());
         }
         let is_ours =
-            seen.is_writable() && !(self.view.hooks.promotes && promotion.origin.is_some());
+            seen.is_writable() && !self.is_by_hook(promotion, seen);
         // Restoring a persisted ON would make the source read-only again.
         let to_restore = |wanted: Option<bool>, is| wanted != is && wanted != Some(true);
         let differs = |wanted: &Persisted| {
@@ -300,18 +330,11 @@ impl Planner<'_> {
         {
             return;
         }
-        let is_usable = origin != source
-            && self
-                .view
-                .applied
-                .catalog
-                .failover_state
-                .candidate(origin)
-                .is_some()
-            && !self.chooser().has_failed(origin)
-            && checks::candidate(self.topology(), origin)
-                .blockers
-                .is_empty();
+        let is_usable = origin != source && self.can_return_to(origin);
+        // What remains of its fencing ends in a moment.
+        if is_usable && !checks::candidate(self.topology(), origin).blockers.is_empty() {
+            return;
+        }
         let next = is_usable.then(|| (origin.clone(), true));
         let next = next.or_else(|| self.chooser().best(true, false, true));
         let operation = next.map(|(to, promotes)| Operation {

@@ -42,6 +42,10 @@ impl Failover {
         self.volatile.or_applied(node)
     }
 
+    pub(crate) fn source_login_at(&self, node: &NodeState) -> Option<Tick> {
+        self.reconciler.source_login_at(&node.applied.catalog.source.as_ref()?.server())
+    }
+
     pub(crate) fn command_applied(&mut self, command: &Command) {
         self.volatile.command_applied(command);
     }

@@ -126,7 +126,7 @@ impl IngestHandler<'_> {
             .max(self.node.applied.epoch)
             .max(self.node.applied.refused);
         ingest.epoch = Epoch(last.0 + 1);
-        ingest.state = State::Connecting;
+        (ingest.state, ingest.login_refused_at) = (State::Connecting, None);
         ingest.retry_ms = ingest.retry_ms.max(RETRY_MS_MIN);
         ingest.unreachable_since.get_or_insert(self.node.now);
         let epoch = ingest.epoch;
@@ -163,7 +163,7 @@ impl IngestHandler<'_> {
     }
 
     /// Skips the remaining delay before the next connection attempt.
-    pub(super) fn retry_now(&mut self) {
+    pub(crate) fn retry_now(&mut self) {
         if let State::Waiting(until) = &mut self.ingest.state {
             *until = self.node.now;
         }
@@ -195,6 +195,7 @@ impl IngestHandler<'_> {
             (_, Retry::Seldom | Retry::Late) => self.ingest.unreachable_since = None,
             (_, Retry::Soon) => {}
         }
+        self.ingest.login_refused_at = (failure.retry == Retry::Seldom).then_some(self.node.now);
         self.ingest.error = Some(failure.text);
         let was_streaming = matches!(self.ingest.state, State::Streaming(_));
         let longest = match self.node.applied.open {

@@ -49,6 +49,8 @@ pub(crate) struct Ingest {
     /// Why the last connection ended. Cleared when a connection delivers a transaction or has
     /// streamed for a while.
     error: Option<String>,
+    /// When the source last refused the login, while the next attempt is pending.
+    login_refused_at: Option<Tick>,
     /// The latest term in which a replica with the same server UUID displaced the connection.
     displaced_in_term: Option<u64>,
     /// The source's server UUID.
@@ -162,6 +164,11 @@ impl Ingest {
             State::Streaming(since) if self.semi_sync && self.is_sending => Some(since),
             _ => None,
         }
+    }
+
+    /// Returns when the login was refused. The backoff is pointless once a later login has succeeded.
+    pub(crate) fn login_refused_at(&self) -> Option<Tick> {
+        self.login_refused_at
     }
 
     pub(crate) fn answered_at(&self) -> Option<Tick> {

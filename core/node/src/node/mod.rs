@@ -164,6 +164,11 @@ impl Node {
         // Before failover, which needs to know whether the other voters have been asked.
         self.ingest_handler().ask_voters_to_probe();
         self.failover_handler().tick();
+        if let Some(refused_at) = self.ingest.login_refused_at()
+            && self.failover.source_login_at(&self.state) > Some(refused_at)
+        {
+            self.ingest_handler().retry_now();
+        }
         // These timeouts are independent of each other and of the rest.
         self.replication_handler().expire_snapshots();
         self.request_handler().expire();

@@ -98,6 +98,11 @@ impl World {
         }
     }
 
+    /// Records that a server is read-only, also if it crashes before the next tick.
+    pub(super) fn became_read_only(&mut self, server: usize) {
+        self.oracles.servers[server].was_read_only = true;
+    }
+
     pub(in crate::failover) fn judge_restart(&mut self, server: usize) {
         self.note(format_args!(
             "{} restarts; writable: {}",
