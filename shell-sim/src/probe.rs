@@ -9,7 +9,7 @@ use crate::schedule::{CorruptionKind, Structure};
 
 /// Situations that the seeds of `ci/test` must each reach at least once. A probe that is no longer
 /// hit means that the simulator has lost coverage.
-pub const EXPECTED: [&str; 193] = [
+pub const EXPECTED: [&str; 194] = [
     "account_of_the_log_used",
     "acknowledged_before_it_was_applied",
     "acknowledged_by_passing_over",
@@ -57,6 +57,7 @@ pub const EXPECTED: [&str; 193] = [
     "entry_read_from_the_log",
     "file_beyond_4_gib",
     "file_replaced",
+    "file_without_link",
     "files_listed",
     "follower_clock_jumped",
     "follower_found_a_commit",

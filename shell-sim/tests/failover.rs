@@ -37,15 +37,42 @@ fn seeds_that_once_failed_pass() {
             101_836,
             "a group's new primary vanishes before it is observed",
         ),
-        (200_428, "the source accepts the password again during a long backoff"),
-        (200_562, "a former source that cannot be fenced is the only writable server"),
-        (202_328, "the old source returns with its semi-sync fence before the promotion"),
-        (203_095, "the target's channel points at a former source with errant GTIDs"),
-        (203_480, "a switchover is requested beside a former source that is not fenced"),
-        (210_618, "the old source returns with acknowledged writes before the promotion"),
-        (213_933, "an operator unfences the old source during a failed promotion"),
-        (214_343, "a suspended leader resumes with an unfence in hand"),
-        (214_402, "a source that only the promote hook may change restarts read-only"),
+        (
+            200_428,
+            "the source accepts the password again during a long backoff",
+        ),
+        (
+            200_562,
+            "a former source that cannot be fenced is the only writable server",
+        ),
+        (
+            202_328,
+            "the old source returns with its semi-sync fence before the promotion",
+        ),
+        (
+            203_095,
+            "the target's channel points at a former source with errant GTIDs",
+        ),
+        (
+            203_480,
+            "a switchover is requested beside a former source that is not fenced",
+        ),
+        (
+            210_618,
+            "the old source returns with acknowledged writes before the promotion",
+        ),
+        (
+            213_933,
+            "an operator unfences the old source during a failed promotion",
+        ),
+        (
+            214_343,
+            "a suspended leader resumes with an unfence in hand",
+        ),
+        (
+            214_402,
+            "a source that only the promote hook may change restarts read-only",
+        ),
     ] {
         let failure = run(seed, false).failure.map(|failure| failure.text);
         assert_eq!(failure, None, "seed {seed}: {situation}");

@@ -217,9 +217,15 @@ fn also_writable(
         .as_ref()
         .map(|_| format!(" It cannot be made read-only: {}", fence_error(watch)));
     match rival {
-        Some((rival, _)) => Some(format!("{server} and {rival} are both writable.{}", why.unwrap_or_default())),
+        Some((rival, _)) => Some(format!(
+            "{server} and {rival} are both writable.{}",
+            why.unwrap_or_default()
+        )),
         // It keeps every other server from being made writable.
-        None => Some(format!("{server} is writable, and is not the source.{}", why?)),
+        None => Some(format!(
+            "{server} is writable, and is not the source.{}",
+            why?
+        )),
     }
 }
 

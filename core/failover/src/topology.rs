@@ -174,7 +174,10 @@ impl<'a> Topology<'a> {
     /// the only one.
     pub(crate) fn intact_origin(&self) -> Option<(&'a Server, &'a Observation)> {
         let promotion = self.view.intents.promotion.as_ref()?;
-        let origin = promotion.origin.as_ref().filter(|one| Some(*one) != self.view.source().as_ref())?;
+        let origin = promotion
+            .origin
+            .as_ref()
+            .filter(|one| Some(*one) != self.view.source().as_ref())?;
         let seen = self.current(origin)?;
         let is_unwritten = match promotion.stage {
             Stage::Connecting => true,
@@ -183,7 +186,8 @@ impl<'a> Topology<'a> {
             }),
             Stage::Finishing => false,
         };
-        (is_unwritten && seen.executed.contains_set(&self.view.applied.executed)).then_some((origin, seen))
+        (is_unwritten && seen.executed.contains_set(&self.view.applied.executed))
+            .then_some((origin, seen))
     }
 
     /// Whether a channel replicates from a server that has, or may have, errant GTIDs.

@@ -33,6 +33,7 @@ impl Requests {
     pub fn asked(&mut self, request: &AdminInput, tick: u64, applied: Index) {
         let (token, due) = match *request {
             AdminInput::Status { .. }
+            | AdminInput::Catalog { .. }
             | AdminInput::Configured { .. }
             | AdminInput::Archive { .. }
             | AdminInput::RepairCopies { .. } => return,
@@ -41,6 +42,7 @@ impl Requests {
             | AdminInput::PurgeBefore { token, .. } => (token, None),
             AdminInput::SetSource { token, .. }
             | AdminInput::Follow { token, .. }
+            | AdminInput::UpdateSource { token, .. }
             | AdminInput::ChangeAccount { token, .. }
             | AdminInput::Find { token, .. }
             | AdminInput::ChangeMembers { token, .. }

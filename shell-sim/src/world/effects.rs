@@ -101,6 +101,7 @@ impl World {
             | AdminEffect::Found { token, .. }
             | AdminEffect::Schemas { token, .. } => Some((*token, None)),
             AdminEffect::Status { .. }
+            | AdminEffect::Catalog { .. }
             | AdminEffect::RequestRepairCopies { .. }
             | AdminEffect::Renumber { .. } => None,
         };
@@ -117,6 +118,7 @@ impl World {
                 status,
             } => self.on_health_check_status(node, token, &status),
             AdminEffect::Status { status, .. } => self.status(node, life, &status),
+            AdminEffect::Catalog { .. } => unreachable!("only the shell asks for the catalog"),
             AdminEffect::Files { token, .. }
             | AdminEffect::Found {
                 token: token @ DBA_TOKENS..,

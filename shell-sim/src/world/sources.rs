@@ -308,6 +308,7 @@ impl World {
                 "lost_tail_noticed_in_the_file",
             ),
             Some(HistoryMismatch::NeverSent(_)) => (true, "gtids_never_sent"),
+            Some(HistoryMismatch::Unlinked(_)) => (true, "file_without_link"),
             Some(HistoryMismatch::LastIsGone) | None => {
                 (failure.text.contains(PURGED), "missing_noticed_in_the_file")
             }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use kingbus_core::api::states::Commits;
 use serde_json::{Value, json};
 
-use super::client::{Client, Method};
+use super::client::{Client, Method, note};
 use super::failover::{AddArgs, FailoverArgs, ListArgs, RemoveArgs, SwitchArgs};
 use super::node_args::NodeArgs;
 use super::option_files::{secret, text_of};

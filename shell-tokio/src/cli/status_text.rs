@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use kingbus_core::api::alert::{AlertStatus, Severity};
 use kingbus_core::api::report::Report;
-use kingbus_core::base::text::printable;
 use kingbus_core::api::states::{Commits, NodeRole, SourceState};
 use kingbus_core::api::status::{DiskStatus, MemberStatus, ReplicaStatus, Status};
+use kingbus_core::base::text::printable;
 
 use crate::config::units::{bytes, span};
 use crate::http::source::leaders_source;

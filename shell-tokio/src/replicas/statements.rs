@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::DumpError;
-use kingbus_core::base::budget::Share;
 use kingbus_core::api::refusal::Refusal;
+use kingbus_core::base::budget::Share;
 use kingbus_core::node::io::ListedFile;
 use kingbus_core::protocol::encryption::SslMode;
 use kingbus_core::server::{

@@ -82,7 +82,9 @@ impl Planner<'_> {
     pub(super) fn unfenced_predecessor(&mut self, writer: &Server) -> Option<Server> {
         let topology = self.topology();
         let others = topology.others().map(|(server, _)| server.clone());
-        let former: Vec<Server> = others.filter(|one| one != writer && topology.awaits_fence(one)).collect();
+        let former: Vec<Server> = others
+            .filter(|one| one != writer && topology.awaits_fence(one))
+            .collect();
         former.into_iter().find(|server| !self.is_harmless(server))
     }
 
@@ -109,7 +111,9 @@ impl Planner<'_> {
         let tries_to_fence = seen.is_writable() && can_evict && self.step_ms() < EVICTION_MS_MAX;
         match fence {
             _ if seen.group.is_some() => true,
-            Some(Fence::SemiSync) if seen.semi_sync_gap(0).is_none() && !tries_to_fence => is_recent,
+            Some(Fence::SemiSync) if seen.semi_sync_gap(0).is_none() && !tries_to_fence => {
+                is_recent
+            }
             Some(Fence::ReadOnly) | None if !seen.is_writable() => {
                 is_recent && self.settled(server).is_some()
             }

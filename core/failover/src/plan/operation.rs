@@ -164,12 +164,16 @@ impl Planner<'_> {
             .as_ref()
             .is_some_and(|runs| runs.hook == before_hook(operation));
         // Writes must not stop for a promotion that cannot follow.
-        if is_live && operation.promotes && !operation.force
+        if is_live
+            && operation.promotes
+            && !operation.force
             && let Some(rival) = self.unfenced_predecessor(&operation.to)
         {
             let error = self.fence_error(&rival);
             return match self.step_ms() > STALL_MS_MAX {
-                true => Err(Setback::Other(format!("{rival} may be writable, and cannot be made read-only: {error}"))),
+                true => Err(Setback::Other(format!(
+                    "{rival} may be writable, and cannot be made read-only: {error}"
+                ))),
                 false => Ok(()),
             };
         }

@@ -62,7 +62,9 @@ impl Planner<'_> {
             self.view.stream != Stream::Down || is_known || injected(Bug::PromotedBehind);
         let is_alone = !is_replacement || self.fence_others(source).is_none() || promotion.force;
         if let Some(origin) = self.returned_origin(promotion, seen) {
-            return Err(format!("{origin} is back, with transactions that would be lost."));
+            return Err(format!(
+                "{origin} is back, with transactions that would be lost."
+            ));
         }
         let is_recent = self
             .watch(source)
@@ -89,7 +91,8 @@ impl Planner<'_> {
     /// Whether the `promote` hook makes the source writable. It also does so after a restart, if kingbus
     /// may not.
     fn is_by_hook(&self, promotion: &Promotion, seen: &Observation) -> bool {
-        let cannot_repair = promotion.persist.is_none() && !seen.has(Privilege::SystemVariablesAdmin);
+        let cannot_repair =
+            promotion.persist.is_none() && !seen.has(Privilege::SystemVariablesAdmin);
         self.view.hooks.promotes && (promotion.origin.is_some() || cannot_repair)
     }
 
@@ -99,17 +102,28 @@ impl Planner<'_> {
         let topology = self.topology();
         let (origin, seen) = topology.intact_origin()?;
         let is_ahead = !seen.is_writable() && !source.executed.contains_set(&seen.executed);
-        let is_preferred = is_ahead && !promotion.force && !source.is_writable() && self.can_return_to(origin);
+        let is_preferred =
+            is_ahead && !promotion.force && !source.is_writable() && self.can_return_to(origin);
         is_preferred.then(|| origin.clone())
     }
 
     fn can_return_to(&self, origin: &Server) -> bool {
         let blockers = checks::candidate(self.topology(), origin).blockers;
         // Its fence may have been observed, and not be in the log yet.
-        let is_read_only = self.topology().current(origin).is_some_and(|seen| !seen.is_writable());
-        self.view.applied.catalog.failover_state.candidate(origin).is_some()
+        let is_read_only = self
+            .topology()
+            .current(origin)
+            .is_some_and(|seen| !seen.is_writable());
+        self.view
+            .applied
+            .catalog
+            .failover_state
+            .candidate(origin)
+            .is_some()
             && !self.chooser().has_failed(origin)
-            && blockers.iter().all(|one| is_read_only && matches!(one.code, CheckCode::NotFenced | CheckCode::OfflineMode))
+            && blockers.iter().all(|one| {
+                is_read_only && matches!(one.code, CheckCode::NotFenced | CheckCode::OfflineMode)
+            })
     }
 
     /// Returns what has to be done before the first write. The channels stop first, because an applier
@@ -221,8 +235,7 @@ impl Planner<'_> {
             );
             return Ok(());
         }
-        let is_ours =
-            seen.is_writable() && !self.is_by_hook(promotion, seen);
+        let is_ours = seen.is_writable() && !self.is_by_hook(promotion, seen);
         // Restoring a persisted ON would make the source read-only again.
         let to_restore = |wanted: Option<bool>, is| wanted != is && wanted != Some(true);
         let differs = |wanted: &Persisted| {
@@ -332,7 +345,11 @@ impl Planner<'_> {
         }
         let is_usable = origin != source && self.can_return_to(origin);
         // What remains of its fencing ends in a moment.
-        if is_usable && !checks::candidate(self.topology(), origin).blockers.is_empty() {
+        if is_usable
+            && !checks::candidate(self.topology(), origin)
+                .blockers
+                .is_empty()
+        {
             return;
         }
         let next = is_usable.then(|| (origin.clone(), true));

@@ -15,7 +15,10 @@ impl Planner<'_> {
     pub(super) fn replicate(&mut self, server: &Server, seen: &Observation) -> bool {
         let channel = self.topology().own_channel(server, seen);
         let actions = match channel {
-            Some(channel) if self.is_dead_end(server, seen, channel) || self.topology().is_tainted(seen, channel) => {
+            Some(channel)
+                if self.is_dead_end(server, seen, channel)
+                    || self.topology().is_tainted(seen, channel) =>
+            {
                 let name = &channel.name;
                 let stop = Action::Stop(name.clone(), Threads::Both);
                 unblock_applier(seen)

@@ -43,7 +43,8 @@ impl Failover {
     }
 
     pub(crate) fn source_login_at(&self, node: &NodeState) -> Option<Tick> {
-        self.reconciler.source_login_at(&node.applied.catalog.source.as_ref()?.server())
+        self.reconciler
+            .source_login_at(&node.applied.catalog.source.as_ref()?.server())
     }
 
     pub(crate) fn command_applied(&mut self, command: &Command) {

@@ -81,7 +81,8 @@ impl World {
             self.only_our_channel_changes(server, &user, &change);
             if matches!(&change, Change::Variable("read_only", value) if value == "OFF") {
                 self.judge_promotion(server);
-            } else if matches!(&change, Change::Variable("read_only" | "super_read_only", value) if value == "ON") {
+            } else if matches!(&change, Change::Variable("read_only" | "super_read_only", value) if value == "ON")
+            {
                 self.became_read_only(server);
             }
         }

@@ -172,7 +172,10 @@ impl World {
     fn facts(&self, server: usize) -> SourceFacts {
         let model = &self.machines[server].server;
         SourceFacts {
-            semi_sync_enabled: model.options.has_semi_sync.then(|| model.is_on("rpl_semi_sync_source_enabled")),
+            semi_sync_enabled: model
+                .options
+                .has_semi_sync
+                .then(|| model.is_on("rpl_semi_sync_source_enabled")),
             version: model.options.version.text().to_owned(),
             server_id: model.options.id.into(),
             server_uuid: model.uuid(),
