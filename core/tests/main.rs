@@ -33,6 +33,7 @@ mod retention;
 mod rows;
 mod slow_leader_disk;
 mod source;
+mod source_commits;
 mod source_retry;
 mod standalone;
 mod statements;

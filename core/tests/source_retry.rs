@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::api::refusal::Refusal;
+use kingbus_core::api::status::Status;
 use kingbus_core::base::buffers::Buffer;
 use kingbus_core::base::types::{Epoch, Index, NodeId, TICK_MS};
 use kingbus_core::binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
@@ -30,11 +31,11 @@ use crate::support::upstream::definition;
 const LEAD_CONFIRMED_MS: u64 = 2 * TICK_MS;
 
 /// A single node that replicates from a source, with its disk and its last source effects.
-struct Alone {
+pub(crate) struct Alone {
     node: Node,
     connects: Vec<u64>,
     ticks: u64,
-    epoch: Epoch,
+    pub(crate) epoch: Epoch,
     dumps: bool,
     position: u64,
     refused: Option<String>,
@@ -74,7 +75,7 @@ impl Alone {
     }
 
     /// Creates a replicating node that has stored the header of the first file.
-    fn following() -> Alone {
+    pub(crate) fn following() -> Alone {
         let mut alone = Alone::new();
         alone.set_source(Start::Earliest);
         assert_eq!(alone.connects.len(), 1);
@@ -116,24 +117,28 @@ impl Alone {
     }
 
     fn status(&mut self) -> String {
+        format!("{:?}", self.full_status().source)
+    }
+
+    pub(crate) fn full_status(&mut self) -> Box<Status> {
         self.node
             .step(Input::Admin(AdminInput::Status { token: 9 }));
         while let Some(effect) = self.node.poll() {
             if let Effect::Admin(AdminEffect::Status { status, .. }) = effect {
-                return format!("{:?}", status.source);
+                return status;
             }
         }
         unreachable!("a status is always answered")
     }
 
-    fn wait(&mut self, ms: u64) {
+    pub(crate) fn wait(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.ticks += 1;
             self.tell(Input::Tick);
         }
     }
 
-    fn tell(&mut self, input: Input) {
+    pub(crate) fn tell(&mut self, input: Input) {
         self.node.step(input);
         while let Some(effect) = self.node.poll() {
             match effect {

@@ -29,6 +29,7 @@ mod members;
 mod mysql_tools;
 mod partition;
 mod peer_tls;
+mod procedures;
 mod process_settings;
 mod prometheus;
 mod purge;

@@ -90,8 +90,6 @@ fn rolling_secret_rotation_under_load() {
                 (load.committed() > committed).then_some(())
             });
         }
-        // Re-encrypt with both secrets what was encrypted with only the old one.
-        cluster.follow(source.port(), "earliest");
     }
     let rows = load.stop();
     wait_same_executed(&source, &replica, seconds(60));

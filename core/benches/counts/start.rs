@@ -190,6 +190,7 @@ impl Model {
             file_source: Some(facts().server_uuid),
             position: position(index.next()),
             catalog: Catalog {
+                stood_down: None,
                 source: None,
                 identity: Some(Identity {
                     version: facts().version,

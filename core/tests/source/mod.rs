@@ -1,6 +1,7 @@
 //! Tests the source connection against handcrafted bytes and real binlog files.
 
 mod assembler;
+mod continuity;
 mod corpus;
 mod releases;
 mod server;

@@ -6,6 +6,7 @@ mod version;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use mysql::prelude::{FromRow, Queryable};
 use mysql::{Conn, OptsBuilder, Row};
@@ -39,7 +40,11 @@ const FLAGS: &[&str] = &[
 ];
 
 /// Additional flags for 8.0 and later.
-const FLAGS_8_0: &[&str] = &["--innodb-redo-log-capacity=512M", "--loose-mysqlx=OFF"];
+const FLAGS_8_0: &[&str] = &["--loose-mysqlx=OFF"];
+
+/// The redo log capacity of the servers started from now on, in MiB. A server writes all of it when it
+/// starts, so only benchmarks raise it.
+pub static REDO_LOG_MIB: AtomicU32 = AtomicU32::new(16);
 
 /// Additional flags for 5.7. The last two are the defaults of later versions.
 const FLAGS_5_7: &[&str] = &[
@@ -124,6 +129,10 @@ impl Server {
             Version::V5_7 => FLAGS_5_7,
             Version::V8_0 | Version::V8_4 | Version::V9_7 => FLAGS_8_0,
         });
+        if self.version != Version::V5_7 {
+            let mib = REDO_LOG_MIB.load(Ordering::Relaxed);
+            command.arg(format!("--innodb-redo-log-capacity={mib}M"));
+        }
         command.args([
             format!("--datadir={directory}/data"),
             format!("--socket={}", self.socket().display()),
