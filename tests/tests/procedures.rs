@@ -128,7 +128,7 @@ impl Production {
 fn settings(set: &ReplicaSet) -> Value {
     let leader = &set.cluster.nodes[set.cluster.leader()];
     let response = kingbus_tests::http::request(leader.admin(), "GET", "/v1/source/settings", "");
-    response.expect("it answers").json()
+    serde_json::from_str(&response.expect("it answers").body).expect("JSON")
 }
 
 fn edit_config(node: &Node, edit: impl Fn(&str) -> String) {

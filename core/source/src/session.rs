@@ -43,6 +43,7 @@ pub struct Session {
     settings: Settings,
     epoch: Epoch,
     phase: Phase,
+    registers: bool,
     encrypted: bool,
     input: BytesMut,
     /// Set if compression was negotiated.
@@ -97,6 +98,7 @@ impl Session {
             settings,
             epoch,
             phase: Phase::Login(Login::default()),
+            registers: true,
             encrypted: false,
             input: BytesMut::new(),
             packed: None,
@@ -107,6 +109,15 @@ impl Session {
             now_ms: 0,
             heard_ms: 0,
             answered: false,
+        }
+    }
+
+    /// Creates a session that only queries the server. It does not register, because the source would
+    /// drop the replication connection from `SHOW REPLICAS` when this one ends.
+    pub fn for_queries(settings: Settings) -> Session {
+        Session {
+            registers: false,
+            ..Session::new(settings, Epoch(0))
         }
     }
 
@@ -387,7 +398,7 @@ impl Session {
                         method,
                         input: self.input.split(),
                     });
-                    let (setup, command) = Setup::new(&self.settings);
+                    let (setup, command) = Setup::new(&self.settings, self.registers);
                     self.phase = Phase::Setup(setup);
                     self.send(0, &command);
                 }

@@ -60,6 +60,8 @@ enum Step {
 #[derive(Debug)]
 pub(super) struct Setup {
     step: Step,
+    /// False ends the setup once the facts are known.
+    registers: bool,
     reader: AnswerReader,
     facts: Option<SourceFacts>,
     /// The error that shows the server is unsupported, kept while its kind is queried.
@@ -76,9 +78,10 @@ pub(super) enum Next {
 
 impl Setup {
     /// Returns the setup and its first command.
-    pub(super) fn new(settings: &Settings) -> (Setup, Vec<u8>) {
+    pub(super) fn new(settings: &Settings, registers: bool) -> (Setup, Vec<u8>) {
         let setup = Setup {
             step: Step::Facts,
+            registers,
             reader: AnswerReader::default(),
             facts: None,
             lacks: None,
@@ -170,7 +173,7 @@ impl Setup {
                     facts.semi_sync_enabled = semi_sync_enabled(&rows);
                     facts.variables = Arc::new(rows.into_iter().filter_map(variable).collect());
                 }
-                return Ok(Some(Step::Heartbeat));
+                return Ok(self.registers.then_some(Step::Heartbeat));
             }
             (Step::SemiSyncSource, Answer::Rows(_)) => {
                 return Ok(Some(Step::SemiSync("rpl_semi_sync_replica")));

@@ -7,12 +7,12 @@ use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
 use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::log::state::catalog::SourceDefinition;
-use kingbus_core::source::{Failure, Input, Output};
+use kingbus_core::source::{Failure, Input, Output, Session};
 use tokio::time::timeout;
 
 use super::{
     CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, TRY_TIMEOUT, connect, read, session,
-    unencrypted,
+    settings, unencrypted,
 };
 use crate::tls::Stream;
 
@@ -97,7 +97,11 @@ async fn ask(
     definition: &SourceDefinition,
     then: FollowUp<'_>,
 ) -> Result<QueryResults, CloseReason> {
-    let mut session = session(epoch, identity, definition)?;
+    // Only a test of the connection has an identity of its own to register with.
+    let mut session = match identity.config {
+        Some(_) => Session::for_queries(settings(identity, definition)?),
+        None => session(epoch, identity, definition)?,
+    };
     let address = format!("{}:{}", definition.host, definition.port);
     let stream = connect(&address).await?;
     let own = stream.local_addr();

@@ -157,6 +157,7 @@ impl LogWriter {
             | Effect::Accounts(_)
             | Effect::Event(_) => {}
             Effect::Peer(_) | Effect::Replica(_) => unreachable!("a node alone, without replicas"),
+            Effect::Admin(AdminEffect::Catalog { .. }) => unreachable!("it is never requested"),
         }
     }
 
