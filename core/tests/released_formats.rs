@@ -143,6 +143,7 @@ fn applied() -> Applied {
         position: 1900,
         last: None,
         catalog: Catalog {
+            stood_down: None,
             source: Some(definition()),
             identity: Some(identity()),
             begun: true,

@@ -73,6 +73,10 @@ fn seeds_that_once_failed_pass() {
             214_402,
             "a source that only the promote hook may change restarts read-only",
         ),
+        (
+            179,
+            "the old source returns after its successor was writable for a moment",
+        ),
     ] {
         let failure = run(seed, false).failure.map(|failure| failure.text);
         assert_eq!(failure, None, "seed {seed}: {situation}");

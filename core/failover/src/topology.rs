@@ -170,7 +170,7 @@ impl<'a> Topology<'a> {
         ahead
     }
 
-    /// Returns the replaced source while its successor has taken no write, so that its history is still
+    /// Returns the replaced source while its successor has never been writable, so that its history is still
     /// the only one.
     pub(crate) fn intact_origin(&self) -> Option<(&'a Server, &'a Observation)> {
         let promotion = self.view.intents.promotion.as_ref()?;
@@ -179,13 +179,7 @@ impl<'a> Topology<'a> {
             .as_ref()
             .filter(|one| Some(*one) != self.view.source().as_ref())?;
         let seen = self.current(origin)?;
-        let is_unwritten = match promotion.stage {
-            Stage::Connecting => true,
-            Stage::Promoting => self.source_watch()?.current().is_some_and(|source| {
-                !source.is_writable() && seen.executed.contains_set(&source.executed)
-            }),
-            Stage::Finishing => false,
-        };
+        let is_unwritten = promotion.stage == Stage::Connecting;
         (is_unwritten && seen.executed.contains_set(&self.view.applied.executed))
             .then_some((origin, seen))
     }

@@ -67,6 +67,7 @@ impl Log {
         let binlog = binlog::Binlog::new(true);
         let applied = Applied {
             catalog: Catalog {
+                stood_down: None,
                 source: None,
                 identity: Some(Identity {
                     version: "9.7.4".to_owned(),

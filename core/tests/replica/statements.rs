@@ -210,7 +210,7 @@ fn operators_change_something_and_replicas_do_not() {
                 compression_algorithms: Some("zstd".to_owned()),
                 zstd_compression_level: None,
                 ssl: Some(true),
-                get_public_key: false,
+                get_public_key: None,
             })),
         ),
     ];

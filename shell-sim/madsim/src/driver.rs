@@ -224,7 +224,9 @@ impl Driver {
 
     fn source(&mut self, world: &mut World, effect: SourceEffect) -> Result<(), Violation> {
         match effect {
-            SourceEffect::Connect { epoch, definition, .. } => {
+            SourceEffect::Connect {
+                epoch, definition, ..
+            } => {
                 let (requests, taken) = mpsc::unbounded_channel();
                 self.link = Some((epoch, requests));
                 world.note(Note::Connect {

@@ -11,12 +11,13 @@ use super::{Violation, number};
 
 /// The bounds that stay in use as long as a node has a log, members and clients. All other bounds
 /// cover work in progress.
-const KEPT: [&str; 8] = [
+const KEPT: [&str; 9] = [
     "applied entries in memory",
     "terms",
     "reports of members",
     "members whose distance is known",
     "watched MySQL servers",
+    "known replicas",
     "dumps",
     "header bytes of a dump",
     "bytes on their way to a replica",

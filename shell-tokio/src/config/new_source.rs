@@ -181,7 +181,7 @@ impl NewSource {
         let (certificate, key) = match (&self.ssl_cert, &self.ssl_key) {
             (None, None) => {
                 let key = stored.key.map(|key| keys.open(&key)).transpose();
-                let key = key.map_err(|_| "ssl_key: the stored key was encrypted with another cluster secret. Give the certificate and its key again")?;
+                let key = key.map_err(|wrong| format!("ssl_key: {wrong}"))?;
                 (stored.certificate, key)
             }
             (Some(certificate), None) if certificate.is_empty() => (None, None),

@@ -102,7 +102,8 @@ impl Ingest {
         let cause = match (self.commits(node, consensus), self.source_state(node, consensus)) {
             (Commits::MayBeBlocked, _) if !has_leader => {
                 return Some(format!(
-                    "Commits on the source {address} are blocked if it uses semi-sync: node {id} has no quorum"
+                    "Commits on the source {address} are blocked if it uses semi-sync: node {id} has \
+                     no quorum"
                 ));
             }
             (Commits::Blocked, _) if !has_leader => format!("node {id} has no quorum"),

@@ -79,11 +79,14 @@ impl World {
     pub(super) fn judge_changes(&mut self, server: usize) {
         for (user, change) in std::mem::take(&mut self.machines[server].server.changes) {
             self.only_our_channel_changes(server, &user, &change);
-            if matches!(&change, Change::Variable("read_only", value) if value == "OFF") {
-                self.judge_promotion(server);
-            } else if matches!(&change, Change::Variable("read_only" | "super_read_only", value) if value == "ON")
-            {
-                self.became_read_only(server);
+            match &change {
+                Change::Variable("read_only", value) if value == "OFF" => {
+                    self.judge_promotion(server)
+                }
+                Change::Variable("read_only" | "super_read_only", value) if value == "ON" => {
+                    self.became_read_only(server);
+                }
+                _ => {}
             }
         }
     }
