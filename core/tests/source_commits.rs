@@ -64,6 +64,14 @@ fn plugin_that_is_loaded_later_makes_the_node_reconnect() {
 }
 
 #[test]
+fn first_commit_that_waits_shows_that_semi_sync_was_enabled() {
+    let mut alone = streaming(source(Some(false)));
+    let (epoch, waits) = (alone.epoch, true);
+    alone.tell(Input::Source(SourceInput::Waits { epoch, waits }));
+    assert_eq!(alone.full_status().source.commits, Commits::Quorum);
+}
+
+#[test]
 fn pause_blocks_commits_until_semi_sync_is_disabled() {
     let mut alone = streaming(source(Some(true)));
     assert_eq!(alone.full_status().source.commits, Commits::Quorum);

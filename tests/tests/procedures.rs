@@ -176,6 +176,10 @@ fn routine_commands_change_nothing_else() {
     let purge = format!("purge --to {}", production.source().newest_binlog());
     for lines in [
         &["hand-over"][..],
+        &[
+            "source set --zstd-compression-level 5",
+            "source set --zstd-compression-level 3",
+        ],
         &["source pause", "source resume"],
         &[
             "retention set --age 7d",
@@ -183,10 +187,30 @@ fn routine_commands_change_nothing_else() {
             "retention unset",
         ],
         &[&purge],
+        &["consumers set reports latest", "consumers remove reports"],
+        &[
+            "source failover --after 30s --promote",
+            "source failover --off",
+        ],
     ] {
-        lines.iter().for_each(|line| production.run(line, None));
+        lines
+            .iter()
+            .for_each(|line| production.run(line, Some("exported for something else")));
         production.check(lines[0]);
     }
+    for node in &mut production.set.cluster.nodes {
+        edit_config(node, |config| {
+            config.replace(
+                "[replicas]\n",
+                "[replicas]\ncompression_algorithms = \"uncompressed\"\n",
+            )
+        });
+        node.process().hang_up();
+        wait::until("it reloads", TIMEOUT, || {
+            node.log().contains("read again").then_some(())
+        });
+    }
+    production.check("reload the configuration");
     let set = &mut production.set;
     let address = set.cluster.join(&set.scratch);
     production.run(&format!("members add 4 {address} --voter"), None);
@@ -198,11 +222,64 @@ fn routine_commands_change_nothing_else() {
 }
 
 #[test]
+fn replacing_disks_and_nodes_changes_nothing_else() {
+    let mut production = Production::start("replacements");
+    let cluster = &mut production.set.cluster;
+    let at = (cluster.leader() + 1) % 3;
+    let node = &mut cluster.nodes[at];
+    node.kill();
+    fs::remove_dir_all(node.data()).expect("it exists");
+    node.start();
+    wait::until("it rejoins", TIMEOUT, || {
+        node.command(&["members", "rejoin"], None).1.then_some(())
+    });
+    wait::until("it votes", TIMEOUT, || {
+        node.text("/role").filter(|role| role == "follower")
+    });
+    production.check("replace a disk");
+
+    let set = &mut production.set;
+    let address = set.cluster.join(&set.scratch);
+    production.run(&format!("members replace {} 4 {address}", 1_001 + at), None);
+    production.set.cluster.nodes.remove(at);
+    production.check("replace a node");
+    production.finish();
+}
+
+#[test]
+fn recovery_changes_nothing_else_and_the_lost_nodes_stand_down() {
+    let mut production = Production::start("recovery");
+    let mut lost = production.set.cluster.nodes.split_off(1);
+    lost.iter_mut().for_each(Node::kill);
+    let survivor = &mut production.set.cluster.nodes[0];
+    wait::until("blocked commits come first", TIMEOUT, || {
+        (survivor.alerts()?.first()?.0 == "commits-blocked").then_some(())
+    });
+    survivor.stop();
+    let config = survivor.config().display().to_string();
+    let (text, succeeded) = survivor.command(&["recover", "--config", &config, "--begin"], None);
+    assert!(succeeded, "{text}");
+    survivor.start();
+    production.check("recover");
+
+    lost.iter_mut().for_each(Node::start);
+    wait::until("they stand down", TIMEOUT, || {
+        lost[0]
+            .alerts()?
+            .into_iter()
+            .find(|(name, _)| name == "stood-down")
+    });
+    production.check("the lost nodes return");
+    production.finish();
+}
+
+#[test]
 fn node_without_join_stands_down_and_never_takes_the_source() {
     let mut production = Production::start("stray");
     let set = &mut production.set;
     set.cluster.join(&set.scratch);
     let mut stray = set.cluster.nodes.pop().expect("just started");
+    wait::until("it has started", TIMEOUT, || stray.status());
     stray.stop();
     fs::remove_dir_all(stray.data()).expect("it exists");
     let source = format!(

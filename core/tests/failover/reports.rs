@@ -85,8 +85,8 @@ fn report_has_the_layout_of_version_2_and_then_the_complete_status() {
     for version in [Version::SECOND, Version::THIRD] {
         let mut topology = blocked(version);
         let (status, (report, trailer)) = (topology.failover_status(), latest_report(&topology));
-        let complete = postcard::take_from_bytes::<FailoverStatus>(&trailer);
-        assert_eq!(complete, Ok((status.clone(), &[][..])));
+        let complete = postcard::take_from_bytes::<Option<FailoverStatus>>(&trailer);
+        assert_eq!(complete.expect("a trailer").0.as_ref(), Some(&status));
         assert!(status.failed.is_some());
 
         let text = status.candidates[0].text.clone();

@@ -15,6 +15,9 @@ use super::{listings, status, status_text};
 use crate::config::parse_start;
 use crate::http::source::leaders_source;
 
+/// The fields that identify an account on a server.
+const ACCOUNT: [&str; 3] = ["host", "port", "user"];
+
 const SETTINGS: &str = "/v1/source/settings";
 
 #[derive(Debug, Subcommand)]
@@ -147,6 +150,9 @@ impl SourceCommand {
             SourceCommand::Set { node, source } => {
                 let client = node.client()?;
                 let (body, before) = (source.body()?, client.ask(Method::Get, SETTINGS).ok());
+                if source.no_semi_sync {
+                    warn_of_semi_sync(&client);
+                }
                 match &body {
                     _ if source.is_complete() => client.ask(Method::Put(body), "/source")?,
                     Value::Object(named) if named.is_empty() => {
@@ -183,7 +189,7 @@ impl SourceCommand {
             SourceCommand::Resume { node } => {
                 let client = node.client()?;
                 client.ask(Method::Post(json!({})), "/v1/source/resume")?;
-                say("done: the source is followed again\n")
+                say("Resumed replication. Check it with `kingbus status`.\n")
             }
             SourceCommand::Show { node, json } => {
                 let client = node.client()?;
@@ -203,7 +209,7 @@ fn warn_of_semi_sync(client: &Client) {
     {
         note(
             "warning: commits on the source wait for kingbus. They are blocked from now on, until \
-             replication resumes or semi-sync is disabled there",
+             it acknowledges again or semi-sync is disabled there",
         );
     }
 }
@@ -254,7 +260,6 @@ impl SourceArgs {
             "host": self.host,
             "port": self.port,
             "user": self.user,
-            "password": password.as_ref().map(|password| password.reveal()),
             "start": self.start,
             "semi_sync": flag(self.semi_sync, self.no_semi_sync),
             "compression_algorithms": self.compression_algorithms,
@@ -276,6 +281,14 @@ impl SourceArgs {
             if let Some(file) = file {
                 body[field] = json!(text_of(file, option)?);
             }
+        }
+        // A variable that was exported for an earlier command must not change the password on the side.
+        let names_other = body
+            .as_object()
+            .is_some_and(|named| named.keys().any(|key| !ACCOUNT.contains(&&**key)));
+        let is_meant = self.password_file.is_some() || self.user.is_some() || !names_other;
+        if let Some(password) = password.filter(|_| is_meant) {
+            body["password"] = password.reveal().into();
         }
         Ok(body)
     }

@@ -98,8 +98,8 @@ impl SessionState {
                 name if IGNORED_OPTIONS.split(' ').any(|harmless| harmless == name) => {}
                 name => {
                     let text = format!(
-                        "kingbus does not know {name}: it follows its source by GTID. SOURCE_HOST, \
-                         SOURCE_PORT, SOURCE_USER and SOURCE_PASSWORD can be changed"
+                        "kingbus does not support {name}. It always replicates by GTID, and takes \
+                         certificates and keys only from `kingbus source set`"
                     );
                     return Err(SqlError::new(1235, "42000", text));
                 }
