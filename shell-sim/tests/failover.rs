@@ -77,6 +77,10 @@ fn seeds_that_once_failed_pass() {
             179,
             "the old source returns after its successor was writable for a moment",
         ),
+        (
+            302_104,
+            "the old source returns after another server was writable for a moment",
+        ),
     ] {
         let failure = run(seed, false).failure.map(|failure| failure.text);
         assert_eq!(failure, None, "seed {seed}: {situation}");

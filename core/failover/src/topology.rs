@@ -179,7 +179,9 @@ impl<'a> Topology<'a> {
             .as_ref()
             .filter(|one| Some(*one) != self.view.source().as_ref())?;
         let seen = self.current(origin)?;
-        let is_unwritten = promotion.stage == Stage::Connecting;
+        // A server that was replaced after it may have taken writes too.
+        let is_latest = self.view.intents.demoted.last()?.definition.server() == *origin;
+        let is_unwritten = promotion.stage == Stage::Connecting && is_latest;
         (is_unwritten && seen.executed.contains_set(&self.view.applied.executed))
             .then_some((origin, seen))
     }
