@@ -85,7 +85,8 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
     );
     let replica = replica_with(&scratch, versions, "replica", PURGED, &[]);
     assert_followed(&source, &replica, &earliest);
-    drop(replica);
+    // The clusters have the same UUID, so only one can have the source at a time.
+    drop((replica, earliest));
 
     let given = format!("{PURGED},{own}:1-2");
     let (_directory, from_set) = node_from("start-s", &source, &given);
@@ -93,7 +94,7 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
     assert_eq!(from_set.nodes[0].text("/purged"), Some(given.clone()));
     let replica = replica_with(&scratch, versions, "replica-s", &given, &tables);
     assert_followed(&source, &replica, &from_set);
-    drop(replica);
+    drop((replica, from_set));
 
     let before = source.executed();
     let (_directory, now) = node_from("start-n", &source, "now");

@@ -373,8 +373,8 @@ impl Kind {
                 Warning,
                 "Clients are told of a commit before the store has it. It is lost if the source dies at that \
                  moment.",
-                "Check `SHOW VARIABLES LIKE 'rpl_semi_sync%'` on the source. After a timeout it stops waiting, \
-                 and starts again when kingbus has caught up.",
+                "Check `SHOW VARIABLES LIKE 'rpl_semi_sync%'` on the source. After a timeout it stops \
+                 waiting, and starts again when kingbus has caught up.",
             ),
             Kind::NotAMember => (
                 "not-a-member",
