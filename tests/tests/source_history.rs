@@ -166,6 +166,8 @@ fn a_source_without_checksums_is_followed_again_after_each_restart() {
     assert_same_data(&stage.source, &stage.replica);
 
     let (scratch, port) = (Scratch::new("now"), stage.source.port());
+    // It has the same UUID as the new cluster, which could otherwise not have the source.
+    stage.cluster.nodes[0].stop();
     let late = Cluster::start(&scratch, 1);
     late.follow(port, "now");
     late.wait_source("streaming", seconds(30));

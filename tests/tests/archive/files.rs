@@ -142,6 +142,8 @@ fn files_are_dumped_imported_and_verified() {
     let replica = Server::start(&scratch, "replica", &[]);
     follow(&replica, &imported.ports());
     wait_same_executed(&source, &replica, seconds(60));
+    // Both clusters have the same UUID, so the first has to give up the source.
+    done(node, &["source", "pause"]);
     imported.follow(source.port(), "earliest");
     fill(&source, 1, 100);
     wait_same_executed(&source, &replica, seconds(60));
