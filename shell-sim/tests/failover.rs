@@ -81,6 +81,10 @@ fn seeds_that_once_failed_pass() {
             302_104,
             "the old source returns after another server was writable for a moment",
         ),
+        (
+            312_012,
+            "a commit that precedes the fence is acknowledged after it",
+        ),
     ] {
         let failure = run(seed, false).failure.map(|failure| failure.text);
         assert_eq!(failure, None, "seed {seed}: {situation}");

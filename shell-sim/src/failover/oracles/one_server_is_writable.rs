@@ -10,7 +10,7 @@
 
 use kingbus_core::api::failover::Step;
 use kingbus_core::base::types::TICK_MS;
-use kingbus_core::binlog::gtid::Gtid;
+use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 
 use super::{Quirk, World, name};
 
@@ -37,6 +37,8 @@ pub(super) struct Exposure {
     pub(super) has_forgotten: bool,
     has_no_fence: bool,
     was_read_only: bool,
+    /// What it had committed when an excuse ended. Those acknowledgements may still be in flight.
+    committed_unfenced: GtidSet,
     /// For how long the leader has been able to get an answer from it.
     answering_ms: u64,
     /// For how long it has been writable beside the primary without any fault.
@@ -82,6 +84,7 @@ impl World {
             };
             if is_fenced && is_up {
                 (exposure.has_no_fence, exposure.has_forgotten) = (false, false);
+                exposure.committed_unfenced = model.executed().clone();
             }
             let is_exposed = is_calm && is_fenceable && is_writable && server != primary;
             exposure.writable_ms = if is_exposed {
@@ -158,7 +161,10 @@ impl World {
         if self.machines[primary].server.logged().contains(&gtid) {
             return;
         }
-        match exposure.has_no_fence || exposure.has_forgotten {
+        match exposure.has_no_fence
+            || exposure.has_forgotten
+            || exposure.committed_unfenced.contains(&gtid)
+        {
             true => self.oracles.counts.excused_writes += 1,
             false => self.fail(
                 ORACLE,
