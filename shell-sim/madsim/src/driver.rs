@@ -161,6 +161,7 @@ impl Driver {
 
     fn execute_effect(&mut self, world: &mut World, effect: Effect) -> Result<(), Violation> {
         match effect {
+            Effect::Admin(AdminEffect::Catalog { .. }) => unreachable!("it is never requested"),
             Effect::Peer(envelope) => self.send(world, envelope),
             Effect::Source(effect) => self.source(world, effect),
             Effect::Replica(effect) => self.replica(world, effect),

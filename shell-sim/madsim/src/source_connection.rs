@@ -269,6 +269,7 @@ impl Endpoints {
         let may = match &failure.mismatch {
             Some(HistoryMismatch::Lost(_)) => world.sources.history(history).lost,
             Some(HistoryMismatch::NeverSent(_)) => true,
+            Some(HistoryMismatch::Unlinked(_)) => true,
             Some(HistoryMismatch::LastIsGone) | None => failure.text.contains(PURGED),
         };
         if may {
