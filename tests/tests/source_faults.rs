@@ -139,9 +139,12 @@ fn a_source_that_purged_what_is_needed_is_refused_and_nothing_is_skipped() {
         .source
         .run(&["CREATE DATABASE after_the_gap", "FLUSH BINARY LOGS"]);
     let newest = stage.source.newest_binlog();
-    stage
-        .source
-        .run(&[&format!("PURGE BINARY LOGS TO '{newest}'")]);
+    // The source keeps a file until the dump thread of the closed connection has ended.
+    wait::until("the old files are purged", seconds(30), || {
+        let purge = format!("PURGE BINARY LOGS TO '{newest}'");
+        stage.source.run(&[&purge]);
+        (stage.source.binlog_files().len() == 1).then_some(())
+    });
     proxy.set(Mode::Pass);
 
     let error = wait_error(&stage.cluster, "purged");
