@@ -5,8 +5,8 @@
 //! each other, but both reach the source.
 //!
 //! The lease is a user-level lock, which needs no privilege. It is held by a session of its own with a
-//! short `wait_timeout`, so the source releases it when the holder stops renewing it. Whoever holds it
-//! keeps it, unless a challenger shows with another lock that the holder is there by mistake.
+//! short `wait_timeout`, so the source releases it when the holder stops renewing it. The holder
+//! keeps it, unless a challenger shows with another lock that it has the better claim.
 
 use kingbus_base::types::{DiskId, NodeId};
 use kingbus_binlog::gtid::Uuid;
