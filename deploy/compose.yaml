@@ -1,5 +1,5 @@
 # A source, three nodes, two replicas, Prometheus and Grafana on one machine: docker compose up --detach
-# docs/deploy.md says more.
+# docs/getting-started/containers.md says more.
 name: kingbus
 
 x-node: &node

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# An empty replica that moves to another node by itself, see docs/replicas.md. It begins with its next start, which is
+# An empty replica that moves to another node by itself, see docs/guides/replicas.md. It begins with its next start, which is
 # at once.
 mysql --defaults-extra-file=/run/secrets/mysql/client.cnf <<SQL
 RESET BINARY LOGS AND GTIDS;

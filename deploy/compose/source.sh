@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What the source needs, see docs/sources.md. From its next start on, which is at once, commits wait until a majority of
+# What the source needs, see docs/guides/sources.md. From its next start on, which is at once, commits wait until a majority of
 # the nodes has them.
 mysql --defaults-extra-file=/run/secrets/mysql/client.cnf <<SQL
 CREATE USER 'kingbus'@'%' IDENTIFIED BY '$(cat /run/secrets/mysql/source.password)';

@@ -1,5 +1,5 @@
 # kubectl apply -k deploy/kubernetes
-# docs/deploy.md says what to do before, and what to change for your cluster.
+# docs/getting-started/containers.md says what to do before, and what to change for your cluster.
 resources:
   - kingbus.yaml
 configMapGenerator:

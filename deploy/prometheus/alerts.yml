@@ -1,4 +1,4 @@
-# Prometheus alert rules for kingbus; see docs/monitoring.md. The nodes detect problems themselves (docs/findings.md), and
+# Prometheus alert rules for kingbus; see docs/operations/monitoring.md. The nodes detect problems themselves (docs/reference/alerts.md), and
 # the first two rules forward their alerts. Every node reports on the whole cluster, so use one job per cluster.
 #
 # An alert's text can change while it is active. It must not be a label of the result, or each change would restart the
@@ -16,7 +16,7 @@ groups:
             {{- range $i, $alert := printf "max by (text) (%s)" $series | query | sortByLabel "text" -}}
             {{- if $i }}; {{ end }}{{ $alert.Labels.text -}}
             {{- end -}}
-          description: "See the section {{ $labels.name }} of docs/findings.md."
+          description: "See the section {{ $labels.name }} of docs/reference/alerts.md."
       - alert: KingbusWarning
         expr: max by (job, name, node) (kingbus_finding{urgency="warning"}) > 0
         for: 1m

@@ -25,7 +25,7 @@ tests:
           - exp_labels: { severity: critical, job: kingbus, name: source-lost }
             exp_annotations:
               summary: "the source db1:3306 is not followed: refused"
-              description: "See the section source-lost of docs/findings.md."
+              description: "See the section source-lost of docs/reference/alerts.md."
       - eval_time: 4m
         alertname: KingbusCritical
         exp_alerts: []
@@ -38,7 +38,7 @@ tests:
           - exp_labels: { severity: warning, job: kingbus, name: node-unreachable, node: "3" }
             exp_annotations:
               summary: "node 3 (c:7307) is not heard of"
-              description: "See the section node-unreachable of docs/findings.md."
+              description: "See the section node-unreachable of docs/reference/alerts.md."
       - eval_time: 2m
         alertname: KingbusDown
         exp_alerts:
@@ -71,14 +71,14 @@ tests:
           - exp_labels: { severity: warning, job: kingbus, name: purge-hindered, node: "1" }
             exp_annotations:
               summary: "third"
-              description: "See the section purge-hindered of docs/findings.md."
+              description: "See the section purge-hindered of docs/reference/alerts.md."
       - eval_time: 75s
         alertname: KingbusWarning
         exp_alerts:
           - exp_labels: { severity: warning, job: kingbus, name: purge-hindered, node: "1" }
             exp_annotations:
               summary: "fourth; third"
-              description: "See the section purge-hindered of docs/findings.md."
+              description: "See the section purge-hindered of docs/reference/alerts.md."
       - eval_time: 90s
         alertname: KingbusWarning
         exp_alerts: []

@@ -205,7 +205,7 @@ fn commands_and_keys_are_found() {
 
 #[test]
 fn metrics_of_alerts_and_dashboards_are_there() {
-    let made = std::fs::read_to_string(root().join("docs/metrics.md"));
+    let made = std::fs::read_to_string(root().join("docs/reference/metrics.md"));
     let made = made.expect("text");
     let mut missing = Vec::new();
     for (path, text) in ["yml", "json"]

@@ -81,6 +81,10 @@ fn every_page_is_in_a_table_of_pages() {
     let mut lost = Vec::new();
     for (page, _) in files("docs", ".md") {
         let page = page.strip_prefix(root()).expect("in the tree");
+        // Only a redirect, for the alert rules of earlier releases.
+        if page == Path::new("docs/findings.md") {
+            continue;
+        }
         let table = match page.starts_with("docs/internals") {
             true => "ARCHITECTURE.md",
             false => "README.md",

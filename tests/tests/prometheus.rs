@@ -27,7 +27,8 @@ impl Prometheus {
         let binary = cache().join("prometheus/usr/bin/prometheus");
         assert!(binary.exists(), "run `prometheus_tools` of ci/prepare");
         let directory = scratch.directory("prometheus");
-        let manual = fs::read_to_string(root().join("docs/monitoring.md")).expect("the manual");
+        let manual =
+            fs::read_to_string(root().join("docs/operations/monitoring.md")).expect("the manual");
         let (_, block) = manual.split_once("```yaml\n").expect("a configuration");
         let (block, _) = block.split_once("```").expect("its end");
         let mut config = block.replace("/etc/prometheus", &directory.display().to_string());

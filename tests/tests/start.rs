@@ -121,7 +121,7 @@ fn a_cluster_starts_from_earliest_from_a_set_and_from_now() {
     assert_eq!(empty.executed(), "");
 }
 
-/// As in docs/cluster.md, all nodes have the same file except for their node IDs.
+/// As in docs/getting-started/cluster.md, all nodes have the same file except for their node IDs.
 #[test]
 fn the_source_in_the_file_is_used_unless_the_cluster_has_one() {
     let versions = Versions::all(V5_7);

@@ -561,7 +561,7 @@ mod tests {
     #[test]
     fn page_has_every_alert_in_the_words_of_the_program() {
         let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-        let page = words(include_str!("../../../docs/findings.md"));
+        let page = words(include_str!("../../../docs/reference/alerts.md"));
         for kind in Kind::ALL {
             let severity = format!("{:?}", kind.severity());
             let section = format!(

@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn manual_lists_every_error_code() {
-        let manual = include_str!("../../../docs/api.md");
+        let manual = include_str!("../../../docs/reference/api.md");
         let (_, section) = manual.split_once("## Errors").expect("the section");
         let section = section.split("\n## ").next().expect("its text");
         let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));

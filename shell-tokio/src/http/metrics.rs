@@ -423,14 +423,17 @@ mod tests {
 
     #[test]
     fn manual_lists_every_metric_with_its_type() {
-        let manual = include_str!("../../../docs/metrics.md");
+        let manual = include_str!("../../../docs/reference/metrics.md");
         for line in scrape().lines() {
             if let Some((name, kind)) = line
                 .strip_prefix("# TYPE ")
                 .and_then(|rest| rest.split_once(' '))
             {
                 let row = format!("| `{name}` | {kind} |");
-                assert!(manual.contains(&row), "docs/metrics.md needs the row {row}");
+                assert!(
+                    manual.contains(&row),
+                    "docs/reference/metrics.md needs the row {row}"
+                );
             }
         }
     }

@@ -237,7 +237,8 @@ fn v1_routes() -> Vec<Route> {
         route(
             "GET /v1/changes",
             changes::changes,
-            "The changes of rows, a JSON object a line, for as long as you read: [changes.md](../changes.md)",
+            "The changes of rows, a JSON object a line, for as long as you read: \
+             [changes.md](../guides/changes.md)",
         ),
         route(
             "GET /v1/schema",

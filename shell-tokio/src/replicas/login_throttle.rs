@@ -18,7 +18,7 @@ const AT_ONCE_MAX: u32 = 5;
 /// The first delay. Each further one doubles.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// The maximum delay. Replicas configured as in docs/replicas.md time out after two seconds, and
+/// The maximum delay. Replicas configured as in docs/guides/replicas.md time out after two seconds, and
 /// must still get the error to show to their operator.
 const DELAY_MAX: Duration = Duration::from_millis(1500);
 

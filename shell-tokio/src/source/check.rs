@@ -47,12 +47,12 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
         };
         out += &format!(
             "  Its commits do not wait for kingbus. For that: INSTALL PLUGIN rpl_semi_sync_{word} SONAME \
-             'semisync_{word}.so'; and see docs/sources.md\n"
+             'semisync_{word}.so'; and see docs/guides/sources.md\n"
         );
     }
     if !facts.purged.is_empty() {
         out += "  It no longer has its first transactions: a new replica needs a copy of the data, see \
-                docs/replicas.md\n";
+                docs/guides/replicas.md\n";
     }
     out
 }

@@ -1,4 +1,4 @@
-//! Tests that `kingbus dump`, `import` and `verify` work as documented in docs/files.md.
+//! Tests that `kingbus dump`, `import` and `verify` work as documented in docs/guides/binlog-files.md.
 
 use std::fs;
 use std::path::Path;

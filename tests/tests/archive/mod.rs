@@ -195,7 +195,7 @@ fn database_comes_back_from_a_locked_bucket_when_all_nodes_are_gone() {
         node.kill();
     }
 
-    // Follow the procedure in docs/archive.md.
+    // Follow the procedure in docs/guides/archive.md.
     let other = Server::start(&scratch, "other", &["--max-allowed-packet=1G"]);
     let names: Vec<String> = (1..=3).map(|n| format!("binlog.{n:06}")).collect();
     let script = scratch.path().join("all.sql");

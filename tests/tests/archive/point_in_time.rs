@@ -1,4 +1,4 @@
-//! Tests the procedure in docs/point-in-time.md step by step.
+//! Tests the procedure in docs/guides/point-in-time.md step by step.
 
 use kingbus_tests::check::replica_status;
 use kingbus_tests::mysqld::{REPL, Server};
@@ -67,7 +67,7 @@ fn dump_and_clone_get_back_to_the_transaction_before_a_mistake() {
         .filter(|line| !line.starts_with("--"))
         .collect();
     let statements: Vec<&str> = code.split_terminator(';').collect();
-    let page = include_str!("../../../docs/point-in-time.md");
+    let page = include_str!("../../../docs/guides/point-in-time.md");
     let faster = page
         .lines()
         .find(|line| line.starts_with("SET GLOBAL"))

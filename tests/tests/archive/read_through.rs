@@ -107,7 +107,7 @@ fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it(
     wait_same_executed(&source, &replica, seconds(120));
     assert_same_data(&source, &replica);
 
-    // All nodes are lost. Recover as described in docs/archive.md.
+    // All nodes are lost. Recover as described in docs/guides/archive.md.
     cluster.purge("binlog.000006");
     cluster.nodes.iter_mut().for_each(Node::kill);
     let elsewhere = Scratch::new("one-log-anew");

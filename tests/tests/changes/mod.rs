@@ -185,7 +185,7 @@ fn documented_consumer_keeps_a_cache_up_to_date() {
     ]);
     let executed = stage.source.executed();
     stage.cluster.wait_executed(&executed, seconds(30));
-    let page = include_str!("../../../docs/changes.md");
+    let page = include_str!("../../../docs/guides/changes.md");
     let (_, program) = page.split_once("```python\n").expect("there is one");
     let (program, _) = program.split_once("```").expect("it ends");
     let port = stage.cluster.nodes[0].admin();

@@ -1,5 +1,5 @@
 //! Parses sizes, durations, times, GTID sets and positions as people type them. Flags, configuration
-//! keys, query parameters and SQL statements all use these parsers; docs/values.md lists the forms.
+//! keys, query parameters and SQL statements all use these parsers; docs/reference/values.md lists the forms.
 
 pub mod duration;
 pub mod position;

@@ -175,7 +175,7 @@ pub fn cost(arguments: &Arguments, figures: &mut Results) {
     figures.print_pairs("archiving: ", "alone: ");
 }
 
-/// Measures point-in-time recovery as described in docs/point-in-time.md, and with `mysqlbinlog |
+/// Measures point-in-time recovery as described in docs/guides/point-in-time.md, and with `mysqlbinlog |
 /// mysql` on a server with the same settings.
 pub fn restore(arguments: &Arguments, figures: &mut Results) {
     println!("back to a point in time");

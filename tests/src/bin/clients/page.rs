@@ -1,4 +1,4 @@
-//! Generates docs/clients.md.
+//! Generates docs/reference/clients.md.
 
 use crate::Client;
 
