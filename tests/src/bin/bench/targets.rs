@@ -93,17 +93,17 @@ impl Measured<'_> {
 
     fn changes(&mut self) {
         let is = self.ratio("changes_rows_per_cpu_s", "debezium_rows_per_cpu_s");
-        self.at_least("rows a CPU-second / Debezium's", is, Some(20.0));
+        self.at_least("rows per CPU-second / Debezium's", is, Some(20.0));
         let is = self.ratio("changes_16_tables_cpu_s_per_gb", "changes_cpu_s_per_gb");
         self.at_most(
-            "16 readers of a table each / one of all, CPU",
+            "16 single-table streams / one full stream, CPU",
             is,
             Some(4.0),
         );
         let is = self.ratio("changes_of_nothing_mbs", "changes_plain_dump_mbs");
         self.at_least("a filter that matches nothing / a dump", is, Some(0.5));
         let is = self.median("changes_behind_a_replica_ms");
-        self.at_most("a reader of rows behind a replica, ms", is, Some(1.0));
+        self.at_most("change stream delay after a replica, ms", is, Some(1.0));
         let is = self.median("source_kill_to_commit_s");
         self.at_most("source killed, median, s", is, Some(10.0));
         let is = self.median("switchover_stall_ms");
@@ -185,8 +185,8 @@ impl Measured<'_> {
         for (load, at) in [
             ("200", "200/s"),
             ("2000", "2000/s"),
-            ("200_backlog", "200/s beside a backlog"),
-            ("2000_backlog", "2000/s beside a backlog"),
+            ("200_backlog", "200/s with a backlog reader"),
+            ("2000_backlog", "2000/s with a backlog reader"),
         ] {
             let of = |which: &str, percent: &str| {
                 self.median(&format!("latency_{which}_{load}_{percent}_ms"))
@@ -200,7 +200,7 @@ impl Measured<'_> {
             self.at_most(&format!("latency at {at}, 99 %, ms"), p99, bound);
         }
         let more = self.median("latency_more_200_tls_ms");
-        self.at_most("latency more by TLS at 200/s, ms", more, Some(0.1));
+        self.at_most("latency added by TLS at 200/s, ms", more, Some(0.1));
         let ratio = self.ratio("semi_sync_kingbus_p50_ms", "semi_sync_mysql_p50_ms");
         self.at_most("semi-sync commit / MySQL replica's", ratio, Some(1.0));
     }

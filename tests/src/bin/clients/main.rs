@@ -124,18 +124,20 @@ fn main() -> ExitCode {
     }
     let mut groups = vec![(Version::LATEST, clients)];
     groups.extend(older_mysql::VERSIONS.map(|version| (version, older_mysql::clients(version))));
-    let mut lines = Vec::new();
+    let mut results = Vec::new();
     for (source, mut clients) in groups {
         clients.retain(|client| client.name.contains(only) || client.version == only);
         if !clients.is_empty() {
-            lines.extend(rows(source, &clients));
+            results.extend(rows(source, &clients));
         }
     }
 
-    let page = page::write(&lines);
     if arguments.only.is_some() {
-        println!("{}", lines.join("\n"));
-    } else if !arguments.check {
+        print!("{}", page::table(results));
+        return ExitCode::SUCCESS;
+    }
+    let page = page::write(results);
+    if !arguments.check {
         fs::write(&arguments.page, page).expect("the page is written");
     } else if fs::read_to_string(&arguments.page).unwrap_or_default() != page {
         println!("{} should be:\n{page}", arguments.page.display());
@@ -145,7 +147,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs the clients against a source of this version and a node, and returns their table rows.
-fn rows(source: Version, clients: &[Client]) -> Vec<String> {
+fn rows(source: Version, clients: &[Client]) -> Vec<page::Row> {
     assert_eq!(
         source.or_latest(),
         source,
@@ -169,7 +171,7 @@ fn rows(source: Version, clients: &[Client]) -> Vec<String> {
                 client.name, client.version, check.name
             );
         }
-        page::line(client, &works)
+        page::row(client, &works)
     };
     clients.iter().map(row).collect()
 }

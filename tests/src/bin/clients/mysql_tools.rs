@@ -32,7 +32,7 @@ pub fn clients(version: Version) -> Vec<Client> {
     vec![
         client(
             "mysqlbinlog",
-            "none; `--stop-never` to go on, `--raw` for the source's files",
+            "none; add `--stop-never` to keep streaming",
             vec![
                 prints(
                     "`--read-from-remote-server`",

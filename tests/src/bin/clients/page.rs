@@ -5,43 +5,67 @@ use crate::Client;
 const HEAD: &str = "\
 # Clients
 
-What can read from kingbus, with which settings. `ci/clients` writes this page: it runs each client against
-a MySQL source and against a kingbus node that replicates from it. The source is 9.7, except that the replicas
-and programs of 8.4, 8.0 and 5.7 have one of their own version. A feature works when the client gets the same
-from both: the same rows, and with MySQL's own programs the same text and files.
-
-A client can go on at another node, or at the source, where it stopped: GTIDs, names of binlog files and
-positions in them are those of the source.
+`ci/clients` generates this page. It runs each client against a MySQL source and against a node that
+replicates from it, and a feature works if the results are the same. MySQL 5.7, 8.0 and 8.4 clients are tested
+with a source of their own version, and all others with 9.7.
 
 | client | version | settings | works | does not work |
 |---|---|---|---|---|
 ";
 
 const TAIL: &str = "
-Readers that ask the server for the columns of a table, as zongji for JavaScript does, cannot read from
-kingbus: it has no tables. Others take the names of columns from the binlog, where the source writes them
-with `binlog_row_metadata=FULL`.
+Libraries that query the server for table definitions, such as zongji, cannot read from kingbus. The others
+get column names from the binlog if the source has `binlog_row_metadata=FULL`.
 
 ## Debezium
 
-kingbus has no tables, so a new connector takes its snapshot at the source. Then move it:
-
-1. Stop the connector.
-2. Set `database.hostname`, `database.port`, `database.user` and `database.password` to those of kingbus.
-   Leave its name, its offsets and its schema history as they are.
-3. Start it. It goes on with the first change that it has not seen.
-
-The same way leads back to the source, or to another node.
+kingbus has no tables, so a new connector must take its snapshot from the source. Then stop it, point
+`database.hostname`, `database.port`, `database.user` and `database.password` at kingbus, and start it again.
+Keep its name, offsets and schema history. It can move to another node or back to the source in the same way.
 ";
 
-/// Returns the whole page.
-pub fn write(lines: &[String]) -> String {
-    let lines = lines.iter().map(|line| format!("{line}\n"));
-    HEAD.to_owned() + &lines.collect::<String>() + TAIL
+/// The results of one client.
+pub struct Row {
+    name: &'static str,
+    versions: String,
+    settings: &'static str,
+    works: String,
+    fails: String,
 }
 
-/// Formats one row of the table.
-pub fn line(client: &Client, works: &[bool]) -> String {
+/// Returns the whole page.
+pub fn write(rows: Vec<Row>) -> String {
+    HEAD.to_owned() + &table(rows) + TAIL
+}
+
+/// Formats the rows. Versions of a client that have the same settings and results share a row.
+pub fn table(rows: Vec<Row>) -> String {
+    let mut merged: Vec<Row> = Vec::new();
+    for row in rows {
+        let same = merged.iter_mut().find(|other| {
+            (other.name, other.settings, &other.works, &other.fails)
+                == (row.name, row.settings, &row.works, &row.fails)
+        });
+        match same {
+            Some(same) => same.versions += &format!(", {}", row.versions),
+            None => merged.push(row),
+        }
+    }
+    let line = |row: &Row| {
+        let cells = [
+            row.name,
+            &row.versions,
+            row.settings,
+            &row.works,
+            &row.fails,
+        ];
+        format!("| {} |\n", cells.join(" | "))
+    };
+    merged.iter().map(line).collect()
+}
+
+/// Sorts a client's checks by their results.
+pub fn row(client: &Client, works: &[bool]) -> Row {
     let with = |wanted: bool| {
         let checks = client.checks.iter().zip(works);
         checks
@@ -49,16 +73,11 @@ pub fn line(client: &Client, works: &[bool]) -> String {
             .map(|(check, _)| check.name.as_str())
     };
     let never = Some(client.never).filter(|never| !never.is_empty());
-    let [works, not] = [
-        with(true).collect::<Vec<_>>(),
-        with(false).chain(never).collect(),
-    ]
-    .map(|names| names.join("; "));
-    let Client {
-        name,
-        version,
-        settings,
-        ..
-    } = client;
-    format!("| {name} | {version} | {settings} | {works} | {not} |")
+    Row {
+        name: client.name,
+        versions: client.version.clone(),
+        settings: client.settings,
+        works: with(true).collect::<Vec<_>>().join("; "),
+        fails: with(false).chain(never).collect::<Vec<_>>().join("; "),
+    }
 }

@@ -40,11 +40,10 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
         Client {
             name: "Debezium",
             version: after("debezium-embedded-", &jars),
-            settings: "`database.hostname` and `database.port` of kingbus; the offsets and the schema \
-                       history of a connector that took its snapshot at the source",
-            never: "snapshots, for which kingbus has no tables",
+            settings: "see [below](#debezium)",
+            never: "snapshots",
             checks: vec![Check::new(
-                "goes on where it stopped at the source, and the other way",
+                "resuming after a move from the source, and back",
                 move |both| resumes(both, &debezium),
             )],
         },
@@ -120,7 +119,9 @@ impl Reader {
             Check::new("by file and position", move |both| {
                 same_rows(both, &position, "position", "binlog.000001:4");
             }),
-            Check::new("from now on", move |both| from_now_on(both, &self)),
+            Check::new("from the current position", move |both| {
+                from_now_on(both, &self)
+            }),
         ]
     }
 

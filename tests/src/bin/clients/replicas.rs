@@ -26,8 +26,8 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
         Client {
             name: "MySQL 5.6 replica",
             version: "5.6.24".to_owned(),
-            settings: "`MASTER_AUTO_POSITION=1`; at the source, and for all who write there, collations \
-                       that 5.6 knows, as `utf8mb4_general_ci`",
+            settings: "`MASTER_AUTO_POSITION=1`; the source and its clients must use collations that \
+                       5.6 supports, such as `utf8mb4_general_ci`",
             never: "",
             checks: vec![Check::new("by GTID", move |both| {
                 let replica = ThirdPartyReplica::mysql_5_6(both, &old);
@@ -38,7 +38,7 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
             name: "MariaDB replica",
             version: "11.8".to_owned(),
             settings: "`MASTER_LOG_FILE`, `MASTER_LOG_POS`, `MASTER_SSL=0`",
-            never: "GTIDs, which MariaDB has of another kind; compressed transactions",
+            never: "GTIDs (MariaDB's are incompatible); compressed transactions",
             checks: vec![Check::new("by file and position", move |both| {
                 let replica = ThirdPartyReplica::mariadb(both, &maria);
                 replica.follow(
@@ -61,25 +61,25 @@ pub fn mysql(version: Version) -> Client {
     ];
     let (settings, never) = if version == Version::V5_7 {
         (
-            "`MASTER_AUTO_POSITION=1`, or `MASTER_LOG_FILE` and `MASTER_LOG_POS`; `MASTER_SSL=0`; to \
-             acknowledge, the plugin `semisync_slave.so` and `rpl_semi_sync_slave_enabled=1`",
+            "`MASTER_AUTO_POSITION=1`, or `MASTER_LOG_FILE` and `MASTER_LOG_POS`; `MASTER_SSL=0`; \
+             for semi-sync, `semisync_slave.so` and `rpl_semi_sync_slave_enabled=1`",
             "TLS in builds with yaSSL; failover between nodes, which \
              [needs a proxy](../guides/replicas.md#mysql-57)",
         )
     } else {
         checks.extend([
             follows(
-                "compression by zlib",
+                "zlib compression",
                 "SOURCE_AUTO_POSITION=1, SOURCE_COMPRESSION_ALGORITHMS='zlib'",
             ),
             follows(
-                "compression by zstd",
+                "zstd compression",
                 "SOURCE_AUTO_POSITION=1, SOURCE_COMPRESSION_ALGORITHMS='zstd'",
             ),
             follows("TLS", "SOURCE_AUTO_POSITION=1, SOURCE_SSL=1"),
         ]);
         (
-            "`SOURCE_AUTO_POSITION=1`, or `SOURCE_LOG_FILE` and `SOURCE_LOG_POS`; to acknowledge, the plugin \
+            "`SOURCE_AUTO_POSITION=1`, or `SOURCE_LOG_FILE` and `SOURCE_LOG_POS`; for semi-sync, \
              `semisync_replica.so` and `rpl_semi_sync_replica_enabled=1`",
             "",
         )
