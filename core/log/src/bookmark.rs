@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use kingbus_base::checksum::crc32c;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::SegmentId;
 
 use super::record::{Kind, RECORD_HEADER_LEN, RecordHeader};
@@ -40,7 +39,7 @@ pub(super) fn checkpoint(
     read: &mut dyn FnMut(SegmentId, u64, usize) -> Result<Bytes, String>,
 ) -> Option<Checkpoint> {
     let (bytes, crc) = bookmark.split_last_chunk()?;
-    if crc32c(bytes).to_le_bytes() != *crc && !injected(Bug::BookmarkUnchecked) {
+    if crc32c(bytes).to_le_bytes() != *crc {
         return None;
     }
     let checkpoint = Checkpoint::decode(bytes).ok()?;
@@ -52,5 +51,5 @@ pub(super) fn checkpoint(
     let is_there = (header.kind, header.segment, header.offset) == (Kind::Entry, segment, offset)
         && (last..=last.next()).contains(&header.index)
         && header.term == *term;
-    (is_there || injected(Bug::ForeignBookmarkBelieved)).then_some(checkpoint)
+    is_there.then_some(checkpoint)
 }

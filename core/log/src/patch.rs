@@ -8,7 +8,6 @@
 use bytes::Bytes;
 use kingbus_base::buffers::BLOCK_BYTES;
 use kingbus_base::checksum::crc32c;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Term};
 use raft_proto::eraftpb::EntryType;
 
@@ -102,10 +101,8 @@ impl Patch<'_> {
             return;
         };
         let entry_type = match row.content {
-            Content::Members if !injected(Bug::PatchForgetsType) => EntryType::EntryConfChangeV2,
-            Content::Members | Content::Empty | Content::Command | Content::Chunk(_) => {
-                EntryType::EntryNormal
-            }
+            Content::Members => EntryType::EntryConfChangeV2,
+            Content::Empty | Content::Command | Content::Chunk(_) => EntryType::EntryNormal,
         };
         let new = RecordHeader {
             kind: Kind::Entry,
@@ -168,8 +165,8 @@ impl Patch<'_> {
     /// corrupt too, it is chained to this one later.
     fn leading_to(&mut self, header: RecordHeader, next: LogPosition) -> RecordHeader {
         match self.pages.header(next) {
-            Ok(next) if !injected(Bug::PatchBreaksChain) => header.with_crc(next.previous),
-            Ok(_) | Err(_) => header,
+            Ok(next) => header.with_crc(next.previous),
+            Err(_) => header,
         }
     }
 

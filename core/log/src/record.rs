@@ -37,7 +37,6 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kingbus_base::checksum::crc32c;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::reader::Reader;
 use kingbus_base::types::{DiskId, Index, SegmentId, Term};
 use kingbus_base::version::Unreadable;
@@ -168,8 +167,7 @@ impl RecordHeader {
             previous: reader.u32()?,
             offset: u64::from(reader.u32()?) * ALIGNMENT,
         };
-        let crc_right =
-            header_crc(bytes) == crc32c::crc32c(&bytes[..60]) || injected(Bug::HeaderCrcIgnored);
+        let crc_right = header_crc(bytes) == crc32c::crc32c(&bytes[..60]);
         let len_possible = kind == Kind::LogStart || len as usize <= BODY_BYTES_MAX;
         (crc_right && len_possible).then_some(header)
     }
@@ -198,8 +196,7 @@ impl RecordHeader {
 
     /// Whether `body` matches the header's length and checksum.
     pub fn body_is(&self, body: &[u8]) -> bool {
-        body.len() == self.len as usize
-            && (crc32c(body) == self.body_crc || injected(Bug::BodyCrcIgnored))
+        body.len() == self.len as usize && crc32c(body) == self.body_crc
     }
 }
 

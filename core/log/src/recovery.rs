@@ -287,8 +287,7 @@ impl Recovery {
         let state = &self.fold.state;
         // A checkpoint includes its entry even if the record is gone.
         let end = (state.end.segment, state.end.offset);
-        let is_gone =
-            |row: &&Row| record_start(row.span) >= end && !injected(Bug::LostEndUnnoticed);
+        let is_gone = |row: &&Row| record_start(row.span) >= end;
         if let Some(row) = last_row.filter(|row| row.index > last || is_gone(row)) {
             let what = format!("the index has entry {}, the log ends before it", row.index);
             return Err(Corruption {
@@ -364,8 +363,7 @@ impl Fold {
                 }
             }
             Kind::Seal | Kind::Padding => {
-                self.attached &=
-                    header.entry_type != PATCHED || injected(Bug::ReplacedEntriesMissed);
+                self.attached &= header.entry_type != PATCHED;
             }
         }
         let commit = match injected(Bug::UncommittedAppliedAtStart) {
@@ -420,11 +418,9 @@ fn entry(
     }
     // A later record with the same index replaces that entry and all after it, even if the
     // checkpoint already covers the record's entry.
-    if !injected(Bug::ReplacedEntriesKept) {
-        state
-            .metas
-            .truncate(header.index.0.saturating_sub(first.0) as usize);
-    }
+    state
+        .metas
+        .truncate(header.index.0.saturating_sub(first.0) as usize);
     state
         .terms
         .retain(|(begin, _)| *begin < header.index.max(first));

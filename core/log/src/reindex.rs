@@ -97,8 +97,7 @@ pub(super) fn reindex(
         }
         // A lost write looks like a torn tail. An entry that it overwrote must not be treated as
         // applied.
-        if id == log.end.0 && !recovery.reaches(log.end) && !injected(Bug::NewIndexMissesLostWrite)
-        {
+        if id == log.end.0 && !recovery.reaches(log.end) {
             let what = format!("segment {id} ends before offset {}", log.end.1);
             return Ok(Done::Stuck(id, what));
         }
@@ -107,18 +106,14 @@ pub(super) fn reindex(
         }
     }
     let is_last = to >= log.end.0;
-    if is_last && !injected(Bug::NewIndexEndsEarly) && !recovery.commit(log.applied, &mut put) {
+    if is_last && !recovery.commit(log.applied, &mut put) {
         return Ok(Done::Stuck(
             log.end.0,
             format!("the segments end before entry {}", log.applied),
         ));
     }
     // The index missed any purge or snapshot that the node reported during the rebuild.
-    ops.extend(
-        first
-            .filter(|_| is_last && !injected(Bug::NewIndexKeepsPurged))
-            .map(IndexOp::Forget),
-    );
+    ops.extend(first.filter(|_| is_last).map(IndexOp::Forget));
     let store = store.into_inner();
     taken.and_then(|()| store.put(ops))?;
     if is_last {

@@ -191,7 +191,7 @@ fn record_at(
     if header.segment != segment || header.offset != offset {
         return Ok(Err("a record of another place".into()));
     }
-    if header.previous != previous && !injected(Bug::ChainIgnored) {
+    if header.previous != previous {
         return Ok(Err(UNCHAINED.into()));
     }
     let body = window.get(offset + RECORD_HEADER_LEN, header.len as usize)?;
@@ -208,9 +208,6 @@ fn claimed_durable(
     segment: SegmentId,
     offset: u64,
 ) -> Result<bool, Corruption> {
-    if injected(Bug::CorruptionCutAsTail) {
-        return Ok(false);
-    }
     let mut at = offset.next_multiple_of(ALIGNMENT);
     let len = match injected(Bug::ClaimSoughtNearby) {
         true => CLAIM_BYTES_INJECTED,

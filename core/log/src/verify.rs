@@ -1,6 +1,5 @@
 //! Verifies a record that a running node reads back for a replica or a peer.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Span;
 
 use super::record::{RECORD_HEADER_LEN, RecordHeader};
@@ -8,9 +7,6 @@ use super::record::{RECORD_HEADER_LEN, RecordHeader};
 /// Checks that `head` and `body`, as read from disk, are the record whose body was written to
 /// `span`.
 pub fn check_body(span: Span, head: &[u8], body: &[u8]) -> Result<(), &'static str> {
-    if injected(Bug::ColdReadUnchecked) {
-        return Ok(());
-    }
     let header = RecordHeader::parse(head).ok_or("a record header with a wrong checksum")?;
     let is_here = header.segment == span.segment
         && header.offset + RECORD_HEADER_LEN == span.offset

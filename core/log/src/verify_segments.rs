@@ -9,7 +9,6 @@
 //! Everything between two entries is a gap, including overwritten entries. A gap is attributed to
 //! the entry after it.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, SegmentId, Span};
 use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
@@ -235,7 +234,6 @@ pub(super) fn check(
     for stretch in stretches {
         previous = match stretch {
             CheckUnit::Entry(row) => checked.entry(&mut pages, row, previous),
-            CheckUnit::Gap(_) if injected(Bug::GapsNotChecked) => None,
             CheckUnit::Gap(gap) => {
                 gap.check(log, &mut pages, previous)
                     .unwrap_or_else(|(offset, what)| {

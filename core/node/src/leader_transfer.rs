@@ -3,7 +3,6 @@
 //! stuck disk would soon block the whole cluster.
 
 use kingbus_api::refusal::ErrorCode;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use serde::Serialize;
 
@@ -76,7 +75,7 @@ impl TransferHandler<'_> {
             return;
         };
         let (token, leads) = (pending.token, self.consensus.is_leader());
-        if !leads && (self.consensus.leader().is_some() || injected(Bug::HandedOverToNobody)) {
+        if !leads && self.consensus.leader().is_some() {
             self.transfer.pending = None;
             self.request_handler().answer_done(token);
         } else if pending.deadline < self.node.now {
@@ -106,7 +105,6 @@ impl TransferHandler<'_> {
     /// retries until that succeeds.
     fn transfer_if_stuck(&mut self) {
         let stuck = self.replication.is_disk_stuck(self.node) || self.node.is_index_backlogged();
-        let stuck = stuck && !injected(Bug::StuckLeaderStays);
         if self.consensus.is_leader() && (stuck || self.is_out_of_space()) {
             self.consensus.transfer_leadership(self.node);
         }

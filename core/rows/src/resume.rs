@@ -3,7 +3,6 @@
 use kingbus_api::dump::DumpRequest;
 use kingbus_api::search::FoundTransaction;
 use kingbus_api::status::Status;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 
@@ -60,9 +59,7 @@ pub fn executed_through_found(scn: Scn, found: FoundTransaction) -> Result<GtidS
         )));
     }
     let mut executed = found.before;
-    if !injected(Bug::ConsumerRepeats) {
-        executed.add(found.gtid);
-    }
+    executed.add(found.gtid);
     Ok(executed)
 }
 

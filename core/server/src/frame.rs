@@ -1,7 +1,6 @@
 //! Frames events as MySQL packets (header, status byte, event), splitting those that exceed the
 //! maximum packet size.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::event::event_len;
 
 use super::packets::Extent;
@@ -97,7 +96,7 @@ impl Framer {
     /// Returns the sequence number of the next packet. Valid between events.
     pub(super) fn seq(&self) -> u8 {
         match &self.asking {
-            Some(asking) if asking.has_asked() && !injected(Bug::NumberedOn) => 1,
+            Some(asking) if asking.has_asked() => 1,
             Some(_) | None => self.seq,
         }
     }

@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use bytes::buf::Limit;
 use bytes::{BufMut, Bytes};
 use kingbus_base::buffers::{Buffer, Buffers, CHUNK_BYTES_MAX};
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Epoch;
 use kingbus_binlog::event::HEADER_LEN;
 use kingbus_binlog::gtid::Gtid;
@@ -204,8 +203,8 @@ impl Chunks {
     /// Returns the sequence number of the chunk with the last event. No transaction may be open.
     pub(super) fn last_seq(&self) -> u64 {
         match &self.filling {
-            Some(_) if !injected(Bug::AcknowledgedWithChunkBefore) => self.next_seq,
-            Some(_) | None => self.next_seq.saturating_sub(1),
+            Some(_) => self.next_seq,
+            None => self.next_seq.saturating_sub(1),
         }
     }
 

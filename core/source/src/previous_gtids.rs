@@ -101,10 +101,8 @@ impl History {
     pub(super) fn lost(&mut self, names: &GtidSet) -> GtidSet {
         self.settle();
         match self.own {
-            Some(own) if !injected(Bug::PreviousGtidsNotCompared) => {
-                self.has.of_uuid(own).minus(names)
-            }
-            Some(_) | None => GtidSet::new(),
+            Some(own) => self.has.of_uuid(own).minus(names),
+            None => GtidSet::new(),
         }
     }
 

@@ -236,7 +236,7 @@ impl Session {
                 self.settings.timeout_ms
             }
         };
-        if silent_ms <= silence_ms_max || injected(Bug::SilenceUnnoticed) {
+        if silent_ms <= silence_ms_max {
             return Ok(());
         }
         let text = match &self.phase {

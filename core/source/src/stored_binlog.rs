@@ -8,7 +8,6 @@
 //! and restarts the same file repeatedly. Such a name counts as number 0, and gets a stored number
 //! when it repeats.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::event::boundary::Step;
 use kingbus_binlog::event::{FileFingerprint, Header, kind};
 use kingbus_log::state::meta::LastTransaction;
@@ -46,7 +45,7 @@ impl StoredFile {
         if head.kind == kind::PREVIOUS_GTIDS {
             return Ok(true);
         }
-        if start >= self.position || injected(Bug::FileMayGoBack) {
+        if start >= self.position {
             return Ok(false);
         }
         let end = start + u64::from(head.len);

@@ -164,8 +164,8 @@ impl Applied {
     /// Returns the last entry up to which every transaction is complete or permanently abandoned.
     pub fn visible(&self) -> Index {
         match &self.open {
-            Some(open) if !injected(Bug::ServedPastVisible) => Index(open.first.0 - 1),
-            Some(_) | None => self.index,
+            Some(open) => Index(open.first.0 - 1),
+            None => self.index,
         }
     }
 
@@ -222,10 +222,10 @@ impl Applied {
         };
         self.catalog.begun
             && chunk.epoch >= self.epoch
-            && (chunk.epoch > self.refused || injected(Bug::RefusedEpochForgotten))
+            && chunk.epoch > self.refused
             && in_file
             && continues
-            && (!self.executed.intersects(&chunk.gtids) || injected(Bug::RepeatedGtidCounted))
+            && !self.executed.intersects(&chunk.gtids)
     }
 
     fn chunk(&mut self, index: Index, chunk: &ChunkRow) {
@@ -276,7 +276,7 @@ impl Applied {
 
     fn set_members(&mut self, members: &Members) {
         let before = self.members.founder();
-        if before != members.founder() && !injected(Bug::AncestorsForgotten) {
+        if before != members.founder() {
             self.ancestors.extend(before);
         }
         self.members = members.clone();
@@ -299,7 +299,7 @@ impl Applied {
                 self.catalog
                     .failover_state
                     .source_changed(before.as_ref(), named);
-                self.catalog.paused &= injected(Bug::PauseForgotten);
+                self.catalog.paused = false;
                 self.catalog.stood_down = None;
                 // The operator has overridden the refusal, so the source is treated as a new one.
                 if self.catalog.refusal.take().is_some() {

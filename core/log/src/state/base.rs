@@ -1,7 +1,6 @@
 //! Defines the base of a purged log: the state after the last purged entry. It is identical on
 //! every node, is carried in the purge entry, and is the entire content of a Raft snapshot.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, SegmentId, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
 use serde::{Deserialize, Serialize};
@@ -66,9 +65,7 @@ impl Base {
                 len: 0,
             };
         }
-        if !injected(Bug::PurgeForgetsGtids) {
-            applied.purged = applied.executed.clone();
-        }
+        applied.purged = applied.executed.clone();
         applied.first_file = Some(file.name.clone());
         Base { applied, term }
     }

@@ -8,7 +8,6 @@ mod schema_history;
 use std::collections::BTreeMap;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_log::state::catalog::Command;
 use serde::Serialize;
@@ -112,9 +111,10 @@ impl RequestHandler<'_> {
 
     pub(crate) fn expire(&mut self) {
         let now = self.node.now;
-        let late = self.requests.waiting.extract_if(.., |_, (_, deadline)| {
-            *deadline < now && !injected(Bug::RequestKept)
-        });
+        let late = self
+            .requests
+            .waiting
+            .extract_if(.., |_, (_, deadline)| *deadline < now);
         let late: Vec<u64> = late.map(|(_, (token, _))| token).collect();
         for token in late {
             self.refuse(

@@ -54,8 +54,7 @@ impl Consensus {
             );
         }
         let raft = &mut self.raft.raft;
-        let stays = raft.promotable() || injected(Bug::LeavingLeaderStays);
-        if !stays && raft.state != StateRole::Follower {
+        if !raft.promotable() && raft.state != StateRole::Follower {
             let term = raft.term;
             raft.become_follower(term, 0);
             self.reset_election_timeout(node);

@@ -2,7 +2,6 @@
 //! until the seal is durable, and on a leader whose disk is far behind. Meanwhile, a leader still
 //! sends heartbeats and entries, and a follower sends keepalives.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use serde::Serialize;
 
@@ -23,9 +22,7 @@ impl ReplicationHandler<'_> {
     /// without the leader's disk, so one pending state per commit would soon fill the queue, and a
     /// node with a full queue stops responding.
     pub(super) fn is_batching(&self) -> bool {
-        self.replication.pending_batches() >= LEADER_PENDING_MAX
-            && self.consensus.is_leader()
-            && !injected(Bug::StatesPileUp)
+        self.replication.pending_batches() >= LEADER_PENDING_MAX && self.consensus.is_leader()
     }
 
     pub(super) fn send_while_stalled(&mut self) {
@@ -36,7 +33,7 @@ impl ReplicationHandler<'_> {
             since: self.node.now,
             seen: 0,
         });
-        if !is_sure || injected(Bug::SilentBetweenSegments) {
+        if !is_sure {
             return;
         }
         let waiting = &mut self.consensus.raft.raft.msgs;

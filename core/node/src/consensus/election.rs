@@ -1,7 +1,6 @@
 //! Controls elections: deterministic timeouts, leadership transfer, and the unanimous vote that a
 //! cluster needs until its log has the voters' disk IDs.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::NodeId;
 use kingbus_log::members::Role;
 use raft::eraftpb::{Message, MessageType};
@@ -138,9 +137,7 @@ impl Consensus {
     /// Whether the log lacks the disk ID of any voter, so that an election needs every vote.
     pub(crate) fn needs_unanimous_vote(&self, node: &NodeState) -> bool {
         let mut members = self.latest_members(node).iter();
-        let lacks_disk_id =
-            members.any(|member| member.role == Role::Voter && member.disk.is_none());
-        lacks_disk_id && !injected(Bug::FoundedByQuorum)
+        members.any(|member| member.role == Role::Voter && member.disk.is_none())
     }
 }
 

@@ -152,9 +152,8 @@ impl ReplicationHandler<'_> {
         }
         // An entry of the current term matches the leader's log, and so does everything before it.
         let own_term = raft.raft_log.term(both.0) == Ok(raft.term);
-        let counts = own_term || injected(Bug::OtherTermCounted);
         let leader = NodeId(raft.leader_id);
-        if counts
+        if own_term
             && self.are_quorum(leader, self.node.config.id)
             && !self.has_unapplied_conf_change(both)
         {

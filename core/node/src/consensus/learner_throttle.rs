@@ -5,7 +5,6 @@
 //! heartbeat responses are withheld from Raft, which would otherwise send more entries for each of
 //! them.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS};
 use kingbus_log::members::Role;
 use raft::eraftpb::{Message, MessageType};
@@ -68,7 +67,6 @@ impl ReplicationHandler<'_> {
         let member = self.node.members().get(to);
         let is_learner = member.is_some_and(|member| member.role == Role::Learner);
         let is_throttled = is_learner && lags_far && !message.entries.is_empty();
-        let is_throttled = is_throttled && !injected(Bug::LearnerNotPaced);
         if !is_throttled && !self.replication.throttle.has_queued_for(to) {
             return Some(message);
         }

@@ -14,9 +14,6 @@ use crate::state::{Effects, NodeState};
 
 impl Consensus {
     pub(super) fn hard_state(&self) -> HardState {
-        if injected(Bug::SegmentForgetsVote) {
-            return HardState::default();
-        }
         let hard = self.raft.raft.hard_state();
         HardState {
             term: hard.term,

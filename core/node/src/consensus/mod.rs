@@ -20,7 +20,6 @@ mod snapshot;
 mod storage;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, SegmentId, Span, Term, Tick};
 use kingbus_log::Recovered;
 use kingbus_log::state::index::Row;
@@ -228,8 +227,6 @@ impl Consensus {
     /// Whether Raft's last entry, written or not, has been applied.
     pub(crate) fn is_all_applied(&self, node: &NodeState) -> bool {
         node.applied.index == self.last_index()
-            || injected(Bug::RepeatedGtidCounted)
-            || injected(Bug::RefusedEpochForgotten)
     }
 
     /// Returns the leader, unless none is known or this node has withdrawn from the cluster.

@@ -1,6 +1,5 @@
 //! Passes messages from other nodes to Raft, and drops them while the disk is backlogged.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, Term};
 use raft::eraftpb::{Message, MessageType};
 
@@ -28,8 +27,7 @@ impl Consensus {
             return;
         }
         let acknowledged = (Term(raft.term), Index(answer.index));
-        let needless = only_commits || injected(Bug::AnsweredOnce);
-        if needless && self.acknowledged == acknowledged {
+        if only_commits && self.acknowledged == acknowledged {
             raft.msgs.pop();
         }
         self.acknowledged = acknowledged;

@@ -199,9 +199,7 @@ impl ReplicationHandler<'_> {
     fn take_ready(&mut self) -> Batch {
         let mut ready = self.consensus.raft.ready();
         let messages = ready.take_messages();
-        let hard = ready
-            .hs()
-            .filter(|_| ready.must_sync() && !injected(Bug::VoteNotWritten));
+        let hard = ready.hs().filter(|_| ready.must_sync());
         let hard = hard.map(|hs| HardState {
             term: hs.term,
             vote: hs.vote,
@@ -286,7 +284,7 @@ impl ReplicationHandler<'_> {
         if let Some(last) = submitted.committed {
             self.consensus.raft.advance_apply_to(last.0);
         }
-        if self.replication.writer.all_durable() || injected(Bug::SyncNotAwaited) {
+        if self.replication.writer.all_durable() {
             self.release_durable(submitted.seq);
         }
     }
@@ -297,7 +295,7 @@ impl ReplicationHandler<'_> {
             .replication
             .pending
             .front()
-            .is_some_and(|pending| pending.seq <= seq || injected(Bug::AllSettledAtOnce))
+            .is_some_and(|pending| pending.seq <= seq)
         {
             let pending = self
                 .replication

@@ -1,7 +1,6 @@
 //! Wraps outgoing messages in envelopes and sends them.
 
 use bytes::Bytes;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId};
 use kingbus_base::version::Version;
 use raft::eraftpb::{Message, MessageType};
@@ -94,7 +93,7 @@ impl Consensus {
 impl ReplicationHandler<'_> {
     /// Sends messages, preserving the order for each peer. Peers with replicas go first.
     pub(super) fn send(&mut self, mut messages: Vec<Message>) {
-        if self.node.is_withdrawn() && !injected(Bug::CorruptNodeAnswers) {
+        if self.node.is_withdrawn() {
             return;
         }
         messages.sort_by_key(|message| {
@@ -151,7 +150,7 @@ impl ReplicationHandler<'_> {
             message.msg_type,
             MessageType::MsgAppend | MessageType::MsgSnapshot
         );
-        if !carries || cluster_version == Version::FIRST || injected(Bug::SentToOlderProgram) {
+        if !carries || cluster_version == Version::FIRST {
             return true;
         }
         match self.peers.supported_version(self.node, NodeId(message.to)) {

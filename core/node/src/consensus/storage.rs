@@ -5,7 +5,6 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Term};
 use kingbus_log::state::index::{Content, Row};
 use kingbus_log::state::meta::Meta;
@@ -104,9 +103,7 @@ impl RaftLog {
             self.first <= index && index <= self.last().next(),
             "the log has no gap"
         );
-        if !injected(Bug::RaftEntriesKept) {
-            self.metas.truncate((index.0 - self.first.0) as usize);
-        }
+        self.metas.truncate((index.0 - self.first.0) as usize);
         while self.terms.last().is_some_and(|(first, _)| *first >= index) {
             self.terms.pop();
         }
@@ -226,9 +223,7 @@ fn entry_of(row: &Row) -> Entry {
         Content::Empty => {}
         Content::Command | Content::Chunk(_) => set_entry_span(&mut entry, row.span),
         Content::Members => {
-            if !injected(Bug::EntryTypeForgotten) {
-                entry.set_entry_type(EntryType::EntryConfChangeV2);
-            }
+            entry.set_entry_type(EntryType::EntryConfChangeV2);
             set_entry_span(&mut entry, row.span);
         }
     }

@@ -20,7 +20,6 @@ use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::{NodeReport, ReplicaReport, Report};
 use kingbus_api::states::{Commits, NodeRole};
 use kingbus_api::status::SourceStatus;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
@@ -227,9 +226,7 @@ impl Health {
     /// Returns this node's alerts whose condition has lasted long enough to be reported.
     pub(crate) fn own_alerts(&self, node: &NodeState) -> Vec<Alert> {
         let conditions = self.conditions.iter();
-        let holds = |since: Tick| {
-            since.after_ms(ALERT_DELAY_MS) <= node.now || injected(Bug::AlertToldAtOnce)
-        };
+        let holds = |since: Tick| since.after_ms(ALERT_DELAY_MS) <= node.now;
         let due = conditions.filter(|(_, (since, _))| holds(*since));
         let alerts = due.map(|((kind, _), (since, text))| Alert {
             kind: *kind,
@@ -322,7 +319,7 @@ impl Health {
         let mut all = self.own_alerts(node);
         for (id, (at, report)) in &self.reports {
             let for_ms = node.ms_since(*at);
-            if for_ms <= UNREACHABLE_AFTER_MS || injected(Bug::SilenceNotFound) {
+            if for_ms <= UNREACHABLE_AFTER_MS {
                 all.extend(report.iter().flat_map(|report| report.alerts.clone()));
                 continue;
             }

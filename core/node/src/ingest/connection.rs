@@ -34,7 +34,7 @@ impl Ingest {
     /// Discards leadership confirmations from before the process was suspended.
     pub(crate) fn discard_confirmation(&mut self, node: &NodeState) {
         let has_asked = matches!(self.state, State::Confirming(_) | State::Confirmed(_));
-        if has_asked && !injected(Bug::OldConfirmationCounts) {
+        if has_asked {
             // No request was sent at that tick, so no response matches until the request is
             // repeated.
             self.state = State::Confirming(node.now.after_ms(1));
@@ -70,7 +70,7 @@ impl IngestHandler<'_> {
                 self.confirm_leadership();
             }
             State::AwaitingApply(facts) => {
-                if self.consensus.is_all_applied(self.node) || injected(Bug::SourceJudgedEarly) {
+                if self.consensus.is_all_applied(self.node) {
                     let facts = (**facts).clone();
                     self.established(facts);
                 }
@@ -107,9 +107,6 @@ impl IngestHandler<'_> {
     /// that it is the leader, and would displace the new leader's connection, so a quorum must
     /// confirm leadership first.
     fn confirm_leadership(&mut self) {
-        if injected(Bug::LeadNotConfirmed) {
-            return self.connect();
-        }
         self.ingest.state = State::Confirming(self.node.now);
         self.consensus
             .confirm_leadership(Confirmation::Connect(self.node.now));
@@ -150,7 +147,7 @@ impl IngestHandler<'_> {
         self.ingest.queue.clear();
         self.ingest.proposed.clear();
         self.ingest.ahead = None;
-        self.ingest.semi_sync &= injected(Bug::SemiSyncStays);
+        self.ingest.semi_sync = false;
         self.ingest.waits = None;
         self.ingest.lagging = None;
         self.ingest.caught_up_since = None;
@@ -273,7 +270,7 @@ impl IngestHandler<'_> {
                 let is_own = last.gtid.tsid.uuid == identity.server_uuid;
                 let is_there =
                     !self.ingest.source_purged.contains(&last.gtid) && !last_is_unavailable;
-                of_source && is_own && is_there && !injected(Bug::LastNotCompared)
+                of_source && is_own && is_there
             });
             let newest_existing = self.ingest.unlinked_file;
             let has_unverified_last =

@@ -11,7 +11,6 @@
 //! A leader with high latency to the source asks the other voters to measure theirs, and transfers
 //! leadership to one that is much closer, because every semi-sync commit pays that latency.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Epoch, NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
 use serde::Serialize;
@@ -87,7 +86,6 @@ impl IngestHandler<'_> {
     pub(super) fn source_not_reached(&mut self) {
         if let Some(connected_voter) = self.ingest.reachability.connected_voter.take()
             && !self.consensus.is_transferring()
-            && !injected(Bug::UnreachedSourceKept)
         {
             self.consensus.transfer_leader(connected_voter);
         }

@@ -162,7 +162,6 @@ impl IngestHandler<'_> {
     /// Acts on a problem that a source connection detected.
     pub(super) fn handle_mismatch(&mut self, mismatch: HistoryMismatch) {
         match mismatch {
-            HistoryMismatch::Lost(_) if injected(Bug::RefusalForgotten) => {}
             HistoryMismatch::Lost(lost) => {
                 let source = self.ingest.server_uuid.unwrap_or_default();
                 self.ingest.refusal = Some(Refusal { source, lost });
@@ -213,10 +212,8 @@ fn check_can_resume(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> 
 /// Checks that the source has all GTIDs in `have`.
 fn check_has_all(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
     let mut errant = have.minus(&facts.executed);
-    if !injected(Bug::OwnedIgnored) {
-        errant.subtract(&facts.owned);
-    }
-    if errant.is_empty() || injected(Bug::LackingSourceAccepted) {
+    errant.subtract(&facts.owned);
+    if errant.is_empty() {
         return Ok(());
     }
     let lost = errant.of_uuid(facts.server_uuid);

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use kingbus_api::dump::DumpRequest;
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::facts::{SourceFacts, SourceVariables};
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, Epoch, NodeId, ReplicaId, Slice, Span};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
@@ -69,7 +68,7 @@ impl PeerInput {
     /// is accepted only if its sender is `of`.
     pub fn over_connection_of(of: NodeId, envelope: Envelope) -> PeerInput {
         let says = envelope.from;
-        match says == of || injected(Bug::ImpostorHeard) {
+        match says == of {
             true => PeerInput::Message(envelope),
             false => {
                 PeerInput::IdentityMismatch(format!("node {of} sends messages of node {says}"))

@@ -1,7 +1,6 @@
 //! Rebuilds the index when it fails. The index is derived data, so the node keeps its log and its
 //! vote in the meantime.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{SegmentId, Tick};
 use kingbus_log::{Job, Reindexed, StableLog};
 use serde::Serialize;
@@ -131,8 +130,6 @@ impl MaintenanceHandler<'_> {
         }
         self.maintenance.reindexing = None;
         self.purge.restart_lookup();
-        if !injected(Bug::QuestionsNotRepeated) {
-            self.reads.reissue_index_reads(self.out);
-        }
+        self.reads.reissue_index_reads(self.out);
     }
 }

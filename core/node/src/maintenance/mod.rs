@@ -20,7 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kingbus_base::checksum::crc32c;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, Span, Tick};
 use kingbus_log::{
     Checked, CorruptRange, Done, Job, LogPosition, Recovered, StableLog, record_start,
@@ -96,10 +95,7 @@ impl Maintenance {
     pub(crate) fn new(recovered: &Recovered) -> Maintenance {
         let mut maintenance = Maintenance {
             suspects: recovered.passed.into_iter().collect(),
-            reindexing: recovered
-                .unindexed
-                .filter(|_| !injected(Bug::IndexNotMadeAfterStart))
-                .map(Reindexing::after),
+            reindexing: recovered.unindexed.map(Reindexing::after),
             ..Maintenance::default()
         };
         let notes = recovered.notes.split_last_chunk();
@@ -108,10 +104,9 @@ impl Maintenance {
                 postcard::from_bytes::<(u8, _, Vec<CorruptRange>)>(notes)
         {
             maintenance.scrub.pass = pass;
-            let known = ranges
-                .into_iter()
-                .filter(|_| !injected(Bug::CorruptRangesForgotten));
-            known.for_each(|corrupt_range| maintenance.corrupt_ranges.add(corrupt_range.into()));
+            for range in ranges {
+                maintenance.corrupt_ranges.add(range.into());
+            }
         }
         maintenance
     }

@@ -143,7 +143,7 @@ impl MaintenanceHandler<'_> {
         let due = known
             .due
             .max(self.maintenance.repair_ended.after_ms(pause_ms));
-        if self.node.now < due && !injected(Bug::RepairsHurry) {
+        if self.node.now < due {
             return None;
         }
         let others = self
@@ -182,7 +182,7 @@ impl MaintenanceHandler<'_> {
         if let Some((_, until)) = repair.pending {
             if until < self.node.now {
                 repair.pending = None;
-                repair.is_answered &= injected(Bug::SilenceIsDenial);
+                repair.is_answered = false;
             }
             return;
         }
@@ -208,7 +208,7 @@ impl MaintenanceHandler<'_> {
                     [member],
                 );
             }
-            (None, Some(file)) if !injected(Bug::ArchiveNotAsked) => {
+            (None, Some(file)) => {
                 repair.pending = Some((None, self.node.now.after_ms(ARCHIVE_MS)));
                 let (file, rows) = (Box::new(file.clone()), checked.lacking.clone());
                 self.out
@@ -246,8 +246,7 @@ impl MaintenanceHandler<'_> {
             .flaws
             .iter()
             .any(|corrupt_range| corrupt_range.reaches >= self.replication.writer().segment());
-        let is_stale =
-            self.replication.writer().begins() != log.first && !injected(Bug::PurgedEntriesPadded);
+        let is_stale = self.replication.writer().begins() != log.first;
         if !is_open && !is_stale && !self.replication.writer().sealed() {
             repair.sealed = Some((log, self.replication.writer().last_seq()));
         } else if !self.node.is_nearly_full() {

@@ -6,7 +6,6 @@
 //! mistake during an upgrade. Such a member receives no entries, reports why it is not serving, and
 //! resumes once it is upgraded.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
@@ -60,7 +59,6 @@ impl MembershipHandler<'_> {
             let is_ready =
                 |id| id == self.node.config.id || self.peers.supports_now(self.node, id, *version);
             self.node.applied.members.iter().all(|one| is_ready(one.id))
-                || injected(Bug::VersionRaisedEarly)
         };
         let highest = (next.0..=self.node.config.supported_version.0)
             .map(Version)

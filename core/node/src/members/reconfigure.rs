@@ -5,7 +5,6 @@
 //! the change is still there to notify the others.
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, Tick};
 use kingbus_base::version::Version;
 use kingbus_log::members::{MemberChange, Members, MembersError, Reconfiguration, same_conf};
@@ -93,9 +92,6 @@ impl MembershipHandler<'_> {
 
     /// On the leader, promotes one learner that is marked for promotion, if any is ready.
     pub(crate) fn promote_caught_up(&mut self) {
-        if injected(Bug::NeverPromoted) {
-            return;
-        }
         for id in self.node.members().future_voters().collect::<Vec<_>>() {
             // A refused promotion is retried with the next health report.
             if self.propose_change(&[MemberChange::Promote(id)]).is_ok() {
@@ -108,7 +104,7 @@ impl MembershipHandler<'_> {
     /// could neither complete nor be rolled back.
     fn check_quorums(&self, members: &Members) -> Result<(), Refusal> {
         // Nodes send no health reports in the first cluster version.
-        if self.node.applied.cluster_version < Version::SECOND || injected(Bug::QuorumNotAsked) {
+        if self.node.applied.cluster_version < Version::SECOND {
             return Ok(());
         }
         let voters = members.voters().chain(members.outgoing());
@@ -185,10 +181,7 @@ impl MembershipHandler<'_> {
             .health
             .report_of(id)
             .is_some_and(|report| report.checked);
-        match is_checked
-            || self.node.applied.cluster_version < Version::SECOND
-            || injected(Bug::PromotedUnchecked)
-        {
+        match is_checked || self.node.applied.cluster_version < Version::SECOND {
             true => Ok(()),
             false => Err(Refusal::new(
                 ErrorCode::NotCaughtUp,
@@ -214,9 +207,9 @@ impl MembershipHandler<'_> {
             self.consensus.propose_members(self.node, &entry);
         } else if let Some(entry) = self.own_address_change() {
             self.consensus.propose_members(self.node, &entry);
-        } else if self.node.applied.members.is_joint() && !injected(Bug::JointNeverLeft) {
+        } else if self.node.applied.members.is_joint() {
             let stays = self.node.applied.members.is_voter(self.node.config.id);
-            if stays || injected(Bug::LeavingLeaderStays) {
+            if stays {
                 let entry = self.node.applied.members.leave();
                 self.consensus.propose_members(self.node, &entry);
             } else {

@@ -14,7 +14,6 @@
 use std::collections::BTreeSet;
 
 use kingbus_api::refusal::ErrorCode;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, NodeId};
 use kingbus_log::members::{MemberChange, Role};
 
@@ -122,7 +121,7 @@ impl MembershipHandler<'_> {
             let id = NodeId(old.0.saturating_add(self.node.config.options.rejoin_step));
             let address = member.address.clone();
             let votes = member.role == Role::Voter || member.becomes_voter;
-            let comes = match votes && !injected(Bug::RejoinLosesVote) {
+            let comes = match votes {
                 true => MemberChange::AddVoter { id, address },
                 false => MemberChange::Add { id, address },
             };

@@ -83,9 +83,7 @@ impl Node {
         }
         let applied = self.state.applied.index;
         let keep = self.state.config.recent_rows_max;
-        if !injected(Bug::MetasKept) {
-            self.consensus.evict_applied(applied, keep);
-        }
+        self.consensus.evict_applied(applied, keep);
         self.readers.freshness.caught_up_to(applied);
     }
 

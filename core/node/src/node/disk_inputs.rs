@@ -59,7 +59,6 @@ impl Node {
             .consensus
             .unapplied(&self.state)
             .any(|meta| meta.row.span == span)
-            || injected(Bug::CorruptRangeCostsVote)
         {
             self.state.disk.corrupt = Some(text);
             return;

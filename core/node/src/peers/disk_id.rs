@@ -13,7 +13,6 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, NodeId};
 use kingbus_log::members::Members;
 use serde::Serialize;
@@ -79,9 +78,6 @@ impl Peers {
         consensus: &Consensus,
         envelope: &Envelope,
     ) -> bool {
-        if injected(Bug::EmptiedDiskCounts) {
-            return false;
-        }
         let (from, term) = (envelope.from, consensus.term());
         let known = self.disk_id(node, consensus, from);
         if known.is_some() {
@@ -104,9 +100,7 @@ impl Peers {
         consensus: &Consensus,
         envelope: &Envelope,
     ) -> Result<(), Rejection> {
-        let known = envelope
-            .receiver_disk
-            .filter(|_| !injected(Bug::EmptiedDiskCounts));
+        let known = envelope.receiver_disk;
         let Some(known) = known.filter(|known| node.disk.id != Some(*known)) else {
             return Ok(());
         };

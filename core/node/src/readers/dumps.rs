@@ -94,7 +94,7 @@ impl DumpHandler<'_> {
                 .push_back(Effect::Replica(ReplicaEffect::Close { replica }));
         }
         let missing = self.node.applied.purged.minus(&request.executed);
-        if request.place.is_none() && !missing.is_empty() && !injected(Bug::PurgedNotMissed) {
+        if request.place.is_none() && !missing.is_empty() {
             let text = purged_text(&request.executed, &missing);
             return self.refuse(replica, DumpError::Purged, text);
         }
@@ -114,7 +114,7 @@ impl DumpHandler<'_> {
             .replicas
             .cursors
             .iter()
-            .find(|(_, cursor)| same(cursor) && !injected(Bug::OldDumpKept))
+            .find(|(_, cursor)| same(cursor))
             .map(|(id, _)| *id);
         if let Some(old) = old {
             self.replicas.cursors.remove(&old);
@@ -192,9 +192,6 @@ impl DumpHandler<'_> {
     /// Closes the dumps that still need entries that were just purged. When they reconnect, they
     /// get an error that names what is missing.
     pub(crate) fn end_purged_cursors(&mut self) {
-        if injected(Bug::PurgedUnderReader) {
-            return;
-        }
         let first = self.node.applied.first();
         let ended = self
             .replicas

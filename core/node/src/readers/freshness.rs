@@ -158,7 +158,7 @@ impl ServingHandler<'_> {
         if self.node.applied.index < self.node.applied.first() {
             return Some("this node is being brought up: it has no binlog yet".to_owned());
         }
-        if injected(Bug::StaleNodeServes) || self.serves_without_leader() {
+        if self.serves_without_leader() {
             return None;
         }
         let misses = injected(Bug::ServesOnlyWithAll)

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::{FoundTransaction, SearchKey};
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, Span, Tick};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_binlog::scn::Scn;
@@ -501,8 +500,7 @@ impl SearchHandler<'_> {
     pub(crate) fn finish(&mut self, token: u64, found: Result<Box<FoundTransaction>, Refusal>) {
         let search = self.searches.0.remove(&token).expect("it is running");
         self.reads.forget_search(token);
-        let is_stale =
-            search.first != self.node.applied.first() && !injected(Bug::SearchIgnoresPurge);
+        let is_stale = search.first != self.node.applied.first();
         if is_stale && (found.is_ok() || search.deadline >= self.node.now) {
             return self.begin_search(token, search.search_key, search.deadline);
         }

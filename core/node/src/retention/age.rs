@@ -59,8 +59,7 @@ impl RetentionHandler<'_> {
         let identity = self.node.applied.catalog.identity.as_ref();
         let is_only_clock =
             self.node.is_only_voter() && identity.is_none_or(|of| of.version.starts_with("5."));
-        let is_confirmed =
-            clocks.len() > 1 || last.is_some() || is_only_clock || injected(Bug::OneClockBelieved);
+        let is_confirmed = clocks.len() > 1 || last.is_some() || is_only_clock;
         is_confirmed.then(|| last.map_or(most, |last| last.min(most)))
     }
 

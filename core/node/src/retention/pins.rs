@@ -1,6 +1,5 @@
 //! Determines which readers and nodes still pin old binlog.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Index;
 use kingbus_log::state::consumers::ARCHIVE;
 
@@ -67,15 +66,13 @@ impl RetentionHandler<'_> {
             (needs, Some(text))
         });
         let consumers = self.node.applied.catalog.consumers.iter();
-        let consumers = consumers
-            .filter(|_| !injected(Bug::ConsumerNotHeld))
-            .map(|consumer| {
-                let text = format!(
-                    "the consumer {} has read up to {}",
-                    consumer.name, consumer.scn
-                );
-                (consumer.entry, Some(text))
-            });
+        let consumers = consumers.map(|consumer| {
+            let text = format!(
+                "the consumer {} has read up to {}",
+                consumer.name, consumer.scn
+            );
+            (consumer.entry, Some(text))
+        });
         let others = self
             .consensus
             .all_progress()

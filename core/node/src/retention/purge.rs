@@ -80,10 +80,8 @@ impl Purge {
     /// Records that write `seq` makes entry `below` the start of the log.
     pub(crate) fn begun(&mut self, seq: u64, below: Index) {
         let located = match self.stage {
-            Stage::Rotating { located, .. } if !injected(Bug::SecondPurgeMissed) => located,
-            Stage::Idle | Stage::Locating { .. } | Stage::Rotating { .. } | Stage::Begun { .. } => {
-                below
-            }
+            Stage::Rotating { located, .. } => located,
+            Stage::Idle | Stage::Locating { .. } | Stage::Begun { .. } => below,
         };
         self.stage = Stage::Begun {
             seq,

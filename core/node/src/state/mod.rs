@@ -6,7 +6,6 @@ mod disk_space;
 use std::collections::VecDeque;
 
 use kingbus_api::retention::Limits;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, NodeId, TICK_MS, Tick};
 use kingbus_log::members::{Members, Role};
 use kingbus_log::state::applied::Applied;
@@ -94,13 +93,12 @@ impl NodeState {
     /// Whether the node has withdrawn from the cluster because its disk is corrupt. It does not
     /// even send the messages it prepared before the corruption was detected.
     pub(crate) fn is_withdrawn(&self) -> bool {
-        self.disk.corrupt.is_some() && !injected(Bug::CorruptNodeVotes)
+        self.disk.corrupt.is_some()
     }
 
     /// Returns the reason if this node must not serve its data at all.
     pub(crate) fn untrusted_reason(&self) -> Option<&str> {
-        let corrupt = self.disk.corrupt.as_deref();
-        corrupt.filter(|_| !injected(Bug::CorruptNodeServes))
+        self.disk.corrupt.as_deref()
     }
 
     /// Whether the log rejects new entries until the index has caught up.

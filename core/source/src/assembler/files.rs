@@ -128,7 +128,7 @@ impl Assembler {
         let first = std::mem::take(&mut self.first);
         let known = self.stored.as_ref().map(|stored| stored.mark);
         let is_stored = self.header == FileHeader::Stored;
-        let is_known = known == Some(self.head.mark()) || injected(Bug::FileHeadNotCompared);
+        let is_known = known == Some(self.head.mark());
         let goes_on = is_stored && is_known || self.header == FileHeader::Before;
         if let Some(last) = self.last.filter(|_| !goes_on) {
             let lost = GtidSet::of(last.gtid);

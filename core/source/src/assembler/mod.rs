@@ -7,7 +7,6 @@ mod files;
 use bytes::Bytes;
 use bytes::buf::Limit;
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Epoch;
 use kingbus_binlog::event::boundary::{Boundary, Step};
 use kingbus_binlog::event::crc::{self, Crc};
@@ -126,7 +125,7 @@ impl Assembler {
     /// Returns the next chunk with its sequence number. Call it until None after new events and
     /// after `committed`.
     pub fn poll(&mut self) -> Option<(u64, Bytes)> {
-        let hold_back = self.header == FileHeader::Begun && !injected(Bug::FileHeaderAlone);
+        let hold_back = self.header == FileHeader::Begun;
         self.chunks.poll(hold_back)
     }
 

@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 use kingbus_base::injected::{Bug, injected};
-use kingbus_base::types::Span;
 use kingbus_binlog::event::{
     for_mid_file_start, make_heartbeat, make_heartbeat_v2, make_rotate, without_created,
 };
@@ -33,7 +32,7 @@ impl Cursor {
         if self
             .announced
             .as_ref()
-            .is_some_and(|known| known.ordinal == ordinal || injected(Bug::FileNotAnnounced))
+            .is_some_and(|known| known.ordinal == ordinal)
         {
             return Some(Announcement {
                 head: Bytes::new(),
@@ -59,11 +58,9 @@ impl Cursor {
         let mut head = make_rotate(view.server_id, &file.name, at, checksum);
         let mut header_len = 0;
         let begins = file.first == self.next;
-        let lands = !begins && !injected(Bug::JumpForgetsFile);
-        if self.announced.is_none() || lands {
+        if self.announced.is_none() || !begins {
             // The header that was read may belong to an earlier file.
-            let right = |span: Span| span == file.span || injected(Bug::HeaderOfOtherFile);
-            let header = self.header.take().filter(|(span, _)| right(*span));
+            let header = self.header.take().filter(|(span, _)| *span == file.span);
             let Some((_, entry)) = header else {
                 self.file = Some(file.clone());
                 self.ask(ReadRequest::Header(file.span), effects);
@@ -104,7 +101,7 @@ impl Cursor {
     fn has_first(&self, file: &BinlogFile, position: u64, view: &View<'_>) -> bool {
         let begins_in = self.begins_in.as_ref();
         let names_file = begins_in.is_some_and(|(named, _)| *named == file.ordinal);
-        if names_file || self.request.executed.is_empty() || injected(Bug::RestartTold) {
+        if names_file || self.request.executed.is_empty() {
             return false;
         }
         if position > FIRST_POSITION + u64::from(file.header_len) {
@@ -121,7 +118,7 @@ impl Cursor {
     /// replica has been sent the end of that file, a ROTATE back to it comes first: a heartbeat for
     /// an unexpected file is an error that stops the replica (`rpl_replica.cc` in MySQL 9).
     pub(crate) fn heartbeat(&mut self, position: u64, view: &View<'_>) -> Bytes {
-        let rotated = std::mem::take(&mut self.rotated) && !injected(Bug::RotateForgotten);
+        let rotated = std::mem::take(&mut self.rotated);
         let file = self
             .announced
             .as_ref()

@@ -48,9 +48,7 @@ impl Cursor {
         if nothing_new && !new_file {
             return self.skip_chunk(chunk, view, effects);
         }
-        let some_known = chunk.part == Part::Whole
-            && self.remaining.intersects(&chunk.gtids)
-            && !injected(Bug::KnownSentInChunk);
+        let some_known = chunk.part == Part::Whole && self.remaining.intersects(&chunk.gtids);
         if some_known && self.table.is_none() {
             return self.ask(ReadRequest::Table(span), effects);
         }
@@ -65,7 +63,7 @@ impl Cursor {
         self.position = chunk.end_position;
         self.in_flight.at(self.next);
         for slice in self.slices(span, chunk) {
-            self.skipped |= slice.from > chunk.events_from && !injected(Bug::SkipInChunkUntold);
+            self.skipped |= slice.from > chunk.events_from;
             // The announcement may already contain the file's header.
             let from = slice
                 .from

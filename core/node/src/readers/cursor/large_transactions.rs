@@ -1,7 +1,6 @@
 //! Handles transactions that span several chunks. Such a transaction is sent only once its last
 //! part is stored.
 
-use kingbus_base::injected::{Bug, injected};
 use kingbus_log::chunk::Part;
 use kingbus_log::state::index::Content;
 
@@ -25,7 +24,6 @@ impl Cursor {
                         self.probe = None;
                         return Step::Progressed;
                     }
-                    Part::Whole | Part::First if injected(Bug::AbortedPartSent) => {}
                     Part::Whole | Part::First => break,
                 },
                 Content::Chunk(_) | Content::Command | Content::Members | Content::Empty => {}

@@ -283,7 +283,7 @@ impl Cursor {
     /// Returns the cluster's GTIDs that the client is missing, as far as this node knows, or `None`
     /// if it started from a binlog position.
     pub(crate) fn missing_gtids(&self, view: &View<'_>) -> Option<GtidSet> {
-        if self.at_end(view) || injected(Bug::LackingForgotten) {
+        if self.at_end(view) {
             return Some(GtidSet::new());
         }
         let sent = self.sent.as_ref()?;
@@ -338,7 +338,7 @@ impl Cursor {
     }
 
     fn step(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) -> Step {
-        if self.credit <= 0 && !injected(Bug::CreditIgnored) {
+        if self.credit <= 0 {
             return Step::Wait;
         }
         if !matches!(self.start, Start::Found) {
