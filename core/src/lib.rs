@@ -9,6 +9,7 @@ pub use kingbus_failover as failover;
 pub use kingbus_log as log;
 pub use kingbus_node as node;
 pub use kingbus_protocol as protocol;
+pub use kingbus_restore as restore;
 pub use kingbus_rows as rows;
 pub use kingbus_server as server;
 pub use kingbus_source as source;

@@ -7,6 +7,7 @@ mod bounds;
 mod catalog;
 mod change_memory;
 mod cluster;
+mod completeness;
 mod corpus;
 mod disconnected_replicas;
 mod dump_by_position;

@@ -126,6 +126,7 @@ fn members() -> Members {
 
 fn applied() -> Applied {
     Applied {
+        commit_times: None,
         index: Index(40),
         executed: set("A:1-90,A:urgent:5"),
         purged: set("A:1-20"),

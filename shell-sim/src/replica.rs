@@ -221,6 +221,7 @@ impl Replica {
             checksum: self.checksum(),
             clock: false,
             over_holes: false,
+            only: None,
         }
     }
 

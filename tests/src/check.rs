@@ -115,7 +115,8 @@ pub fn assert_same_data(source: &Server, replica: &Server) {
     );
 }
 
-fn checksums(server: &Server) -> Vec<(String, Option<u64>)> {
+/// Returns the checksum of each table outside the system schemas.
+pub fn checksums(server: &Server) -> Vec<(String, Option<u64>)> {
     let tables: Vec<String> = server.rows(
         "SELECT CONCAT('`', table_schema, '`.`', table_name, '`') FROM information_schema.tables \
          WHERE table_type = 'BASE TABLE' \

@@ -38,6 +38,7 @@ mod recorded;
 mod recover;
 mod released_data;
 mod repair;
+mod restore;
 mod rolling_upgrade;
 mod semi_sync;
 mod source_faults;

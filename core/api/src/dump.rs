@@ -3,7 +3,24 @@
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::event::MAGIC;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
+
+/// Separates an account's name from an SCN. A client that logs in as `repl+until=42` is sent nothing
+/// after transaction 42. A replica stores its user name, so unlike `START REPLICA UNTIL` this limit
+/// survives a restart.
+const UNTIL: &str = "+until=";
+
+/// Returns the login name for a dump that ends with this transaction.
+pub fn user_until(user: &str, last: Scn) -> String {
+    format!("{user}{UNTIL}{last}")
+}
+
+/// Splits a name from [`user_until`] into the account and the SCN.
+pub fn split_until(name: &str) -> Option<(&str, Scn)> {
+    let (user, last) = name.rsplit_once(UNTIL)?;
+    Some((user, Scn(last.parse().ok()?)))
+}
 
 /// A client's COM_BINLOG_DUMP_GTID or COM_BINLOG_DUMP request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,9 +51,24 @@ pub struct DumpRequest {
     pub clock: bool,
     /// Whether the client accepts the named file even if it is only partly stored.
     pub over_holes: bool,
+    /// Send no transaction outside this set.
+    pub only: Option<GtidSet>,
 }
 
 impl DumpRequest {
+    /// Limits the dump to these transactions. Such a client is restoring a backup, so it loses its
+    /// identity: it displaces no replica, and is not missed when it disconnects.
+    pub fn limit_to(&mut self, gtids: GtidSet) {
+        (self.only, self.uuid, self.server_id) = (Some(gtids), None, 0);
+    }
+
+    /// Treats those of `gtids` that are beyond the limit as if the client had them.
+    pub fn skip_beyond_limit(&mut self, gtids: &GtidSet) {
+        if let Some(only) = &self.only {
+            self.executed.union(&gtids.minus(only));
+        }
+    }
+
     /// Creates a request for an in-process reader: everything stored from the start of a file
     /// onward.
     pub fn from_file(client: &str, file: &str) -> DumpRequest {
@@ -56,6 +88,7 @@ impl DumpRequest {
             checksum: true,
             clock: false,
             over_holes: true,
+            only: None,
         }
     }
 }

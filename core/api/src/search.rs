@@ -53,6 +53,8 @@ pub struct FoundTransaction {
     pub bytes: u64,
     /// Its commit time on the source, in Unix microseconds.
     pub committed_us: u64,
+    /// The ID of the server on which it originated.
+    pub server_id: u32,
     /// Whether the search was by time and nothing from before that time is stored.
     pub is_first: bool,
 }

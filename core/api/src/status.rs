@@ -150,6 +150,11 @@ pub struct SourceStatus {
     #[serde(default, with = "json_only")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<bool>"))]
     pub semi_sync_enabled: Option<bool>,
+    /// The cluster has everything that the source had committed this many milliseconds ago. Null if
+    /// unknown.
+    #[serde(default, with = "json_only")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
+    pub confirmed_ms: Option<u64>,
 }
 
 /// Omits a field from binary formats, where an older node could not skip it. A health report carries

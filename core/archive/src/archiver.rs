@@ -241,6 +241,7 @@ pub(super) mod tests {
     /// File `n` has transactions `10n - 9` to `10n`, and starts at entry `100n`.
     pub(crate) fn files(numbers: std::ops::RangeInclusive<u64>) -> Vec<ListedFile> {
         let file = |n| ListedFile {
+            commit_times: None,
             file: BinlogFile {
                 ordinal: n,
                 name: format!("b.{n}"),

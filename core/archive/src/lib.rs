@@ -25,6 +25,7 @@ mod rebuild_chunks;
 mod replay;
 mod search;
 mod splitter;
+mod time_search;
 
 pub use self::archiver::{Archiver, Conflict, LastScn, LogState, Round, Step};
 pub use self::backlog::{Backlog, BacklogMonitor, Notice};
@@ -37,3 +38,4 @@ pub use self::rebuild_chunks::ChunkRebuilder;
 pub use self::replay::{Next, Replay};
 pub use self::search::{Lookup, Match, TextSearch};
 pub use self::splitter::{Piece, Splitter, Transaction};
+pub use self::time_search::TimeSearch;

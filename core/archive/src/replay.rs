@@ -82,6 +82,7 @@ impl Replay {
 
     /// Chooses the first step, or the step after the file that just ended.
     pub fn choose(&mut self, inventory: &Inventory, oldest: &RetainedStart) -> Next {
+        self.request.skip_beyond_limit(&oldest.purged);
         let files = inventory.before(oldest);
         let last = self.file.as_ref().map(|file| &*file.manifest);
         let done = |file: &Arc<Manifest>| {

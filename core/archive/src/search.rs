@@ -58,6 +58,7 @@ impl Lookup {
                 position: done.position,
                 bytes: piece.end() - done.position,
                 committed_us: done.committed_us,
+                server_id: piece.head.server_id,
                 is_first: matches!(self.search_key, SearchKey::Time(_)) && self.transactions == 1,
             });
             self.before.add(done.gtid);

@@ -176,6 +176,7 @@ impl Model {
                 checksum: true,
                 clock: false,
                 over_holes: false,
+                only: None,
             },
         })
     }

@@ -26,6 +26,7 @@ use kingbus_base::buffers::{Buffer, CHUNK_BYTES_MAX};
 use kingbus_base::reader::Reader;
 use kingbus_base::types::Epoch;
 use kingbus_base::version::Unreadable;
+use kingbus_binlog::event::Header;
 use kingbus_binlog::gtid::{GNO_MAX, Gtid, Tag, Tsid, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -407,6 +408,24 @@ fn parse(body: &[u8]) -> Option<Chunk> {
         events_to: HEAD_LEN as u32 + events_len,
         transactions,
     })
+}
+
+impl Transaction {
+    /// Returns the header of its first event, given the events of the chunk in which it begins.
+    pub fn head(&self, events: &[u8]) -> Option<Header> {
+        Header::parse(events.get(self.offset as usize..)?)
+    }
+
+    /// Returns its commit time in Unix microseconds. Sources before MySQL 8.0 record only seconds,
+    /// in the header of the first event.
+    pub fn committed_us(&self, events: &[u8]) -> u64 {
+        match self.commit_timestamp {
+            0 => self
+                .head(events)
+                .map_or(0, |head| u64::from(head.timestamp) * 1_000_000),
+            us => us,
+        }
+    }
 }
 
 fn parse_table(reader: &mut Reader<'_>, events_len: u32) -> Option<Vec<Transaction>> {

@@ -79,5 +79,6 @@ pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest 
         checksum: true,
         clock: true,
         over_holes: false,
+        only: None,
     }
 }

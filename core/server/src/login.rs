@@ -3,6 +3,8 @@
 use std::hint;
 use std::sync::Arc;
 
+use kingbus_api::dump::split_until;
+use kingbus_binlog::scn::Scn;
 use kingbus_protocol::accounts::{self, Privileges, Requires};
 use kingbus_protocol::auth::{self, Password, Plugin, ServerKey, Verifier, crypt};
 
@@ -51,6 +53,15 @@ impl Account {
     pub(super) fn configured(&self) -> Vec<String> {
         let operator = self.operator.iter().map(|(name, _)| name);
         [&self.user].into_iter().chain(operator).cloned().collect()
+    }
+
+    /// Splits a login name such as `repl+until=42`, unless an account has exactly that name.
+    pub(super) fn split_until<'a>(&self, name: &'a [u8]) -> (&'a [u8], Option<Scn>) {
+        let split = std::str::from_utf8(name).ok().and_then(split_until);
+        match split.filter(|_| matches!(self.find(name), Principal::Nobody)) {
+            Some((user, last)) => (user.as_bytes(), Some(last)),
+            None => (name, None),
+        }
     }
 
     /// Looks up a user. Accounts in the configuration take precedence.
@@ -132,7 +143,7 @@ impl Login {
         secured: Requires,
     ) -> (Login, Step) {
         let mut login = Login {
-            who: account.find(response.user),
+            who: account.find(account.split_until(response.user).0),
             account,
             key,
             scramble: greeting.scramble,

@@ -103,10 +103,11 @@ impl Both {
         match rest {
             Err(text) => dump.refused = Some(text),
             Ok(rest) => {
-                let rest = self.store.dump(
-                    rest.place
-                        .map_or(Asked::Lacking(rest.executed), Asked::Place),
-                );
+                let rest = self.store.dump(match (rest.place, rest.only) {
+                    (Some(place), _) => Asked::Place(place),
+                    (None, Some(only)) => Asked::Limited(rest.executed, only),
+                    (None, None) => Asked::Lacking(rest.executed),
+                });
                 dump.events.extend(rest.events);
                 dump.made.extend(rest.made);
             }
@@ -185,6 +186,22 @@ proptest! {
             let (bytes, mut lookup) = (both.bytes(&file.name), Lookup::new(search_key, file));
             let ours = bytes.chunks(block).find_map(|one| lookup.take(one).expect("a file"));
             prop_assert_eq!(ours, Some(FoundTransaction { entry: Index(0), ..theirs.clone() }));
+        }
+    }
+
+    #[test]
+    fn limited_dump_has_nothing_after_its_limit(
+        shapes in prop::collection::vec(shape(), 0..5),
+        last in any::<Pick>(),
+        block in block(),
+    ) {
+        let both = Both::of(&shapes);
+        let all = both.oldest.purged.count() + 2;
+        let last = 1 + last.index(all as usize) as u64;
+        let expected = both.store.dump(Asked::Lacking(gtids(1, all).minus(&gtids(1, last))));
+        let asked = Asked::Limited(GtidSet::new(), gtids(1, last));
+        for dump in [both.store.dump(asked.clone()), both.dump(asked, block)] {
+            prop_assert!(transactions(&dump.events) == transactions(&expected.events));
         }
     }
 

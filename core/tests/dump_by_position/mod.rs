@@ -1,6 +1,7 @@
 //! Tests dumps that start at a file and position: the client gets the binlog from there onward.
 
 mod archived;
+mod by_time;
 mod cut;
 mod found;
 mod store;

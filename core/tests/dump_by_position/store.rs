@@ -50,11 +50,18 @@ pub(crate) enum Asked {
     Lacking(GtidSet),
     /// By GTID, starting at a file.
     LackingFrom(GtidSet, Coordinate),
+    /// By GTID, and limited to the second set.
+    Limited(GtidSet, GtidSet),
 }
 
 impl Asked {
     pub(crate) fn request(self) -> DumpRequest {
         let (place, by_gtid, executed) = match self {
+            Asked::Limited(executed, only) => {
+                let mut request = Asked::Lacking(executed).request();
+                request.limit_to(only);
+                return request;
+            }
             Asked::Place(place) => (Some(place), false, GtidSet::new()),
             Asked::Lacking(executed) => (None, true, executed),
             Asked::LackingFrom(executed, place) => (Some(place), true, executed),

@@ -10,6 +10,7 @@ use kingbus_core::log::chunk::{HEAD_LEN, Part};
 use kingbus_core::log::members::{Member, Members};
 use kingbus_core::log::state::applied::Applied;
 use kingbus_core::log::state::catalog::{Catalog, Identity};
+use kingbus_core::log::state::commit_times::CommitTimes;
 use kingbus_core::log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, IndexOp, Row};
 use kingbus_core::log::state::meta::{Change, Meta};
 use kingbus_core::log::state::search::last_within;
@@ -194,7 +195,12 @@ impl Log {
             content,
         };
         let last = None;
-        let mut meta = Meta { row, change, last };
+        let mut meta = Meta {
+            row,
+            change,
+            last,
+            commit_times: CommitTimes::EMPTY,
+        };
         if self.applied.begins_file(&meta) {
             self.checkpoint();
         }

@@ -75,6 +75,7 @@ pub(crate) fn status() -> Status {
         source: SourceStatus {
             commits: Default::default(),
             semi_sync_enabled: None,
+            confirmed_ms: None,
             state: SourceState::Unconfigured,
             host: None,
             port: None,

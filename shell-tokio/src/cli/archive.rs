@@ -182,6 +182,7 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<(), String>
         }
         progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
     }
+    super::file_order::explain(to)?;
     // mysqlbinlog silently skips over a gap.
     match names.is_empty() && !flaws.is_empty() {
         true => Err(flaws.join("\n")),

@@ -10,25 +10,28 @@ use kingbus_core::archive::{Bound, Excerpt};
 use kingbus_core::base::types::Coordinate;
 use kingbus_core::binlog::gtid::GtidSet;
 
-use super::client::Client;
-use super::find::{locate, parse_position};
+use super::client::{Client, note};
+use super::file_order;
+use super::find::{locate, note_ambiguity, parse_position};
 use super::node_args::NodeArgs;
 use super::output_file::NewFile;
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
+use super::restore::target;
+use super::status::fetch_status;
+use crate::os;
 
-/// Which binlog, and where to.
 #[derive(Debug, Args)]
 pub(super) struct DumpArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Folder for the files; those that are there already are not fetched again
-    #[arg(long, value_name = "FOLDER")]
-    to: PathBuf,
+    /// Directory for the files. Complete files in it are not downloaded again
+    #[arg(long, alias = "to", value_name = "DIR")]
+    output_dir: PathBuf,
     /// Start at a GTID, SCN, time, FILE or FILE:OFFSET, or skip a GTID set [default: earliest]
     #[arg(long, value_name = "POSITION")]
     from: Option<String>,
-    /// Stop after a GTID, SCN, FILE or GTID set, or before a time or FILE:OFFSET [default: now]
+    /// Stop after a GTID, SCN, FILE or GTID set, or before a time or FILE:OFFSET [default: latest]
     #[arg(long, value_name = "POSITION")]
     until: Option<String>,
 }
@@ -55,7 +58,7 @@ impl DumpArgs {
         let files = choose(&files, from.as_ref(), until.as_ref())?;
         if is_first == Some(true) && !files[0].before.is_empty() {
             return Err(format!(
-                "--from: the binlog does not go back so far: it begins with {}",
+                "--from: the binlog from then is no longer available. It starts with {}.",
                 files[0].name
             ));
         }
@@ -65,14 +68,15 @@ impl DumpArgs {
                 .clone()
                 .filter(|from| from.divides(&file.name, &file.gtids).0);
             let until = until.clone().filter(|_| nth == files.len());
-            let there = std::fs::metadata(self.to.join(&file.name)).map(|there| there.len());
+            let there =
+                std::fs::metadata(self.output_dir.join(&file.name)).map(|there| there.len());
             if from.is_none() && until.is_none() && there.is_ok_and(|len| len == file.bytes) {
                 progress.skip(file.bytes);
-                progress.say(&format!("{} is there already", file.name))?;
+                progress.say(&format!("{}: already downloaded", file.name))?;
                 continue;
             }
             let mut excerpt = Excerpt::new(&file.name, &file.gtids, from, until);
-            let (mut new, mut kept) = (NewFile::create(&self.to, &file.name)?, Vec::new());
+            let (mut new, mut kept) = (NewFile::create(&self.output_dir, &file.name)?, Vec::new());
             file.read(&client, |bytes| {
                 progress.add(&file.name, bytes.len());
                 kept.clear();
@@ -82,7 +86,7 @@ impl DumpArgs {
             excerpt.finish().map_err(|text| file.with_name(&text))?;
             progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
         }
-        Ok(())
+        file_order::explain(&self.output_dir)
     }
 }
 
@@ -108,16 +112,52 @@ fn bound(client: &Client, text: &str, side: Side) -> Result<Option<(Bound, bool)
         (position @ Position::Scn(_), Side::Until) => {
             Bound::Gtids(GtidSet::of(locate(client, &position)?.gtid))
         }
-        (position, _) => {
-            return match locate(client, &position) {
-                Err(refusal) if side == Side::Until && refusal.code == ErrorCode::NotReceived => {
-                    Ok(None)
-                }
-                found => found.map(|found| Some((at(found.file, found.position), found.is_first))),
-            };
-        }
+        (position, _) => match (locate(client, &position), position) {
+            (Ok(found), _) => {
+                note_ambiguity(&found);
+                return Ok(Some((at(found.file, found.position), found.is_first)));
+            }
+            (Err(refusal), Position::Time(us))
+                if side == Side::Until && refusal.code == ErrorCode::NotReceived =>
+            {
+                Bound::Gtids(target::before(client, &Position::Time(us.min(now_us())))?.executed)
+            }
+            (Err(refusal), _) => return Err(refusal),
+        },
     };
+    if side == Side::Until {
+        check_received(client, &bound)?;
+    }
     Ok(Some((bound, false)))
+}
+
+/// Fails if the binlog ends before the bound, unless the source has nothing more.
+fn check_received(client: &Client, until: &Bound) -> Result<(), Refusal> {
+    let shortfall = || {
+        let status = fetch_status(client).map_err(Refusal::unavailable)?.status;
+        let end = status.binlog;
+        Ok::<_, Refusal>(match until {
+            Bound::Gtids(gtids) => Some(gtids.minus(&status.executed))
+                .filter(|missing| !missing.is_empty())
+                .map(|missing| format!("the binlog does not contain {missing}")),
+            Bound::Place(place) => (place.file == end.file
+                && (end.position + 1..u64::MAX).contains(&place.position))
+            .then(|| format!("the binlog ends at {}:{}", end.file, end.position)),
+        })
+    };
+    let Some(text) = shortfall()? else {
+        return Ok(());
+    };
+    target::before(client, &Position::Time(now_us()))
+        .map_err(|refusal| Refusal::new(refusal.code, format!("{text}. {refusal}")))?;
+    if let Some(text) = shortfall()? {
+        note(&format!("warning: {text}, and the source has nothing more"));
+    }
+    Ok(())
+}
+
+fn now_us() -> u64 {
+    os::unix_time() * 1_000_000
 }
 
 /// Selects the files between the bounds. Fails if there are none or there is a gap.
@@ -144,14 +184,14 @@ fn choose<'a>(
         .and_then(|(first, last)| all.get(first..=last));
     let files = files
         .filter(|files| !files.is_empty())
-        .ok_or("the store has no transactions there")?;
+        .ok_or("There are no transactions in that range.")?;
     from.map_or(Ok(()), |from| check_covers(from, files))?;
     match files[..files.len() - 1]
         .iter()
         .find(|file| !file.gap.is_empty())
     {
         Some(RemoteFile { name, gap, .. }) => Err(format!(
-            "behind {name}, this is missing: {gap}. End before the gap, or begin behind it"
+            "These transactions after {name} are missing: {gap}. End before the gap, or start after it."
         )),
         None => Ok(files),
     }
@@ -161,12 +201,12 @@ fn choose<'a>(
 fn check_covers(from: &Bound, files: &[RemoteFile]) -> Result<(), String> {
     match (from, files.first()) {
         (Bound::Gtids(has), Some(first)) if !has.contains_set(&first.before) => Err(format!(
-            "--from: these are purged, and not in the set: {}",
+            "--from: these transactions are purged and not in the set: {}",
             first.before.minus(has)
         )),
         (Bound::Place(place), _) if files.iter().all(|file| file.name != place.file) => {
             Err(format!(
-                "there is no file {}: see `kingbus binlogs` and `kingbus archive list`",
+                "There is no file {}. See `kingbus binlogs` and `kingbus archive list`.",
                 place.file
             ))
         }

@@ -8,11 +8,12 @@ use kingbus_core::api::refusal::Refusal;
 use kingbus_core::archive::{Match, TextSearch};
 use kingbus_core::binlog::gtid::Gtid;
 use kingbus_core::binlog::scn::Scn;
+use serde::Serialize;
 use serde_json::json;
 
 use super::client::{Client, encoded, note};
 use super::node_args::NodeArgs;
-use super::output::{pretty, say};
+use super::output::{pretty, say, show};
 use super::progress::Progress;
 use super::remote_files::RemoteFile;
 use super::status::fetch_status;
@@ -22,32 +23,43 @@ use crate::os::timestamp;
 /// Statements are truncated to this length in text output.
 const STATEMENT_CHARS_MAX: usize = 200;
 
-/// What is looked for.
 #[derive(Debug, Args)]
 pub(super) struct FindArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
-    /// A GTID or SCN; or a time or FILE:OFFSET, for the first transaction from there on
+    /// A GTID or an SCN. A time or FILE:OFFSET finds the first transaction at or after it
     #[arg(value_name = "POSITION", required_unless_present = "text")]
     what: Option<String>,
-    /// The newest transaction with this text in a statement, such as 'DROP TABLE orders'
+    /// Find the newest statement that contains this text, such as 'DROP TABLE orders'
     #[arg(long, conflicts_with = "what")]
     text: Option<String>,
-    /// So many of those, the newest first
+    /// Number of statements to find, newest first
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "what")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     count: u16,
 }
 
+/// A transaction with a matching statement.
+#[derive(Serialize)]
+pub(super) struct FoundStatement {
+    pub(super) gtid: Gtid,
+    file: String,
+    position: u64,
+    committed: String,
+    statement: String,
+    /// The preceding transaction.
+    follows: Option<Gtid>,
+}
+
 impl FindArgs {
     pub(super) fn run(&self) -> Result<(), String> {
-        let Some(what) = &self.what else {
-            return self.search(self.text.as_deref().unwrap_or_default());
-        };
         let client = self.node.client()?;
+        let Some(what) = &self.what else {
+            return self.search(&client, self.text.as_deref().unwrap_or_default());
+        };
         let place = locate(&client, &parse_position(&client, what)?)?;
         if self.json {
             return say(&pretty(&json!(place)));
@@ -59,96 +71,127 @@ impl FindArgs {
             position,
             bytes,
             committed,
-            is_first,
-        } = place;
-        let earlier = if is_first {
-            "nothing that was committed earlier is in the store\n"
-        } else {
-            ""
-        };
+            ..
+        } = &place;
         say(&format!(
             "{gtid}\nat        {file}:{position}\nlength    {bytes} bytes\ncommitted {committed}\n\
-             scn       {scn}\n{earlier}"
-        ))
-    }
-
-    fn search(&self, text: &str) -> Result<(), String> {
-        if text.trim().is_empty() {
-            return Err("--text is empty".to_owned());
+             scn       {scn}\n"
+        ))?;
+        if place.is_first {
+            say("No transaction just before that time is available.\n")?;
         }
-        let (client, mut found) = (self.node.client()?, Vec::new());
-        let own = RemoteFile::own(&client)?;
-        self.search_in(&client, &own, text, &mut found)?;
-        if found.len() < self.count.into() {
-            self.search_in(
-                &client,
-                &RemoteFile::older(&client, &own)?,
-                text,
-                &mut found,
-            )?;
-        }
-        match (found.is_empty(), self.json) {
-            (true, _) => Err(format!(
-                "no statement has `{text}`. Changes of rows have their statement only with \
-                 binlog_rows_query_log_events=ON: look for them with `kingbus changes`"
-            )),
-            (false, true) => say(&pretty(&json!(found))),
-            (false, false) => Ok(()),
-        }
-    }
-
-    /// Searches the files, newest first, until there are enough matches.
-    fn search_in(
-        &self,
-        client: &Client,
-        files: &[RemoteFile],
-        text: &str,
-        found: &mut Vec<serde_json::Value>,
-    ) -> Result<(), String> {
-        let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);
-        for file in files.iter().rev() {
-            let wanted = usize::from(self.count) - found.len();
-            if wanted == 0 {
-                break;
-            } else if !file.gap.is_empty() {
-                note(&format!(
-                    "not searched, since the archive lacks them: {}",
-                    file.gap
-                ));
-            }
-            let (mut search, mut newest) = (TextSearch::new(text), VecDeque::new());
-            file.read(client, |bytes| {
-                progress.add(&file.name, bytes.len());
-                search.take(bytes, |one| {
-                    newest.truncate(wanted - 1);
-                    newest.push_front(one);
-                })
-            })?;
-            for Match {
-                transaction,
-                previous,
-                statement,
-            } in newest
-            {
-                let (gtid, position, file) = (transaction.gtid, transaction.position, &file.name);
-                let committed = timestamp::text(transaction.committed_us);
-                let previous = previous.or_else(|| Some(before(client, gtid)?.gtid));
-                if !self.json {
-                    let follows =
-                        previous.map_or_else(String::new, |gtid| format!("follows   {gtid}\n"));
-                    let statement = statement.replace(char::is_control, " ");
-                    progress.say(&format!(
-                        "{gtid}\nat        {file}:{position}\ncommitted {committed}\n\
-                         statement {statement:.STATEMENT_CHARS_MAX$}\n{follows}"
-                    ))?;
-                }
-                found.push(json!({
-                    "gtid": gtid, "file": file, "position": position, "committed": committed,
-                    "statement": statement, "follows": previous,
-                }));
-            }
-        }
+        note_ambiguity(&place);
         Ok(())
+    }
+
+    fn search(&self, client: &Client, text: &str) -> Result<(), String> {
+        let (own, count) = (RemoteFile::own(client)?, usize::from(self.count));
+        let mut found = search_statements(client, &own, text, count)?;
+        if found.len() < count {
+            let older = RemoteFile::older(client, &own)?;
+            found.extend(search_statements(
+                client,
+                &older,
+                text,
+                count - found.len(),
+            )?);
+        }
+        if found.is_empty() {
+            return Err(format!(
+                "No statement contains `{text}`. Row changes have their statement only with \
+                 binlog_rows_query_log_events=ON; look for them with `kingbus changes`."
+            ));
+        }
+        for one in &mut found {
+            one.follows = one.follows.or_else(|| Some(before(client, one.gtid)?.gtid));
+        }
+        show(&match self.json {
+            true => pretty(&json!(found)),
+            false => found.iter().map(FoundStatement::details).collect(),
+        })
+    }
+}
+
+impl FoundStatement {
+    /// Describes it in one line.
+    pub(super) fn summary(&self) -> String {
+        format!("{}  {}  {}", self.gtid, self.committed, self.excerpt())
+    }
+
+    fn details(&self) -> String {
+        let FoundStatement {
+            gtid,
+            file,
+            position,
+            committed,
+            ..
+        } = self;
+        let follows = self.follows.map(|gtid| format!("follows   {gtid}\n"));
+        format!(
+            "{gtid}\nat        {file}:{position}\ncommitted {committed}\nstatement {}\n{}\n",
+            self.excerpt(),
+            follows.unwrap_or_default()
+        )
+    }
+
+    fn excerpt(&self) -> String {
+        format!(
+            "{:.STATEMENT_CHARS_MAX$}",
+            self.statement.replace(char::is_control, " ")
+        )
+    }
+}
+
+/// Returns the newest `count` transactions in the files that have this text in a statement, newest first.
+pub(super) fn search_statements(
+    client: &Client,
+    files: &[RemoteFile],
+    text: &str,
+    count: usize,
+) -> Result<Vec<FoundStatement>, String> {
+    if text.trim().is_empty() {
+        return Err("The text to search for is empty.".to_owned());
+    }
+    let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);
+    let mut found = Vec::new();
+    for file in files.iter().rev() {
+        let wanted = count - found.len();
+        if wanted == 0 {
+            break;
+        } else if !file.gap.is_empty() {
+            note(&format!(
+                "warning: not searched, because the archive is missing them: {}",
+                file.gap
+            ));
+        }
+        let (mut search, mut newest) = (TextSearch::new(text), VecDeque::new());
+        file.read(client, |bytes| {
+            progress.add(&file.name, bytes.len());
+            search.take(bytes, |one| {
+                newest.truncate(wanted - 1);
+                newest.push_front(one);
+            })
+        })?;
+        found.extend(newest.into_iter().map(|one: Match| FoundStatement {
+            gtid: one.transaction.gtid,
+            file: file.name.clone(),
+            position: one.transaction.position,
+            committed: timestamp::text(one.transaction.committed_us),
+            statement: one.statement,
+            follows: one.previous,
+        }));
+    }
+    Ok(found)
+}
+
+/// Warns if a transaction was found by a time that does not divide the binlog cleanly.
+pub(super) fn note_ambiguity(place: &Place) {
+    if let Some(last) = place.last_earlier {
+        note(&format!(
+            "warning: the time is ambiguous, because commit times are out of order. {} is the first \
+             transaction from then on, but earlier times follow it up to {last}.",
+            place.gtid
+        ));
     }
 }
 
@@ -169,12 +212,24 @@ pub(super) fn locate(client: &Client, position: &Position) -> Result<Place, Refu
     // Older nodes do not know the parameter `at`.
     let (parameter, value) = match position {
         Position::Scn(scn) => ("scn", scn.to_string()),
-        Position::Gtid(gtid) => ("gtid", gtid.to_string()),
-        Position::Time(us) => ("time", timestamp::text(*us)),
-        Position::Earliest => ("at", "earliest".to_owned()),
-        Position::Latest => ("at", "latest".to_owned()),
-        Position::Gtids(gtids) => ("at", gtids.to_string()),
-        Position::File { name, offset } => ("at", format!("{name}:{}", offset.unwrap_or(0))),
+        Position::Gtid(_) => ("gtid", position_text(position)),
+        Position::Time(_) => ("time", position_text(position)),
+        Position::Earliest | Position::Latest | Position::Gtids(_) | Position::File { .. } => {
+            ("at", position_text(position))
+        }
     };
     client.get(&format!("/v1/transaction?{parameter}={}", encoded(&value)))
+}
+
+/// Writes a position for a request.
+pub(super) fn position_text(position: &Position) -> String {
+    match position {
+        Position::Scn(scn) => format!("scn:{scn}"),
+        Position::Gtid(gtid) => gtid.to_string(),
+        Position::Time(us) => timestamp::text(*us),
+        Position::Earliest => "earliest".to_owned(),
+        Position::Latest => "latest".to_owned(),
+        Position::Gtids(gtids) => gtids.to_string(),
+        Position::File { name, offset } => format!("{name}:{}", offset.unwrap_or(0)),
+    }
 }

@@ -8,6 +8,7 @@ mod consumers;
 mod dump;
 mod failover;
 mod failover_text;
+mod file_order;
 mod find;
 mod import;
 mod init;
@@ -54,7 +55,7 @@ use self::node_args::NodeArgs;
 use self::output::say;
 use self::purge::PurgeArgs;
 use self::recover::RecoverArgs;
-use self::restore::RestoreArgs;
+use self::restore::{RestoreArgs, RestorePointArgs};
 use self::source::SourceCommand;
 use self::status::StatusArgs;
 use self::upgrade::UpgradeCommand;
@@ -145,8 +146,10 @@ enum Command {
         #[command(subcommand)]
         command: SchemaCommand,
     },
-    /// Say how to get a database back to where it was before a transaction
-    RestorePoint(RestoreArgs),
+    /// Bring a server with a restored backup to a point in time, and verify the result
+    Restore(Box<RestoreArgs>),
+    /// Print the SQL for a point-in-time recovery by hand
+    RestorePoint(RestorePointArgs),
     /// List, get back or check the binlog files that are archived
     Archive {
         #[command(subcommand)]
@@ -227,6 +230,7 @@ impl Cli {
             Command::Changes(changes) => changes.run(),
             Command::Consumers { command } => command.run(),
             Command::Schema { command } => command.run(),
+            Command::Restore(restore) => restore.run(),
             Command::RestorePoint(restore) => restore.run(),
             Command::Archive { command } => command.run(),
             Command::Dump(dump) => dump.run(),

@@ -7,7 +7,7 @@ use clap::Args;
 use super::client::{Client, Encryption, note};
 use super::local_node;
 use super::option_files::{secret, text_of};
-use crate::config::{ADMIN_DEFAULT, user_input};
+use crate::config::{ADMIN_DEFAULT, Config, user_input};
 use crate::http::cross_site;
 
 /// Which node to ask.
@@ -34,6 +34,13 @@ impl NodeArgs {
     /// Returns the path of the local node's configuration.
     pub(super) fn config(&self) -> PathBuf {
         self.config.clone().unwrap_or_else(local_node::place)
+    }
+
+    /// Returns the configuration of the node, if it is on this machine and this user can read it.
+    pub(super) fn local_config(&self) -> Option<Config> {
+        let own = local_node::find(self.config.as_deref(), |_| {}).ok()??;
+        let is_meant = local_node::is_at(own.address, self.client().ok()?.address());
+        is_meant.then(|| Config::load(&self.config()).ok())?
     }
 
     /// Builds a client for the node. Fails if the arguments are invalid.

@@ -33,7 +33,8 @@ impl NewFile {
                 .open(&part)
         };
         let file = fs::create_dir_all(directory).and_then(create);
-        let file = file.map_err(|error| format!("--to {}: {error}", directory.display()))?;
+        let file =
+            file.map_err(|error| format!("--output-dir {}: {error}", directory.display()))?;
         Ok(NewFile {
             file,
             part,

@@ -72,7 +72,8 @@ impl Drop for Progress {
     }
 }
 
-fn show(line: &str) {
+/// Replaces the progress line on the terminal.
+pub(super) fn show(line: &str) {
     if stderr().is_terminal() {
         // Ignore a closed terminal.
         let _ = write!(stderr(), "\r\x1b[K{line}");

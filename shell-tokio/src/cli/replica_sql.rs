@@ -32,6 +32,10 @@ fn release(text: &str) -> Result<Release, String> {
 pub struct Dialect(Release);
 
 impl Dialect {
+    pub fn release(self) -> Release {
+        self.0
+    }
+
     /// Whether the release has `CHANGE REPLICATION SOURCE TO` and asynchronous connection failover.
     pub fn is_current(self) -> bool {
         self.0 >= Release([8, 0, 23])
@@ -99,6 +103,11 @@ impl Dialect {
         }
         text + ";\n"
     }
+}
+
+/// Quotes a MySQL string literal.
+pub fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 #[cfg(test)]

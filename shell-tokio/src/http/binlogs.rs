@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
 use kingbus_core::api::input::position::Position;
+use kingbus_core::api::search::FoundTransaction;
 use kingbus_core::binlog::gtid::{Gtid, GtidSet};
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::node::io::ListedFile;
@@ -16,6 +17,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::connections::ConnectionSlot;
+use super::time_search::{self, Located};
 use super::{Port, bad_request, node_refusal, refused};
 use crate::archive::Archive;
 use crate::node::handle::NodeHandle;
@@ -111,6 +113,38 @@ pub struct Place {
     pub committed: String,
     /// Whether the search was by time and nothing older than that time is stored.
     pub is_first: bool,
+    /// ID of the server on which it originated.
+    #[serde(default)]
+    pub server_id: u32,
+    /// If the search was by time and commit times are out of order: the last transaction after this
+    /// one that has an earlier time.
+    #[serde(default)]
+    pub last_earlier: Option<Gtid>,
+}
+
+impl From<FoundTransaction> for Place {
+    fn from(found: FoundTransaction) -> Place {
+        Place {
+            scn: found.scn,
+            gtid: found.gtid,
+            file: found.file,
+            position: found.position,
+            bytes: found.bytes,
+            committed: timestamp::text(found.committed_us),
+            is_first: found.is_first,
+            server_id: found.server_id,
+            last_earlier: None,
+        }
+    }
+}
+
+impl From<Located> for Place {
+    fn from(located: Located) -> Place {
+        Place {
+            last_earlier: located.last_earlier.map(|last| last.gtid),
+            ..located.found.into()
+        }
+    }
 }
 
 pub(super) async fn binlogs(State(port): State<Port>) -> Result<Json<Vec<Binlog>>, Response> {
@@ -132,17 +166,9 @@ pub(super) async fn transaction(
     let requests = port.node().await.map_err(node_refusal)?;
     // Archived files have no index and are scanned from the start.
     stay.remove_deadline();
-    let found = port.dumps.archive().locate(&requests, &position).await;
+    let found = time_search::locate(&port.dumps, &requests, &position).await;
     let found = found.map_err(|refusal| refused(StatusCode::NOT_FOUND, refusal))?;
-    Ok(Json(Place {
-        scn: found.scn,
-        gtid: found.gtid,
-        file: found.file,
-        position: found.position,
-        bytes: found.bytes,
-        committed: timestamp::text(found.committed_us),
-        is_first: found.is_first,
-    }))
+    Ok(Json(found.into()))
 }
 
 impl Wanted {

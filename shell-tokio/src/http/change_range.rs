@@ -1,6 +1,7 @@
 //! Resolves the `after` and `until` parameters of the change stream.
 
 use axum::http::StatusCode;
+use kingbus_core::api::completeness::Completeness;
 use kingbus_core::api::input::position::Position;
 use kingbus_core::api::refusal::{ErrorCode, Refusal};
 use kingbus_core::api::status::Status;
@@ -8,9 +9,10 @@ use kingbus_core::binlog::gtid::GtidSet;
 use kingbus_core::binlog::scn::Scn;
 use kingbus_core::rows::resume::ResumeError;
 
-use crate::archive::Archive;
+use super::time_search::{self, Boundary};
 use crate::node::handle::NodeHandle;
 use crate::os::{self, timestamp};
+use crate::replicas::local_dump::LocalDumps;
 
 /// The HTTP status and error of a rejected stream request.
 pub(super) type Rejection = (StatusCode, Refusal);
@@ -27,11 +29,12 @@ pub(super) fn parse(parameter: &str, text: &str) -> Result<Position, Rejection> 
 
 /// Returns the GTID set that a reader has when it starts after this position.
 pub(super) async fn executed(
-    archive: &Archive,
+    dumps: &LocalDumps,
     requests: &NodeHandle,
     status: &Status,
     after: &Position,
 ) -> Result<GtidSet, Rejection> {
+    let archive = dumps.archive();
     match after {
         Position::Earliest => Ok(status.purged.clone()),
         Position::Latest => Ok(status.executed.clone()),
@@ -63,18 +66,29 @@ pub(super) async fn executed(
             executed.add(*gtid);
             Ok(executed)
         }
-        Position::Time(_) | Position::File { .. } => match archive.locate(requests, after).await {
-            Ok(found) if found.is_first => Ok(GtidSet::new()),
-            Ok(found) => Ok(found.before),
-            Err(refusal) if refusal.code == ErrorCode::NotReceived => Ok(status.executed.clone()),
-            Err(refusal) => Err(rejection(refusal)),
-        },
+        Position::Time(_) | Position::File { .. } => {
+            match time_search::locate(dumps, requests, after).await {
+                Ok(located) if located.found.is_first => Ok(GtidSet::new()),
+                Ok(located) => Ok(located.found.before),
+                Err(refusal) if refusal.code == ErrorCode::NotReceived => {
+                    // What has yet to arrive would be delivered although it is older.
+                    if let Position::Time(us) = after
+                        && let ago_ms @ Some(_) = timestamp::ms_since(*us)
+                        && let Completeness::Unknown(reason) = Completeness::of(status, ago_ms)
+                    {
+                        return Err(rejection(time_search::incomplete(*us, &reason)));
+                    }
+                    Ok(status.executed.clone())
+                }
+                Err(refusal) => Err(rejection(refusal)),
+            }
+        }
     }
 }
 
 /// Returns the last transaction to deliver, or `None` for the current end of the binlog.
 pub(super) async fn last_scn(
-    archive: &Archive,
+    dumps: &LocalDumps,
     requests: &NodeHandle,
     until: &Position,
 ) -> Result<Option<Scn>, Rejection> {
@@ -89,19 +103,22 @@ pub(super) async fn last_scn(
             invalid("until: give the file with an offset, as FILE:OFFSET")
         }
         Position::Gtid(_) | Position::Gtids(_) => Ok(Some(
-            archive
+            dumps
+                .archive()
                 .locate(requests, until)
                 .await
                 .map_err(rejection)?
                 .scn,
         )),
-        Position::Earliest | Position::Time(_) | Position::File { .. } => {
-            match archive.locate(requests, until).await {
-                Ok(next) => Ok(Some(Scn(next.scn.number().saturating_sub(1)))),
-                Err(refusal) if refusal.code == ErrorCode::NotReceived => Ok(None),
-                Err(refusal) => Err(rejection(refusal)),
-            }
-        }
+        Position::Earliest | Position::Time(_) | Position::File { .. } => Ok(
+            match time_search::boundary(dumps, requests, until)
+                .await
+                .map_err(rejection)?
+            {
+                Boundary::Before(next) => Some(Scn(next.found.scn.number().saturating_sub(1))),
+                Boundary::End(status) => Some(status.scn),
+            },
+        ),
     }
 }
 

@@ -25,8 +25,8 @@ use super::limits::{Caller, READERS_MAX};
 use super::signature::JsonLines;
 use super::streaming::StreamingBody;
 use super::{Port, error, refused};
-use crate::archive::Archive;
 use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
+use crate::replicas::local_dump::LocalDumps;
 
 /// Maximum number of line buffers in flight to one reader.
 const BUFFERS_MAX: usize = 2;
@@ -140,7 +140,7 @@ async fn begin(
     let requests = port.node().await.map_err(unavailable)?;
     let began = Instant::now();
     let executed = loop {
-        match start(port.dumps.archive(), &requests, asked).await {
+        match start(&port.dumps, &requests, asked).await {
             Err((StatusCode::CONFLICT, _)) if began.elapsed() < CATCH_UP_TIMEOUT => {
                 sleep(CATCH_UP_TIMEOUT / 20).await
             }
@@ -150,7 +150,7 @@ async fn begin(
     wanted.history = port.tracker.current(&requests).await.map_err(unavailable)?;
     if let Some(until) = &asked.until {
         let until = change_range::parse("until", until)?;
-        wanted.until = change_range::last_scn(port.dumps.archive(), &requests, &until).await?;
+        wanted.until = change_range::last_scn(&port.dumps, &requests, &until).await?;
     }
     let ends = asked.until.is_some() && wanted.until.is_none();
     let request = resume::request("GET /v1/changes", executed, ends);
@@ -171,7 +171,7 @@ async fn begin(
 
 /// Returns the GTID set to start after, if this node can serve everything that follows it.
 async fn start(
-    archive: &Archive,
+    dumps: &LocalDumps,
     requests: &NodeHandle,
     asked: &WantedChanges,
 ) -> Result<GtidSet, Rejection> {
@@ -195,24 +195,25 @@ async fn start(
     let after = change_range::parse("after", &after)?;
     // Try the node first, so that a reader that needs no archived binlog does not depend on the
     // archive.
-    match served(archive, requests, &status, &after).await {
+    match served(dumps, requests, &status, &after).await {
         Err((StatusCode::GONE, _)) => {}
         Ok(_) if after == Position::Earliest && !status.purged.is_empty() => {}
         here => return here,
     }
+    let archive = dumps.archive();
     archive.current(&status).await.map_err(unavailable)?;
     archive.extend_start(&mut status);
-    served(archive, requests, &status, &after).await
+    served(dumps, requests, &status, &after).await
 }
 
 /// Like `start`, but only for the range of binlog that `status` reports.
 async fn served(
-    archive: &Archive,
+    dumps: &LocalDumps,
     requests: &NodeHandle,
     status: &Status,
     after: &Position,
 ) -> Result<GtidSet, Rejection> {
-    let executed = change_range::executed(archive, requests, status, after).await?;
+    let executed = change_range::executed(dumps, requests, status, after).await?;
     let missing = status.purged.minus(&executed);
     if missing.is_empty() {
         return Ok(executed);

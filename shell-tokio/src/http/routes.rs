@@ -10,7 +10,7 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 use super::signature::{JsonDocument, Signature};
 use super::{
     Port, binlogs, changes, consumers, databus, failover, files, members, operations, replicas,
-    retention, schema, source, status, ui, users, writer,
+    restore_point, retention, schema, source, status, ui, users, writer,
 };
 
 /// One endpoint.
@@ -228,6 +228,11 @@ fn v1_routes() -> Vec<Route> {
             "GET /v1/transaction",
             binlogs::transaction,
             "Locates a transaction by `?at=POSITION`, `?gtid=GTID`, `?scn=SCN` or `?time=TIME`",
+        ),
+        route(
+            "GET /v1/restore-point",
+            restore_point::restore_point,
+            "Resolves `?before=POSITION` or `?through=POSITION` to the GTID set that a restore must reach",
         ),
         route(
             "POST /v1/purge",

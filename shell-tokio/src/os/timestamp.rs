@@ -13,6 +13,12 @@ pub fn now() -> String {
     text(now.unwrap_or_default().as_micros() as u64)
 }
 
+/// Returns the milliseconds since a time in Unix microseconds, or `None` if it is in the future.
+pub fn ms_since(us: u64) -> Option<u64> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    Some((now.unwrap_or_default().as_micros() as u64).checked_sub(us)? / 1_000)
+}
+
 /// Formats Unix seconds as `2026-12-22 10:00:00`.
 pub fn seconds_text(unix_s: u64) -> String {
     Zone::UTC.format(unix_s)

@@ -6,23 +6,31 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use kingbus_core::api::dump::DumpRequest;
 use kingbus_core::api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG};
+use kingbus_core::api::refusal::{ErrorCode, Refusal};
+use kingbus_core::api::search::SearchKey;
 use kingbus_core::base::budget::{Reservation, Share};
 use kingbus_core::base::types::{Coordinate, ReplicaId};
+use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::binlog::scn::Scn;
 use kingbus_core::node::config::REPLICA_CREDIT_BYTES;
 use kingbus_core::node::io::{ReplicaEffect, ReplicaInput};
+use kingbus_core::rows::resume;
 use tokio::sync::{oneshot, watch};
 
 use super::Registry;
 use super::serve_archived::serve_archived;
 use crate::archive::Archive;
-use crate::node::handle::NodeHandle;
+use crate::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use crate::node::inbox::{Inbox, NodeGone};
 
+/// An error number and its SQLSTATE.
+type SqlError = (u16, &'static str);
+
 /// MySQL's ER_SERVER_SHUTDOWN, after which a replica reconnects.
-const TRY_AGAIN: (u16, &str) = (1053, "08S01");
+const TRY_AGAIN: SqlError = (1053, "08S01");
 
 /// The error that stops a replica.
-const FATAL: (u16, &str) = (FATAL_ERROR_READING_BINLOG, "HY000");
+const FATAL: SqlError = (FATAL_ERROR_READING_BINLOG, "HY000");
 
 /// Starts dumps from the node and the archive. Cheap to clone.
 #[derive(Clone)]
@@ -65,8 +73,14 @@ impl AsRef<[u8]> for Queued {
 }
 
 impl Feeds {
-    /// Starts the dump of a client that is in the registry.
-    pub(super) fn begin(&self, replica: ReplicaId, request: DumpRequest, share: Share) -> Feed {
+    /// Starts the dump of a client that is in the registry. It sends nothing after `until`.
+    pub(super) fn begin(
+        &self,
+        replica: ReplicaId,
+        request: DumpRequest,
+        until: Option<Scn>,
+        share: Share,
+    ) -> Feed {
         let outlet = ArchiveSink {
             replica,
             registry: self.registry.clone(),
@@ -79,7 +93,7 @@ impl Feeds {
             tokio::select! {
                 biased;
                 _ = dropped => {}
-                Err(NodeGone) = all.route(request, &to) => {
+                Err(NodeGone) = all.route(request, until, &to) => {
                     all.registry.carry_out(ReplicaEffect::Close { replica });
                 }
             }
@@ -93,8 +107,29 @@ impl Feeds {
     }
 
     /// Returns once the node is serving the dump or the dump has been rejected.
-    async fn route(&self, mut request: DumpRequest, to: &ArchiveSink) -> Result<(), NodeGone> {
+    async fn route(
+        &self,
+        mut request: DumpRequest,
+        until: Option<Scn>,
+        to: &ArchiveSink,
+    ) -> Result<(), NodeGone> {
         let replica = to.replica;
+        let refuse = |reason, (code, state), text| ReplicaEffect::Refuse {
+            replica,
+            reason,
+            code,
+            state,
+            text,
+        };
+        if let Some(last) = until {
+            match self.executed_through(last).await {
+                Ok(gtids) => request.limit_to(gtids),
+                Err((reason, error, text)) => {
+                    self.registry.carry_out(refuse(reason, error, text));
+                    return Ok(());
+                }
+            }
+        }
         let Some(requests) = self
             .requests
             .get()
@@ -118,13 +153,6 @@ impl Feeds {
                 return Ok(());
             };
             self.inbox.replica(ReplicaInput::Closed { replica }).await?;
-            let refuse = |reason, (code, state), text| ReplicaEffect::Refuse {
-                replica,
-                reason,
-                code,
-                state,
-                text,
-            };
             request = match serve_archived(&self.archive, requests, (request, self.server_id), to)
                 .await
             {
@@ -138,6 +166,20 @@ impl Feeds {
         };
         self.registry.carry_out(refusal);
         Ok(())
+    }
+
+    /// Returns the GTIDs up to and including a transaction.
+    async fn executed_through(&self, last: Scn) -> Result<GtidSet, (DumpError, SqlError, String)> {
+        let found = match self.requests.get() {
+            Some(requests) => self.archive.find(requests, SearchKey::Scn(last)).await,
+            None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
+        };
+        let found = found.map_err(|refusal| match refusal.code {
+            ErrorCode::Purged => (DumpError::Purged, FATAL, refusal.text),
+            _ => (DumpError::ArchiveUnavailable, TRY_AGAIN, refusal.text),
+        })?;
+        resume::executed_through_found(last, found)
+            .map_err(|error| (DumpError::InvalidPosition, FATAL, error.to_string()))
     }
 }
 

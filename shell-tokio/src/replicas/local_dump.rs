@@ -137,7 +137,7 @@ impl LocalDumps {
         let (way, effects) = client_writer::way(None);
         self.feeds.registry.dumps().insert(replica, way);
         Some(LocalDump {
-            feed: self.feeds.begin(replica, request, share),
+            feed: self.feeds.begin(replica, request, None, share),
             effects,
             reader,
             taken: 0,

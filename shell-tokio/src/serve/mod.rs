@@ -442,6 +442,7 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         source: SourceStatus {
             commits: Default::default(),
             semi_sync_enabled: None,
+            confirmed_ms: None,
             state: SourceState::Unconfigured,
             host: None,
             port: None,

@@ -2,12 +2,11 @@
 //! node.
 
 use kingbus_core::api::facts::SourceFacts;
-use kingbus_core::binlog::gtid::Uuid;
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::source::{Failure, Misconfiguration, Release};
 
 use crate::secret::Keys;
-use crate::{os, source};
+use crate::source;
 
 /// Connects as a node would and describes the source. The error names the problem and the statement
 /// that fixes it.
@@ -15,15 +14,7 @@ pub async fn check(
     source: &SourceDefinition,
     keys: &Keys,
 ) -> Result<(String, SourceFacts), String> {
-    let identity = source::Identity {
-        // A high ID is unlikely to collide with another replica's, which the source would then
-        // disconnect.
-        server_id: os::random::<u32>() | 1 << 31,
-        server_uuid: Uuid(os::random()),
-        port: 0,
-        keys: keys.clone(),
-        config: Default::default(),
-    };
+    let identity = source::Identity::anonymous(keys);
     match source::test_connection(&identity, source).await {
         Ok(facts) => Ok((found(source, &facts), facts)),
         Err(failure) => Err(with_remedy(failure, &source.user)),

@@ -9,6 +9,7 @@ mod lease;
 mod queries;
 pub mod reseal;
 pub mod schema_tracker;
+pub mod sql_client;
 mod tasks;
 mod visit;
 mod webhook;

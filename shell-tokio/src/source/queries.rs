@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use kingbus_core::api::facts::SourceFacts;
 use kingbus_core::base::types::Epoch;
-use kingbus_core::binlog::gtid::GtidSet;
+use kingbus_core::binlog::gtid::{GtidSet, Uuid};
 use kingbus_core::log::state::catalog::SourceDefinition;
 use kingbus_core::source::{Failure, Input, Output, Session};
 use tokio::time::timeout;
@@ -14,11 +14,28 @@ use super::{
     CONNECT_TIMEOUT, CloseReason, Identity, SourceStream, TRY_TIMEOUT, connect, read, session,
     settings, unencrypted,
 };
+use crate::os;
+use crate::secret::Keys;
 use crate::tls::Stream;
 
 /// Limit on the result text of one connection. The largest results are the definitions of all
 /// tables.
 const ANSWERS_BYTES_MAX: usize = 128 << 20;
+
+impl Identity {
+    /// Returns an identity for a command, which runs outside a node.
+    pub(super) fn anonymous(keys: &Keys) -> Identity {
+        Identity {
+            // A high ID is unlikely to collide with another replica's, which the source would then
+            // disconnect.
+            server_id: os::random::<u32>() | 1 << 31,
+            server_uuid: Uuid(os::random()),
+            port: 0,
+            keys: keys.clone(),
+            config: Default::default(),
+        }
+    }
+}
 
 /// A server's state and query results.
 pub struct QueryResults {

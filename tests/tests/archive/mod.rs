@@ -1,7 +1,6 @@
 //! Tests that closed binlog files are archived and can be restored byte for byte.
 
 mod files;
-mod point_in_time;
 mod read_through;
 
 use std::fs;

@@ -69,7 +69,7 @@ pub struct StoreAccount {
 }
 
 impl Dialect {
-    pub(super) fn replica(self) -> &'static str {
+    pub fn replica(self) -> &'static str {
         match self.release >= REPLICA_KEYWORDS {
             true => "REPLICA",
             false => "SLAVE",

@@ -11,6 +11,7 @@ pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
 pub use observation::{Channel, Group, Observation, Session};
 pub use privileges::Privilege;
+pub use questions::Question;
 
 /// `ER_LOCK_WAIT_TIMEOUT`.
 pub(crate) const LOCK_WAIT_TIMEOUT: u16 = 1205;
@@ -19,7 +20,7 @@ pub(crate) const LOCK_WAIT_TIMEOUT: u16 = 1205;
 const TEXT_CHARS_MAX: usize = 300;
 
 /// Makes text from a server fit for a log line or an alert: one line of bounded length.
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     let chars = text.chars().take(TEXT_CHARS_MAX);
     let mut line: String = chars
         .map(|c| if c.is_control() { ' ' } else { c })
@@ -31,7 +32,7 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// Returns a statement up to its first string literal, which may be a password or a user's data.
-pub(crate) fn without_literals(statement: &str) -> String {
+pub fn without_literals(statement: &str) -> String {
     match statement.split_once(['\'', '"']) {
         Some((head, _)) => printable(head) + "...",
         None => printable(statement),

@@ -64,11 +64,14 @@ pub struct Channel {
     pub name: String,
     pub host: String,
     pub port: u16,
+    pub user: String,
     /// `None` until it has connected to that host.
     pub source_uuid: Option<Uuid>,
     /// Whether the receiver thread runs. It may still be connecting.
     pub receiver: bool,
     pub is_connected: bool,
+    /// Whether its last login was refused.
+    pub is_denied: bool,
     pub applier: bool,
     pub receiver_error: Option<String>,
     pub applier_error: Option<String>,

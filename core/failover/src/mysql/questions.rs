@@ -18,6 +18,8 @@ const SHOW_BINARY_LOG_STATUS: Release = Release([8, 2, 0]);
 
 /// `ER_CANT_INITIALIZE_UDF`, with which a group's functions reject a member that is not online.
 const MEMBER_IS_OFFLINE: u16 = 1123;
+/// `ER_ACCESS_DENIED_ERROR`, as a channel's status shows it.
+const ACCESS_DENIED: &str = "1045";
 /// The errors for a missing privilege: on a database, on a table, on a column, and global.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
@@ -63,7 +65,7 @@ const WRITES: [&str; 10] = [
 
 /// A query about a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Question {
+pub enum Question {
     Session,
     /// Includes the lock holder. If there is none, no earlier task can change what is read next.
     Identity,
@@ -98,7 +100,7 @@ impl Question {
     ];
 
     /// Returns the SQL, or `None` if the answers so far show that the query does not apply.
-    pub(super) fn sql(self, seen: &Observation, with_sessions: bool) -> Option<String> {
+    pub fn sql(self, seen: &Observation, with_sessions: bool) -> Option<String> {
         let can_persist = seen.release() >= PERSIST && seen.is_on("persisted_globals_load");
         let sql = match self {
             Question::Session if injected(Bug::FenceUnbounded) => {
@@ -140,7 +142,7 @@ impl Question {
     }
 
     /// Adds a reply to the observation. An error makes the whole observation unusable.
-    pub(super) fn record(self, seen: &mut Observation, reply: Reply) -> Result<(), String> {
+    pub fn record(self, seen: &mut Observation, reply: Reply) -> Result<(), String> {
         match reply {
             Reply::Error { code, message } => self.refused(seen, code, &message),
             Reply::Done => self.parse(seen, &[], &[]).ok_or_else(|| self.malformed()),
@@ -294,9 +296,11 @@ fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         name: text("channel_name").to_owned(),
         host: printable(text("source_host")),
         port: text("source_port").parse().unwrap_or(0),
+        user: text("source_user").to_owned(),
         source_uuid: text("source_uuid").parse().ok(),
         receiver: receiver != "No",
         is_connected: receiver == "Yes",
+        is_denied: text("last_io_errno") == ACCESS_DENIED,
         applier: *row.get("replica_sql_running")? == "Yes",
         receiver_error: error("last_io_errno", "last_io_error"),
         applier_error: error("last_sql_errno", "last_sql_error"),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::base::Base;
 use super::catalog::{Catalog, Command};
+use super::commit_times::CommitTimes;
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
 use super::schemas::StoredSchemas;
@@ -43,6 +44,8 @@ pub struct Applied {
     pub file_source: Option<Uuid>,
     /// Position in that file at the end of the stream.
     pub position: u64,
+    /// The commit times in that file so far. Absent if it began before cluster version 3.
+    pub commit_times: Option<CommitTimes>,
     /// The last transaction, if it originated on the source.
     pub last: Option<LastTransaction>,
     pub catalog: Catalog,
@@ -138,7 +141,12 @@ impl Applied {
                     self.file = Some(file.clone());
                     self.set_checksum(*checksum);
                     self.file_source = source;
+                    self.commit_times =
+                        (self.cluster_version >= Version::THIRD).then_some(CommitTimes::EMPTY);
                     ops.push(IndexOp::File(file));
+                }
+                if let Some(times) = &mut self.commit_times {
+                    *times = times.then(meta.commit_times);
                 }
             }
         }

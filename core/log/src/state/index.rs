@@ -12,6 +12,7 @@ use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
+use super::commit_times::CommitTimes;
 use super::stored::{self, v1, v2, v3};
 use crate::chunk::Part;
 
@@ -91,6 +92,8 @@ pub struct ListedFile {
     pub gtids: GtidSet,
     /// Commit time of the last transaction in Unix microseconds, or null if unknown.
     pub last_commit_us: Option<u64>,
+    /// The range of its commit times. Absent if it began before cluster version 3.
+    pub commit_times: Option<CommitTimes>,
 }
 
 /// The index record of one of the source's binlog files.

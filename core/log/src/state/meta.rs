@@ -10,6 +10,7 @@ use raft_proto::eraftpb::{Entry, EntryType};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{self, Command};
+use super::commit_times::CommitTimes;
 use super::index::{ChunkRow, Content, Row};
 use crate::chunk::{self, Chunk, Part, Transaction};
 use crate::members::Reconfiguration;
@@ -57,6 +58,8 @@ pub struct Meta {
     pub change: Change,
     /// The last transaction that ends in the entry.
     pub last: Option<LastTransaction>,
+    /// The commit times of the transactions that begin in the entry.
+    pub commit_times: CommitTimes,
 }
 
 /// An entry's effect on the state.
@@ -93,7 +96,7 @@ impl Meta {
 
     /// Decodes an entry's metadata. Fails in the same cases as [`check`](Self::check).
     pub fn of(entry: &Entry, span: Span, supported_version: Version) -> Result<Meta, Unreadable> {
-        let (content, change, last) = read_entry(entry, supported_version)?;
+        let (content, change, last, commit_times) = read_entry(entry, supported_version)?;
         let (index, term) = (Index(entry.index), Term(entry.term));
         Ok(Meta {
             row: Row {
@@ -104,18 +107,23 @@ impl Meta {
             },
             change,
             last,
+            commit_times,
         })
     }
 }
 
-/// An entry's index content, its effect on the state, and its last transaction.
-type Read = (Content, Change, Option<LastTransaction>);
+/// An entry's index content, its effect on the state, its last transaction and its commit times.
+type Read = (Content, Change, Option<LastTransaction>, CommitTimes);
+
+fn without_transactions(content: Content, change: Change) -> Read {
+    (content, change, None, CommitTimes::EMPTY)
+}
 
 fn read_entry(entry: &Entry, supported_version: Version) -> Result<Read, Unreadable> {
     match entry.entry_type {
         EntryType::EntryNormal => read_body(&entry.data, supported_version),
         EntryType::EntryConfChangeV2 => Reconfiguration::decode(&entry.data, supported_version)
-            .map(|entry| (Content::Members, Change::Members(Box::new(entry)), None)),
+            .map(|entry| without_transactions(Content::Members, Change::Members(Box::new(entry)))),
         EntryType::EntryConfChange => Err(Unreadable::Later(
             "a change of the configuration in a form that this program does not know".to_owned(),
         )),
@@ -124,7 +132,7 @@ fn read_entry(entry: &Entry, supported_version: Version) -> Result<Read, Unreada
 
 fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable> {
     let Some(kind) = body.first() else {
-        return Ok((Content::Empty, Change::None, None));
+        return Ok(without_transactions(Content::Empty, Change::None));
     };
     if *kind == catalog::KIND {
         let mut command = Command::decode(body, supported_version)?;
@@ -132,7 +140,10 @@ fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable
             // The history is payload, and is read from the log when needed.
             new.history = Vec::new();
         }
-        return Ok((Content::Command, Change::Command(Box::new(command)), None));
+        return Ok(without_transactions(
+            Content::Command,
+            Change::Command(Box::new(command)),
+        ));
     }
     if !chunk::is_chunk(body) {
         let what = format!("an entry of kind {kind}, which this program does not know");
@@ -162,7 +173,16 @@ fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable
         )),
         is_large: chunk.part == Part::Last,
     });
-    Ok((Content::Chunk(chunk_row(&chunk, events)), change, last))
+    let begins = matches!(chunk.part, Part::Whole | Part::First);
+    let begun = chunk.transactions.iter().filter(|_| begins);
+    let times = begun.map(|one| CommitTimes::of(one.committed_us(events)));
+    let times = times.fold(CommitTimes::EMPTY, CommitTimes::then);
+    Ok((
+        Content::Chunk(chunk_row(&chunk, events)),
+        change,
+        last,
+        times,
+    ))
 }
 
 /// Whether the events after the last transaction end with a ROTATE.

@@ -5,6 +5,7 @@ pub mod applied;
 pub mod apply;
 pub mod base;
 pub mod catalog;
+pub mod commit_times;
 pub mod consumers;
 pub mod failover_state;
 pub mod index;

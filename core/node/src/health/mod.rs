@@ -50,6 +50,7 @@ pub(crate) struct SourceTrailer {
     failover: Option<FailoverStatus>,
     commits: Commits,
     semi_sync_enabled: Option<bool>,
+    confirmed_ms: Option<u64>,
 }
 
 impl SourceTrailer {
@@ -61,12 +62,14 @@ impl SourceTrailer {
                 .filter(FailoverStatus::needs_trailer),
             commits: source.commits,
             semi_sync_enabled: source.semi_sync_enabled,
+            confirmed_ms: source.confirmed_ms,
         }
     }
 
     pub(crate) fn complete(self, source: &mut SourceStatus) {
         source.failover_state = self.failover.or(source.failover_state.take());
         (source.commits, source.semi_sync_enabled) = (self.commits, self.semi_sync_enabled);
+        source.confirmed_ms = self.confirmed_ms;
     }
 }
 

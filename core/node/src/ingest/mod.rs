@@ -76,6 +76,8 @@ pub(crate) struct Ingest {
     lagging: Option<(Tick, GtidSet)>,
     /// Since when the cluster has been caught up with the source.
     caught_up_since: Option<Tick>,
+    /// The cluster has everything that the source had at this time.
+    confirmed_at: Option<Tick>,
     /// Since when the source has not been waiting for acknowledgements although the cluster is
     /// caught up.
     not_waiting_since: Option<Tick>,

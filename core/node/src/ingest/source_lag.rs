@@ -28,6 +28,7 @@ impl Ingest {
             return;
         };
         if node.applied.executed.contains_set(has) {
+            self.confirmed_at = Some(*asked);
             self.lagging = None;
             self.caught_up_since.get_or_insert(node.now);
         } else if asked.after_ms(CAUGHT_UP_LAG_MS_MAX) <= node.now {

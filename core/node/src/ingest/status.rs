@@ -28,6 +28,7 @@ impl Ingest {
             failover_state: None,
             commits: self.commits(node, consensus),
             semi_sync_enabled: self.watch.is_enabled,
+            confirmed_ms: self.confirmed_at.map(|at| node.ms_since(at)),
         }
     }
 

@@ -87,12 +87,13 @@ impl DumpHandler<'_> {
         }
     }
 
-    fn start_dump(&mut self, replica: ReplicaId, request: DumpRequest) {
+    fn start_dump(&mut self, replica: ReplicaId, mut request: DumpRequest) {
         if !self.freshness.serves() {
             return self
                 .out
                 .push_back(Effect::Replica(ReplicaEffect::Close { replica }));
         }
+        request.skip_beyond_limit(&self.node.applied.executed);
         let missing = self.node.applied.purged.minus(&request.executed);
         if request.place.is_none() && !missing.is_empty() {
             let text = purged_text(&request.executed, &missing);

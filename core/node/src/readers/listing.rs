@@ -6,6 +6,7 @@ use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::applied::Applied;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Content, Row};
 use serde::Serialize;
 
@@ -141,11 +142,8 @@ impl ListingHandler<'_> {
             // Another file has started in the meantime. The next page lists both.
             None if !self.is_last(&self.listings.0[&token].left[0]) => self.finish(token),
             None => {
-                let (position, executed) = (
-                    self.node.applied.complete_position(),
-                    self.node.applied.executed.clone(),
-                );
-                self.add_file(token, position, &executed);
+                let applied = &self.node.applied;
+                self.add_file(token, applied.complete_position(), applied);
                 self.finish(token);
             }
         }
@@ -158,7 +156,7 @@ impl ListingHandler<'_> {
         match (state, &listing.before) {
             (Some(state), None) => listing.before = Some(state.applied.executed),
             (Some(state), Some(_)) => {
-                self.add_file(token, state.applied.position, &state.applied.executed);
+                self.add_file(token, state.applied.position, &state.applied);
             }
             // The file was purged in the meantime.
             (None, None) => listing.before = Some(self.node.applied.purged.clone()),
@@ -170,9 +168,9 @@ impl ListingHandler<'_> {
         self.read_last_rows(token);
     }
 
-    /// Adds the first remaining file to the page, given its end position and the executed GTIDs at
-    /// that point.
-    fn add_file(&mut self, token: u64, position: u64, executed: &GtidSet) {
+    /// Adds the first remaining file to the page, given its end position and the state there.
+    fn add_file(&mut self, token: u64, position: u64, state: &Applied) {
+        let executed = &state.executed;
         let skipped = self.node.applied.skipped.clone();
         let listing = self.listings.0.get_mut(&token).expect("it is being made");
         let before = listing.before.replace(executed.clone()).unwrap_or_default();
@@ -184,6 +182,7 @@ impl ListingHandler<'_> {
             bytes: position,
             gtids,
             last_commit_us: listing.last_commit_us.take(),
+            commit_times: state.commit_times,
         });
     }
 

@@ -3,8 +3,8 @@
 //! ```text
 //! GTID   find the last checkpoint that does not contain it
 //! SCN    binary search for the last checkpoint with fewer transactions
-//! time   binary search over the rows (commit times increase along the log, apart from
-//!        some overlap), then find the last checkpoint before that row
+//! time   binary search over the rows, then find the last checkpoint before that row; where commit
+//!        times are out of order, `archive::TimeSearch` corrects the result
 //! all    scan and count the rows after the checkpoint; read the table of the entry in
 //!        which the transaction starts; find its end if it has several parts
 //! ```
@@ -411,6 +411,7 @@ impl SearchHandler<'_> {
             return;
         };
         let chunk = Chunk::parse(body).expect("what was applied is a chunk");
+        let events = &body[chunk.events_from as usize..chunk.events_to as usize];
         let (search_key, is_first) = (search.search_key, search.is_first);
         match std::mem::replace(&mut search.step, Step::Begins) {
             Step::BisectAt {
@@ -422,14 +423,14 @@ impl SearchHandler<'_> {
                 let last = chunk
                     .transactions
                     .last()
-                    .map(|last| committed(last, &chunk, body));
+                    .map(|last| last.committed_us(events));
                 self.narrow_by_time((low, high, middle), at, last.unwrap_or(0), token);
             }
             Step::Table { at, start, part } => {
                 let number = search.number;
                 let is_it = |(nth, one): &(usize, &Transaction)| match search_key {
                     SearchKey::Gtid(gtid) => one.gtid == gtid,
-                    SearchKey::Time(us) => committed(one, &chunk, body) >= us,
+                    SearchKey::Time(us) => one.committed_us(events) >= us,
                     SearchKey::Scn(scn) => number + *nth as u64 + 1 == scn.number(),
                 };
                 let mut all = chunk.transactions.iter().enumerate();
@@ -457,7 +458,8 @@ impl SearchHandler<'_> {
                     gtid: one.gtid,
                     position: start + u64::from(one.offset),
                     bytes: u64::from(one.len),
-                    committed_us: committed(one, &chunk, body),
+                    committed_us: one.committed_us(events),
+                    server_id: one.head(events).map_or(0, |head| head.server_id),
                     is_first: is_first && chunk.transactions.first() == Some(one),
                     file: chunk.file.clone(),
                 });
@@ -535,15 +537,4 @@ fn with_transactions(content: &Content) -> Option<&ChunkRow> {
 
 fn is_beginning(content: &Content) -> bool {
     with_transactions(content).is_some_and(|chunk| matches!(chunk.part, Part::Whole | Part::First))
-}
-
-/// Returns a transaction's commit time in Unix microseconds. Sources before MySQL 8.0 record only
-/// seconds, in the header of the first event.
-fn committed(transaction: &Transaction, chunk: &Chunk, body: &[u8]) -> u64 {
-    if transaction.commit_timestamp > 0 {
-        return transaction.commit_timestamp;
-    }
-    let at = (chunk.events_from + transaction.offset) as usize;
-    let seconds = body[at..at + 4].try_into().expect("four bytes");
-    u64::from(u32::from_le_bytes(seconds)) * 1_000_000
 }

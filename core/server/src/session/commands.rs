@@ -199,6 +199,7 @@ impl Session {
             checksum: checksum.is_some_and(|name| name.eq_ignore_ascii_case("CRC32")),
             clock: false,
             over_holes: false,
+            only: None,
         };
         let semi_sync = variables.number(["rpl_semi_sync_replica", "rpl_semi_sync_slave"]) != 0;
         self.framer = match semi_sync {

@@ -13,6 +13,7 @@ use kingbus_api::dump_errors;
 use kingbus_base::budget::{Budget, Reservation};
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::Uuid;
+use kingbus_binlog::scn::Scn;
 use kingbus_protocol::accounts::Requires;
 use kingbus_protocol::auth;
 use kingbus_protocol::compression::Method;
@@ -133,6 +134,8 @@ pub struct Session {
     /// The client's address, with its port.
     peer: String,
     user: String,
+    /// The last transaction of any dump, if the login name has one.
+    until: Option<Scn>,
     registration: Option<Registration>,
     conversation: SessionState,
     prepared: Prepared,
@@ -217,6 +220,7 @@ impl Session {
             greeting,
             peer: peer.into(),
             user: String::new(),
+            until: None,
             registration: None,
             agreed: 0,
             seq: 0,
@@ -319,6 +323,11 @@ impl Session {
         if self.is_logged_in() { &self.user } else { "" }
     }
 
+    /// Returns the transaction after which the client's dump must send nothing.
+    pub fn until(&self) -> Option<Scn> {
+        self.until
+    }
+
     /// Returns the number of statements since the last call.
     pub fn take_questions(&mut self) -> u64 {
         std::mem::take(&mut self.questions)
@@ -391,7 +400,8 @@ impl Session {
     fn log_in(&mut self, response: &Response<'_>) {
         let greeting = self.greeting.as_ref().expect("a greeted client");
         self.agreed = response.agreed;
-        self.user = printable(response.user);
+        let (user, until) = self.account.split_until(response.user);
+        (self.user, self.until) = (printable(user), until);
         let host = host(&self.peer);
         self.conversation
             .set_login(&self.user, host, response.collation);

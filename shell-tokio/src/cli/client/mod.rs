@@ -169,6 +169,11 @@ impl Client {
         Ok(())
     }
 
+    /// Returns the node's address, as the operator gave it.
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Sends a GET and deserializes the response.
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refusal> {
         let read = serde_json::from_value(self.call(Method::Search, path)?);

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::cli::replica_sql::Dialect;
+use crate::cli::replica_sql::{Dialect, quoted};
 
 /// Placeholder for a password that is not shown.
 pub const PLACEHOLDER: &str = "PASSWORD";
@@ -43,11 +43,6 @@ pub fn statements(dialect: Dialect, nodes: &[(String, u16)], user: &str, passwor
 /// Strips the brackets from an IPv6 address.
 fn bare(host: &str) -> &str {
     host.trim_matches(['[', ']'])
-}
-
-/// Quotes a MySQL string literal.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 #[cfg(test)]

@@ -328,10 +328,12 @@ impl<'a> Connection<'a> {
             request.server_id
         );
         self.dump = Some(Dump {
-            feed: self
-                .port
-                .feeds
-                .begin(id, request, line.session.share().clone()),
+            feed: self.port.feeds.begin(
+                id,
+                request,
+                line.session.until(),
+                line.session.share().clone(),
+            ),
             client,
             effects,
             reader: reader.of_client(id.0),
@@ -475,6 +477,7 @@ mod tests {
             checksum: false,
             clock: false,
             over_holes: false,
+            only: None,
         };
         assert!(connection.begin(&mut line, request).is_ok());
         (connection, end)

@@ -12,7 +12,7 @@ use kingbus_tests::backlog::{self, Backlog, Size};
 use kingbus_tests::check::{follow, replica_status};
 use kingbus_tests::dump::Dump;
 use kingbus_tests::kingbus::{Cluster, Node};
-use kingbus_tests::mysqld::Server;
+use kingbus_tests::mysqld::{REPL, Server};
 use kingbus_tests::s3::S3;
 use kingbus_tests::scratch::Scratch;
 use kingbus_tests::wait::{self, seconds};
@@ -175,10 +175,9 @@ pub fn cost(arguments: &Arguments, figures: &mut Results) {
     figures.print_pairs("archiving: ", "alone: ");
 }
 
-/// Measures point-in-time recovery as described in docs/guides/point-in-time.md, and with `mysqlbinlog |
-/// mysql` on a server with the same settings.
+/// Measures `kingbus restore`, and `mysqlbinlog | mysql` on a server with the same settings.
 pub fn restore(arguments: &Arguments, figures: &mut Results) {
-    println!("back to a point in time");
+    println!("point-in-time recovery");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
     let scratch = Scratch::new("restore");
     let (source, cluster, files) = (
@@ -195,6 +194,8 @@ pub fn restore(arguments: &Arguments, figures: &mut Results) {
         None,
     );
     assert!(done, "{text}");
+    let password = scratch.path().join("password").display().to_string();
+    fs::write(&password, REPL).expect("written");
     for (syncs, flags) in [("syncing", &latency::SYNCS[..]), ("not_syncing", &[])] {
         let mut measure = |way: &str, work: &dyn Fn(&Server)| {
             let (server, began) = (Server::start(&scratch, "restored", flags), Instant::now());
@@ -209,14 +210,25 @@ pub fn restore(arguments: &Arguments, figures: &mut Results) {
             );
         };
         measure("following", &|server| {
-            server.run(&["SET GLOBAL replica_parallel_workers = 16"]);
-            follow(server, &[node.port()]);
-            let until = format!(
-                "START REPLICA UNTIL SQL_BEFORE_GTIDS = '{}:{}'",
-                source.uuid(),
-                count + 1
+            let (host, last) = (format!("127.0.0.1:{}", server.port()), count.to_string());
+            server.run(&[
+                "SET sql_log_bin = 0",
+                "CREATE USER dba",
+                "GRANT ALL ON *.* TO dba",
+            ]);
+            let login = [
+                "--host",
+                &host,
+                "--user",
+                "dba",
+                "--replication-password-file",
+                &password,
+            ];
+            let (text, done) = node.command(
+                &[&["restore", "--through", &last], &login[..]].concat(),
+                None,
             );
-            server.run(&["STOP REPLICA SQL_THREAD", &until]);
+            assert!(done, "{text}");
         });
         measure("piped", &|server| {
             pipe(&files.join("binlog.000001"), server)

@@ -81,7 +81,7 @@ impl Measured<'_> {
                 0.97,
             ),
             (
-                "restore by following / by a pipe",
+                "kingbus restore / mysqlbinlog | mysql",
                 "restore_following_syncing",
                 "restore_piped_syncing",
                 3.0,

@@ -157,6 +157,7 @@ impl From<Applied> for applied::Applied {
             file: is.file,
             file_source: is.file_source,
             position: is.position,
+            commit_times: None,
             last: None,
             catalog: catalog::Catalog {
                 stood_down: None,

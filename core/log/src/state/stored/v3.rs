@@ -1,5 +1,5 @@
 //! Defines the stored formats of cluster version 3, which adds the failover reconciler's intents, the
-//! content of the last transaction, and standing down.
+//! content of the last transaction, the commit times of the current file, and standing down.
 //!
 //! State is stored as in version 2, followed by an [`Extension`] for the state and one for its base.
 //! They are omitted while they are all empty.
@@ -12,6 +12,7 @@ use super::v2;
 use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog::{self, SourceUpdate, StandDown};
+use crate::state::commit_times::CommitTimes;
 use crate::state::failover_state::{FailoverChange, Policy};
 use crate::state::intents::Intents;
 use crate::state::meta::LastTransaction;
@@ -22,6 +23,7 @@ pub struct Extension {
     intents: Intents,
     stood_down: Option<StandDown>,
     last: Option<LastTransaction>,
+    commit_times: Option<CommitTimes>,
 }
 
 /// The extensions of a state and of its base.
@@ -59,6 +61,7 @@ impl Extensions {
             intents: applied.catalog.failover_state.intents.clone(),
             stood_down: applied.catalog.stood_down,
             last: applied.last.filter(|last| last.tail.is_some()),
+            commit_times: applied.commit_times,
         });
         Extensions(all.collect())
     }
@@ -86,6 +89,7 @@ impl Extension {
         applied.catalog.failover_state.intents = self.intents;
         applied.catalog.stood_down = self.stood_down;
         applied.last = self.last.or(applied.last);
+        applied.commit_times = self.commit_times;
     }
 }
 

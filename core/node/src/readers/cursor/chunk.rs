@@ -30,6 +30,9 @@ impl Cursor {
             self.refuse_hole(&file, chunk.start_position, effects);
             return Step::Wait;
         }
+        if let Some(only) = &self.request.only {
+            self.remaining.union(&chunk.gtids.minus(only));
+        }
         let inside = self
             .begins_inside
             .filter(|(file, _)| *file == chunk.file_ordinal);

@@ -1,0 +1,185 @@
+//! Finds what would make a restore fail, hang, or end with wrong data without an error.
+
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_failover::mysql::{Observation, Privilege, printable};
+
+use crate::server::{Server, is_of_restore, name_in};
+use crate::{Target, series};
+
+const PRIVILEGES: [Privilege; 4] = [
+    Privilege::ReplicationClient,
+    Privilege::ReplicationSlaveAdmin,
+    Privilege::Reload,
+    Privilege::SystemVariablesAdmin,
+];
+
+/// Variables with which the applier skips transactions or errors, and their harmless values.
+const STRICT: [(&str, &str); 3] = [
+    ("replica_skip_errors", "OFF"),
+    ("replica_exec_mode", "STRICT"),
+    ("sql_replica_skip_counter", "0"),
+];
+
+/// Returns each reason not to restore this server, with its remedy.
+pub(crate) fn blockers(
+    server: &Server<'_>,
+    target: &Target,
+    allows_local_changes: bool,
+) -> Vec<String> {
+    let seen = &server.seen;
+    if !target.known.of_uuid(seen.uuid).is_empty() {
+        return vec![format!(
+            "The server's UUID {} occurs in the binlog, so it is a source or a copy of one. If it is a \
+             copy, delete auto.cnf from its data directory and restart it.",
+            seen.uuid
+        )];
+    }
+    let mut all = backup_blockers(server, target, allows_local_changes);
+    if !seen.executed.contains_set(&target.expected) {
+        all.extend(server_blockers(seen, target));
+        all.extend(server.enabled_event.iter().map(|event| {
+            format!(
+                "Scheduled events such as {event} would change data during the restore. Run SET GLOBAL \
+                 event_scheduler = OFF, and restore the backup again if one has already run."
+            )
+        }));
+    }
+    all.extend(channel_blockers(seen));
+    all
+}
+
+/// Returns the server's GTIDs that are not from this binlog's history.
+pub(crate) fn local_gtids(seen: &Observation, target: &Target) -> GtidSet {
+    let mut local = seen.executed.clone();
+    for tsid in target.known.tsids() {
+        local.subtract(&seen.executed.of_uuid(tsid.uuid));
+    }
+    local
+}
+
+fn backup_blockers(
+    server: &Server<'_>,
+    target: &Target,
+    allows_local_changes: bool,
+) -> Vec<String> {
+    let (executed, mut all) = (&server.seen.executed, Vec::new());
+    let local = local_gtids(&server.seen, target);
+    let later = executed.minus(&target.expected).minus(&local);
+    if !later.is_empty() {
+        all.push(format!(
+            "The server already has transactions from after the target: {}. Restore an older backup.",
+            shown(&later)
+        ));
+    }
+    if !local.is_empty() && !allows_local_changes {
+        all.push(format!(
+            "The server has transactions that are not from this binlog: {}. Check that the backup is of \
+             this source. If they are harmless, such as the creation of an account, use \
+             --allow-local-changes.",
+            shown(&local)
+        ));
+    }
+    let missing = target.expected.minus(executed).minus(&target.available);
+    if server.has_tables && !executed.intersects(&target.known) && !allows_local_changes {
+        all.push(
+            "The server has tables but none of the source's GTIDs, so it is not known where the backup \
+             ends. Set gtid_purged to the backup's GTID set (mysqldump does with --set-gtid-purged=ON)."
+                .to_owned(),
+        );
+    } else if !missing.is_empty() {
+        all.push(format!(
+            "Neither the backup nor the nodes or the archive have these transactions: {}. Restore a \
+             backup that contains them.",
+            shown(&missing)
+        ));
+    }
+    all
+}
+
+fn server_blockers(seen: &Observation, target: &Target) -> Vec<String> {
+    let mut all = Vec::new();
+    if !seen.is_on("gtid_mode") {
+        all.push(
+            "GTIDs are off. Start the server with gtid_mode=ON and enforce_gtid_consistency=ON."
+                .to_owned(),
+        );
+    }
+    let server_id = seen.variable("server_id").parse().unwrap_or(0);
+    if server_id == 0 || target.server_ids.contains(&server_id) {
+        all.push(format!(
+            "The server has server_id {server_id}, {}. Set another server_id in its option file and \
+             restart it.",
+            match server_id {
+                0 => "with which it cannot replicate",
+                _ => "like a source, and would silently skip that source's transactions",
+            }
+        ));
+    }
+    if let Some((major, minor)) = target
+        .release
+        .map(series)
+        .filter(|of| *of > series(seen.release()))
+    {
+        all.push(format!(
+            "The binlog is from MySQL {major}.{minor}, and the server runs {}. Use {major}.{minor} or later.",
+            seen.version
+        ));
+    }
+    for (name, strict) in STRICT {
+        let value = seen.variable(name);
+        if !value.is_empty() && value != strict {
+            let name = name_in(seen.release(), name);
+            all.push(format!(
+                "{name} is {value}, which hides errors. Set it to {strict}."
+            ));
+        }
+    }
+    if seen
+        .variable("replica_type_conversions")
+        .contains("ALL_LOSSY")
+    {
+        let name = name_in(seen.release(), "replica_type_conversions");
+        all.push(format!(
+            "{name} lets the server truncate values. Run SET GLOBAL {name} = ''."
+        ));
+    }
+    if seen.semi_sync().is_some() {
+        let role = if seen.has_old_semi_sync {
+            "master"
+        } else {
+            "source"
+        };
+        all.push(format!(
+            "Commits would wait for a semi-sync replica. Run SET GLOBAL rpl_semi_sync_{role}_enabled = OFF."
+        ));
+    }
+    if let Some(grant) = seen.missing_grant(&PRIVILEGES) {
+        all.push(format!(
+            "The account lacks privileges. Run SET sql_log_bin = 0; {grant};"
+        ));
+    }
+    all
+}
+
+/// Filters show only on a channel, so these checks are repeated once there is one.
+pub(crate) fn channel_blockers(seen: &Observation) -> Vec<String> {
+    let replica = seen.dialect().replica();
+    let channels = seen.channels.iter().flatten();
+    let blockers = channels.filter_map(|channel| match is_of_restore(channel) {
+        true if channel.filters.is_empty() => None,
+        true => Some(format!(
+            "Replication filters would leave out changes: {}. Restart the server without them.",
+            channel.filters
+        )),
+        false => Some(format!(
+            "The server has a replication channel to {}:{}, which would take it past the target. If this \
+             is the right server, run STOP {replica}; RESET {replica} ALL;",
+            channel.host, channel.port
+        )),
+    });
+    blockers.collect()
+}
+
+pub(crate) fn shown(gtids: &GtidSet) -> String {
+    printable(&gtids.to_string().replace('\n', ""))
+}

@@ -1,0 +1,99 @@
+//! Writes the checks of a restore as statements, for an operator who runs the steps by hand.
+//!
+//! Plain SQL cannot raise an error, so a guard that fails assigns its message to `sql_mode`. The server
+//! quotes the invalid value in its error, up to the first comma.
+
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::Release;
+
+use crate::server::name_in;
+use crate::{Target, series};
+
+const EXECUTED: &str = "@@GLOBAL.gtid_executed";
+
+const FILTERS: &str = "performance_schema.replication_applier_global_filters";
+
+const SEMI_SYNC: &str = "performance_schema.global_variables WHERE VARIABLE_VALUE = 'ON' AND\n    \
+    VARIABLE_NAME IN ('rpl_semi_sync_source_enabled', 'rpl_semi_sync_master_enabled')";
+
+/// Returns statements that fail unless a server of this release can be brought to the target.
+pub fn guards(target: &Target, release: Release) -> String {
+    let (expected, required) = (
+        literal(&target.expected),
+        target.expected.minus(&target.available),
+    );
+    let uuids = target.known.tsids().map(|tsid| format!("'{}'", tsid.uuid));
+    let ids = [0].iter().chain(&target.server_ids).map(u32::to_string);
+    let (major, minor) = target.release.map_or((5, 6), series);
+    let (skips, mode) = (
+        name_in(release, "replica_skip_errors"),
+        name_in(release, "replica_exec_mode"),
+    );
+    let mut all = vec![
+        guard(
+            &format!("@@server_uuid NOT IN ({})", list(uuids)),
+            "This server has the UUID of a source: delete auto.cnf",
+        ),
+        guard(
+            &format!("@@server_id NOT IN ({})", list(ids)),
+            "This server has the server_id of a source: change it",
+        ),
+        guard(
+            &format!("GTID_SUBSET({EXECUTED}, {expected})"),
+            "The backup is newer than the target or has local transactions",
+        ),
+        guard(
+            &format!("GTID_SUBSET({}, {EXECUTED})", literal(&required)),
+            "The backup is older than the available binlog",
+        ),
+        guard(
+            &format!("FALSE /*!{major}{minor:02}00 OR TRUE */"),
+            &format!("The binlog needs MySQL {major}.{minor} or later"),
+        ),
+        guard(
+            &format!("@@{skips} = 'OFF' AND @@{mode} = 'STRICT'"),
+            &format!("{skips} or {mode} hides errors"),
+        ),
+        guard(
+            &format!("NOT EXISTS (SELECT * FROM {SEMI_SYNC})"),
+            "Commits would wait for a semi-sync replica: disable it",
+        ),
+        guard(
+            "@@event_scheduler <> 'ON' OR\n    NOT EXISTS (SELECT * FROM information_schema.events WHERE STATUS = 'ENABLED')",
+            "Scheduled events would change data: turn event_scheduler off",
+        ),
+    ];
+    all.push(match series(release) >= (8, 0) {
+        true => guard(
+            &format!("NOT EXISTS (SELECT * FROM {FILTERS})"),
+            "Replication filters would leave out changes: remove them",
+        ),
+        false => "-- The server must have no replicate-* options. This version cannot check that in SQL.\n".to_owned(),
+    });
+    all.concat()
+}
+
+/// Returns a statement that fails unless the server is exactly at the target.
+pub fn arrival_guard(target: &Target) -> String {
+    let expected = literal(&target.expected);
+    guard(
+        &format!(
+            "GTID_SUBSET({expected}, {EXECUTED}) AND\n    GTID_SUBSET({EXECUTED}, {expected})"
+        ),
+        "The server is not at the target",
+    )
+}
+
+fn guard(condition: &str, message: &str) -> String {
+    format!("SET sql_mode = IF({condition},\n  @@sql_mode, '{message}');\n")
+}
+
+fn literal(gtids: &GtidSet) -> String {
+    format!("'{}'", gtids.to_string().replace('\n', ""))
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    let mut items: Vec<String> = items.collect();
+    items.dedup();
+    items.join(", ")
+}

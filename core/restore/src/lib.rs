@@ -1,0 +1,47 @@
+//! Brings a server that holds a backup to a point in time, by replicating from a node.
+//!
+//! ```text
+//! lock ── stop an earlier attempt ── check ── replicate ── remove the channel ── compare GTIDs
+//! ```
+//!
+//! The node, not the server, enforces the target: the channel logs in as `USER+until=SCN`, and is sent
+//! nothing after that transaction. `START REPLICA UNTIL` would be forgotten if the server restarted, and
+//! the server would then apply the mistake from its relay log.
+//!
+//! Progress is the server's `gtid_executed`, so a restore has no state of its own and can be repeated.
+
+#![forbid(unsafe_code)]
+
+mod checks;
+mod guards;
+mod run;
+mod server;
+mod watch;
+
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::Release;
+
+pub use self::guards::{arrival_guard, guards};
+pub use self::run::{Restore, Settings, check};
+pub use self::server::{Connection, Server};
+pub use self::watch::Progress;
+
+/// The state to reach, and the binlog that leads there.
+#[derive(Clone, Debug, Default)]
+pub struct Target {
+    /// `gtid_executed` at the target.
+    pub expected: GtidSet,
+    /// Everything that the cluster has received, also after the target.
+    pub known: GtidSet,
+    /// What the nodes and the archive can send.
+    pub available: GtidSet,
+    /// The IDs of the servers on which the transactions to apply originated.
+    pub server_ids: Vec<u32>,
+    /// The release that wrote the last of them.
+    pub release: Option<Release>,
+}
+
+/// Returns the major and minor version. MySQL does not replicate to an earlier series.
+fn series(Release([major, minor, _]): Release) -> (u32, u32) {
+    (major, minor)
+}

@@ -1,0 +1,164 @@
+//! Queries and changes the server that is being restored.
+
+use kingbus_api::dump::split_until;
+use kingbus_failover::mysql::{
+    Action, Channel, Observation, Question, StoreAccount, printable, without_literals,
+};
+use kingbus_source::{Release, Reply};
+
+/// A session that executes one statement at a time. An error means that the connection is lost.
+pub type Connection<'a> = &'a mut dyn FnMut(&str) -> Result<Reply, String>;
+
+/// `wait_timeout` releases the lock of a client that has vanished.
+const SESSION: &str =
+    "SET SESSION autocommit = 1, wait_timeout = 60, sql_mode = 'NO_BACKSLASH_ESCAPES'";
+
+const ANY_TABLE: &str = "SELECT TABLE_NAME FROM information_schema.tables WHERE TABLE_SCHEMA NOT IN \
+    ('mysql', 'sys', 'information_schema', 'performance_schema') LIMIT 1";
+
+const ANY_EVENT: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
+    WHERE STATUS = 'ENABLED' LIMIT 1";
+
+const WORKER_ERROR: &str = "SELECT LAST_ERROR_MESSAGE FROM \
+    performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER <> 0 LIMIT 1";
+
+/// `ER_PARSE_ERROR`, whose message quotes the statement and so perhaps a password.
+const PARSE_ERROR: u16 = 1064;
+
+/// The first release in which variables are named `replica_*`.
+const REPLICA_VARIABLES: Release = Release([8, 0, 26]);
+
+/// A server and what was last seen of it.
+pub struct Server<'a> {
+    connection: Connection<'a>,
+    pub(crate) seen: Observation,
+    pub(crate) has_tables: bool,
+    /// A scheduled event that can run.
+    pub(crate) enabled_event: Option<String>,
+}
+
+impl<'a> Server<'a> {
+    /// Reads the server's state.
+    pub fn inspect(connection: Connection<'a>) -> Result<Server<'a>, String> {
+        let mut server = Server {
+            connection,
+            seen: Observation::default(),
+            has_tables: false,
+            enabled_event: None,
+        };
+        server.execute(SESSION)?;
+        server.ask(Question::Identity)?;
+        if server.seen.version.contains("MariaDB") {
+            return Err(
+                "The server is MariaDB, which cannot replicate by MySQL's GTIDs.".to_owned(),
+            );
+        }
+        let variables = server.execute("SHOW GLOBAL VARIABLES")?;
+        Question::Variables.record(&mut server.seen, variables)?;
+        server.ask(Question::Grants)?;
+        server.refresh()?;
+        server.has_tables = server.value(ANY_TABLE)?.is_some();
+        if server.seen.is_on("event_scheduler") {
+            server.enabled_event = server.value(ANY_EVENT)?.map(|name| printable(&name));
+        }
+        Ok(server)
+    }
+
+    /// Returns what was last seen.
+    pub fn observation(&self) -> &Observation {
+        &self.seen
+    }
+
+    /// Reads the channels and the GTIDs again.
+    pub(crate) fn refresh(&mut self) -> Result<(), String> {
+        self.ask(Question::Channels)?;
+        self.ask(Question::Gtids)
+    }
+
+    /// Returns the channel of a restore. It is the default channel, because MySQL 5.7 has no other
+    /// unless it is configured for them.
+    pub(crate) fn channel(&self) -> Option<&Channel> {
+        self.seen
+            .channels
+            .iter()
+            .flatten()
+            .find(|channel| is_of_restore(channel))
+    }
+
+    /// Takes the lock that a restore holds until its session ends. Returns false if another has it.
+    pub(crate) fn lock(&mut self) -> Result<bool, String> {
+        Ok(self
+            .value("SELECT GET_LOCK('kingbus_restore', 5)")?
+            .as_deref()
+            == Some("1"))
+    }
+
+    /// Returns the error of an applier worker, which is more specific than the channel's.
+    pub(crate) fn worker_error(&mut self) -> Option<String> {
+        self.value(WORKER_ERROR).ok()?
+    }
+
+    pub(crate) fn act(&mut self, action: &Action, account: &StoreAccount) -> Result<(), String> {
+        let statements = action.statements(self.seen.dialect(), account);
+        statements
+            .iter()
+            .try_for_each(|statement| self.execute(statement).map(drop))
+    }
+
+    /// Sets a global variable, given by its name in MySQL 8.4, to a number or a keyword.
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let name = name_in(self.seen.release(), name);
+        let value: String = value
+            .chars()
+            .filter(|c| c.is_ascii_alphanumeric() || *c == '_')
+            .collect();
+        let quote = if value.parse::<u64>().is_ok() {
+            ""
+        } else {
+            "'"
+        };
+        self.execute(&format!("SET GLOBAL {name} = {quote}{value}{quote}"))
+            .map(drop)
+    }
+
+    fn ask(&mut self, question: Question) -> Result<(), String> {
+        let Some(sql) = question.sql(&self.seen, false) else {
+            return Ok(());
+        };
+        let reply = (self.connection)(&sql)?;
+        question.record(&mut self.seen, reply)
+    }
+
+    fn value(&mut self, query: &str) -> Result<Option<String>, String> {
+        Ok(match self.execute(query)? {
+            Reply::Rows { rows, .. } => rows.into_iter().flatten().next(),
+            Reply::Done | Reply::Error { .. } => None,
+        })
+    }
+
+    fn execute(&mut self, statement: &str) -> Result<Reply, String> {
+        let shown = without_literals(statement);
+        match (self.connection)(statement)? {
+            Reply::Error {
+                code: PARSE_ERROR, ..
+            } => Err(format!("The server cannot parse `{shown}`.")),
+            Reply::Error { code, message } => Err(format!(
+                "`{shown}` failed with error {code}: {}",
+                printable(&message)
+            )),
+            reply => Ok(reply),
+        }
+    }
+}
+
+pub(crate) fn is_of_restore(channel: &Channel) -> bool {
+    channel.name.is_empty() && split_until(&channel.user).is_some()
+}
+
+/// Returns the name that a release has for a variable of MySQL 8.4.
+pub(crate) fn name_in(release: Release, name: &str) -> String {
+    match release >= REPLICA_VARIABLES {
+        true => name.to_owned(),
+        false => name.replace("replica", "slave"),
+    }
+}

@@ -1,0 +1,94 @@
+//! Tests targets that are ambiguous or past the end of the binlog.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use kingbus_tests::matrix::Versions;
+use kingbus_tests::mysqld::Version;
+use kingbus_tests::wait::{self, seconds};
+
+use super::{Stage, assert_fails, insert, restore, run, state};
+
+fn unix_s() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("after 1970")
+        .as_secs()
+}
+
+/// Waits for the next second, which is later than all commits so far, and returns it as a position.
+fn next_second() -> String {
+    let next = unix_s() + 1;
+    wait::until("the next second", seconds(5), || {
+        (unix_s() >= next).then(|| format!("@{next}"))
+    })
+}
+
+#[test]
+fn time_is_found_among_late_stamps_and_a_target_past_the_end_needs_a_current_store() {
+    // Only before MySQL 8.0 does SET TIMESTAMP change the commit time.
+    let stage = Stage::start("restore-bounds", Versions::all(Version::V5_7));
+    let (source, node, server) = (&stage.source, stage.node(), stage.restored());
+    let gtid = |gno: u64| format!("{}:{gno}", source.uuid());
+    let moment = next_second();
+    source.run(&["TRUNCATE shop.t"]);
+    for _ in 0..3 {
+        let late = vec!["INSERT INTO shop.t () VALUES ()"; 10];
+        source.run(
+            &[
+                &["SET TIMESTAMP = UNIX_TIMESTAMP() - 600000"],
+                &late[..],
+                &["FLUSH BINARY LOGS"],
+            ]
+            .concat(),
+        );
+    }
+    source.run(&["UPDATE shop.t SET n = 1"]);
+    stage.catch_up();
+    let found = run(node, &["find", &moment]).expect("found");
+    assert!(found.starts_with(&format!("{}\n", gtid(6))), "{found}");
+    if source.version() == Version::V5_7 {
+        assert!(
+            found.contains("ambiguous") && found.contains(&gtid(36)),
+            "{found}"
+        );
+        let readings = [
+            format!("--before {}", gtid(6)),
+            format!("--through {}", gtid(36)),
+        ];
+        assert_fails(
+            restore(node, &server, &["--before", &moment]),
+            &[&readings[0], &readings[1]],
+        );
+    }
+
+    let quiet = next_second();
+    restore(node, &server, &["--before", &quiet]).expect("the store is current");
+    assert_eq!(state(&server), state(source));
+    let tomorrow = format!("@{}", unix_s() + 86_400);
+    assert_fails(
+        restore(node, &server, &["--before", &tomorrow]),
+        &["future"],
+    );
+
+    run(node, &["source", "pause"]).expect("paused");
+    insert(source, 2);
+    let (now, files) = (next_second(), stage.scratch.directory("files"));
+    let dump = |until: &str| {
+        run(
+            node,
+            &["dump", "--to", &files.to_string_lossy(), "--until", until],
+        )
+    };
+    assert_fails(dump(&now), &["paused"]);
+    assert_fails(dump(&source.executed()), &["paused", ":38-39"]);
+    assert_fails(run(node, &["restore-point", "--time", &now]), &["paused"]);
+    assert_fails(
+        run(node, &["changes", "--after", "earliest", "--until", &now]),
+        &["paused"],
+    );
+    assert_fails(
+        restore(node, &server, &["--through", &gtid(39)]),
+        &[&gtid(39)],
+    );
+    dump(&quiet).expect("the source confirmed this time before the pause");
+}
