@@ -1,5 +1,5 @@
 # A source, three nodes, two replicas, Prometheus and Grafana on one machine: docker compose up --detach
-# docs/getting-started/containers.md says more.
+# See docs/getting-started/containers.md.
 name: kingbus
 
 x-node: &node
@@ -21,7 +21,7 @@ x-mysql: &mysql
   environment:
     MYSQL_ROOT_PASSWORD_FILE: /run/secrets/mysql/root.password
   healthcheck:
-    # By TCP, which the server has only when it is set up.
+    # Uses TCP, which the server opens only after it is initialized.
     test: [CMD, mysqladmin, ping, --host=127.0.0.1, --silent]
     interval: 5s
     start_period: 300s
@@ -32,7 +32,7 @@ x-replica: &replica
     node1: {condition: service_healthy}
 
 services:
-  # Ends when there are secrets. They are made once, and are this installation's own.
+  # Generates the secrets for this installation on the first run, and exits.
   secrets:
     image: mysql:9.7
     entrypoint: [bash, /secrets.sh, /run/secrets]
@@ -54,7 +54,7 @@ services:
   node1:
     <<: *node
     environment: {KINGBUS_CLUSTER_ID: "1"}
-    # The page for operators.
+    # The admin port and web UI.
     ports: ["127.0.0.1:9306:9306"]
     volumes:
       - node1:/var/lib/kingbus

@@ -1,4 +1,4 @@
-# Where Grafana finds its dashboards.
+# Grafana's dashboard provider.
 apiVersion: 1
 providers:
   - {name: kingbus, options: {path: /dashboards}}

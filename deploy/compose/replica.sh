@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# An empty replica that moves to another node by itself, see docs/guides/replicas.md. It begins with its next start, which is
-# at once.
+# Configures an empty replica that fails over between nodes; see docs/guides/replicas.md. Replication starts
+# when the container restarts the server after initialization.
 mysql --defaults-extra-file=/run/secrets/mysql/client.cnf <<SQL
 RESET BINARY LOGS AND GTIDS;
 CHANGE REPLICATION SOURCE TO SOURCE_HOST='node1', SOURCE_PORT=3307, SOURCE_USER='repl',

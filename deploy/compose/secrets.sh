@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# secrets.sh FOLDER: makes the secrets that are missing there, and gives copies to those who need them.
+# secrets.sh DIR: generates any missing secrets, and copies them for the services that need them.
 set -euo pipefail
 umask 077
 cd "$1"
-# MySQL takes no longer passwords for a replica's account.
+# MySQL limits replication passwords to 32 characters.
 for name in cluster.secret replicas.password source.password root.password admin.token monitor.token \
   admin.password; do
   [ -s $name ] || openssl rand -hex 16 >$name
 done
 printf '[client]\nuser = root\npassword = %s\n' "$(cat root.password)" >client.cnf
-# The users of the images.
+# The user IDs in the images.
 install -d -o 65532 -m 500 kingbus
 install -o 65532 -m 400 cluster.secret replicas.password source.password admin.token monitor.token kingbus
 install -d -o mysql -m 500 mysql

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# What the source needs, see docs/guides/sources.md. From its next start on, which is at once, commits wait until a majority of
-# the nodes has them.
+# Prepares the source; see docs/guides/sources.md. Once the container has restarted the server, commits wait
+# until a quorum of nodes has stored them.
 mysql --defaults-extra-file=/run/secrets/mysql/client.cnf <<SQL
 CREATE USER 'kingbus'@'%' IDENTIFIED BY '$(cat /run/secrets/mysql/source.password)';
 GRANT REPLICATION SLAVE ON *.* TO 'kingbus'@'%';

@@ -7,7 +7,7 @@ spec:
   serviceName: kingbus-nodes
   replicas: 3
   ordinals: {start: 1}
-  # A new cluster begins when all its nodes run.
+  # A new cluster elects its first leader only once all nodes are running.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: kingbus}
@@ -31,7 +31,7 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # On SIGTERM a leader hands over and its replicas go on at another node. That takes two seconds.
+      # On SIGTERM a node transfers leadership and its replicas fail over, which takes two seconds.
       terminationGracePeriodSeconds: 30
       containers:
         - name: kingbus
@@ -93,7 +93,7 @@ spec:
     - {name: nodes, port: 7307}
     - {name: admin, port: 9306}
 ---
-# For replicas: leads to a node that serves.
+# Routes replicas to a node that is serving.
 apiVersion: v1
 kind: Service
 metadata:
@@ -104,7 +104,7 @@ spec:
   ports:
     - {name: replicas, port: 3307, targetPort: replicas}
 ---
-# Drains of machines leave a majority.
+# Preserves quorum when machines are drained.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,9 +1,9 @@
 # kubectl apply -k deploy/kubernetes
-# docs/getting-started/containers.md says what to do before, and what to change for your cluster.
+# See docs/getting-started/containers.md for the prerequisites and the settings to adapt.
 resources:
   - kingbus.yaml
 configMapGenerator:
-  # A changed file has the nodes restarted, one after the other.
+  # Changing the file triggers a rolling restart.
   - name: kingbus
     files: [kingbus.toml]
 images:

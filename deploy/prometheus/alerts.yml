@@ -1,5 +1,6 @@
-# Prometheus alert rules for kingbus; see docs/operations/monitoring.md. The nodes detect problems themselves (docs/reference/alerts.md), and
-# the first two rules forward their alerts. Every node reports on the whole cluster, so use one job per cluster.
+# Prometheus alert rules for kingbus; see docs/operations/monitoring.md. The nodes detect problems themselves
+# (docs/reference/alerts.md), and the first two rules forward their alerts. Every node reports on the whole
+# cluster, so use one job per cluster.
 #
 # An alert's text can change while it is active. It must not be a label of the result, or each change would restart the
 # `for` period. The summary looks it up instead.
@@ -31,7 +32,7 @@ groups:
           severity: warning
         annotations:
           summary: "Prometheus cannot scrape the node {{ $labels.instance }}"
-          description: "Check that `kingbus serve` is running, that admin.listen is reachable, and the monitoring token."
+          description: "Check that `kingbus serve` is running, admin.listen is reachable, and the monitoring token is valid."
       - alert: KingbusDiskFullSoon
         expr: kingbus_disk_full_in_seconds < 2 * 86400
         for: 10m

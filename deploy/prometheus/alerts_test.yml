@@ -5,11 +5,11 @@ tests:
   - interval: 15s
     input_series:
       # Two nodes say the same: one alert.
-      - series: 'kingbus_finding{job="kingbus", instance="a:9306", name="source-lost", urgency="critical", node="", text="the source db1:3306 is not followed: refused"}'
+      - series: 'kingbus_finding{job="kingbus", instance="a:9306", name="source-lost", urgency="critical", node="", text="Cannot replicate from the source db1:3306: refused"}'
         values: "_x2 1x8 stale"
-      - series: 'kingbus_finding{job="kingbus", instance="b:9306", name="source-lost", urgency="critical", node="", text="the source db1:3306 is not followed: refused"}'
+      - series: 'kingbus_finding{job="kingbus", instance="b:9306", name="source-lost", urgency="critical", node="", text="Cannot replicate from the source db1:3306: refused"}'
         values: "_x2 1x8 stale"
-      - series: 'kingbus_finding{job="kingbus", instance="a:9306", name="node-unreachable", urgency="warning", node="3", text="node 3 (c:7307) is not heard of"}'
+      - series: 'kingbus_finding{job="kingbus", instance="a:9306", name="node-unreachable", urgency="warning", node="3", text="Node 3 (c:7307) is unreachable"}'
         values: "1x40"
       - series: 'up{job="kingbus", instance="c:9306"}'
         values: "0x40"
@@ -24,7 +24,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: kingbus, name: source-lost }
             exp_annotations:
-              summary: "the source db1:3306 is not followed: refused"
+              summary: "Cannot replicate from the source db1:3306: refused"
               description: "See the section source-lost of docs/reference/alerts.md."
       - eval_time: 4m
         alertname: KingbusCritical
@@ -37,7 +37,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: kingbus, name: node-unreachable, node: "3" }
             exp_annotations:
-              summary: "node 3 (c:7307) is not heard of"
+              summary: "Node 3 (c:7307) is unreachable"
               description: "See the section node-unreachable of docs/reference/alerts.md."
       - eval_time: 2m
         alertname: KingbusDown
@@ -45,7 +45,7 @@ tests:
           - exp_labels: { severity: warning, job: kingbus, instance: "c:9306" }
             exp_annotations:
               summary: "Prometheus cannot scrape the node c:9306"
-              description: "Check that `kingbus serve` is running, that admin.listen is reachable, and the monitoring token."
+              description: "Check that `kingbus serve` is running, admin.listen is reachable, and the monitoring token is valid."
       - eval_time: 11m
         alertname: KingbusDiskFullSoon
         exp_alerts:

@@ -1,7 +1,7 @@
 //! Runs a one-minute demo with a real source, three nodes and a real replica, in which the leader
 //! is killed.
 
-#![allow(clippy::print_stdout, reason = "it is told on the terminal")]
+#![allow(clippy::print_stdout, reason = "the demo prints to the terminal")]
 
 use std::panic;
 use std::time::{Duration, Instant};
@@ -39,13 +39,13 @@ fn main() {
     panic::set_hook(Box::new(|info| {
         eprintln!("\nThe demo failed: {info}");
     }));
-    println!("kingbus: a store for MySQL binlogs that outlives its nodes.");
-    println!("Everything below is real, runs on 127.0.0.1 and is removed in the end.");
+    println!("kingbus: a distributed store for MySQL binlogs.");
+    println!("This demo runs real servers on 127.0.0.1, and removes them afterwards.");
     let story = Story {
         start: Instant::now(),
     };
     tell(&story);
-    story.tell("The end. Servers and nodes are stopped, their folders removed.");
+    story.tell("Done. All servers and nodes are stopped, and their data is removed.");
 }
 
 fn tell(story: &Story) {
@@ -59,27 +59,27 @@ fn tell(story: &Story) {
         version.unwrap_or_default(),
         source.port()
     ));
-    story.detail(&format!("replica: the same, port {}", replica.port()));
+    story.detail(&format!("replica: same version, port {}", replica.port()));
     let mut cluster = Cluster::start(&scratch, 3);
     for node in &mut cluster.nodes {
         let (id, port, process) = (node.id, node.port(), node.process().id());
-        story.detail(&format!(
-            "node {id}:  process {process}, replicas connect to port {port}"
-        ));
+        story.detail(&format!("node {id}:  PID {process}, MySQL port {port}"));
     }
 
     let leader = cluster.leader();
     story.tell(&format!(
-        "Node {} was elected. It is told to follow the source.",
+        "Node {} was elected leader. Configuring the source.",
         leader + 1
     ));
     cluster.follow(source.port(), "earliest");
     cluster.wait_source("streaming", seconds(30));
     cluster.wait_serving();
     source.semi_sync_on();
-    story.detail("The source now answers a commit only when two nodes have it on disk.");
+    story.detail("Semi-sync is on: a commit returns only once two nodes have it on disk.");
     follow(&replica, &cluster.ports());
-    story.detail("The replica follows the nodes; MySQL itself knows all three and fails over.");
+    story.detail(
+        "The replica reads from kingbus, with MySQL's connection failover across all nodes.",
+    );
 
     first_rows(story, &source, &replica);
     status(story, &cluster, leader);
@@ -99,7 +99,7 @@ fn first_rows(story: &Story, source: &Server, replica: &Server) {
     wait_same_executed(source, replica, seconds(30));
     let there = load::rows(replica).len();
     story.tell(&format!(
-        "Four clients wrote {rows} rows, one a transaction, in {wrote:.1?}."
+        "Four clients wrote {rows} rows, one per transaction, in {wrote:.1?}."
     ));
     story.detail(&format!(
         "The replica has {there} of them, {:.1?} later.",
@@ -108,7 +108,7 @@ fn first_rows(story: &Story, source: &Server, replica: &Server) {
 }
 
 fn status(story: &Story, cluster: &Cluster, leader: usize) {
-    story.tell("`kingbus status` says:");
+    story.tell("$ kingbus status");
     let (text, _) = cluster.nodes[leader].command(&["status"], None);
     for line in text.lines() {
         story.detail(&format!("  {line}"));
@@ -129,19 +129,19 @@ fn kill_leader(
     });
     let process = cluster.nodes[leader].process().id();
     story.tell(&format!(
-        "While they write on, the leader is killed: kill -9 {process}. The replica read from it."
+        "Killing the leader during writes (kill -9 {process}). The replica is connected to it."
     ));
     let start = Instant::now();
     cluster.nodes[leader].kill();
     let next = cluster.leader_other_than(leader);
     story.detail(&format!(
-        "after {:.1?}: node {} leads",
+        "after {:.1?}: node {} is the leader",
         start.elapsed(),
         next + 1
     ));
     source.run(&["INSERT INTO load_.rows_ VALUES (0, 0, 'committed after the kill')"]);
     story.detail(&format!(
-        "after {:.1?}: the source's commits are answered",
+        "after {:.1?}: commits on the source succeed again",
         start.elapsed()
     ));
     let count = "SELECT COUNT(*) FROM load_.rows_ WHERE worker = 0";
@@ -153,14 +153,14 @@ fn kill_leader(
         .find(|node| node.port() == port)
         .map_or(0, |node| node.id);
     story.detail(&format!(
-        "after {after:.1?}: they arrive at the replica, which moved to node {at}"
+        "after {after:.1?}: the replica has failed over to node {at} and receives them"
     ));
 
     cluster.nodes[leader].start();
     let start = Instant::now();
     cluster.wait_serving();
     story.tell(&format!(
-        "Node {} was started again; it caught up and serves after {:.1?}.",
+        "Restarted node {}. It caught up and was serving after {:.1?}.",
         leader + 1,
         start.elapsed()
     ));
@@ -180,7 +180,7 @@ fn compare(
     let there = load::rows(replica);
     let missing = committed.difference(&there).count();
     story.tell(&format!(
-        "The clients stop. Around the kill {} rows were committed; missing on the replica: {missing}.",
+        "Writes stopped. Rows committed during the failure: {}. Missing on the replica: {missing}.",
         committed.len()
     ));
     assert_eq!(
@@ -188,7 +188,7 @@ fn compare(
         "rows that were committed are not on the replica"
     );
     assert_same_data(source, replica);
-    story.detail("Executed GTIDs and CHECKSUM TABLE are the same on source and replica.");
+    story.detail("Executed GTIDs and CHECKSUM TABLE match on the source and the replica.");
     cluster.wait_executed(&source.executed(), seconds(20));
     let transactions = assert_same_events(scratch, source, cluster);
     story.detail(&format!(
